@@ -22,7 +22,7 @@ use shard_api::router_protocol::Stored;
 use shard_api::{CollectionSize, LargeKey};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;
-use store::{HybridClock, Record, RecordKey, Store, StoreError};
+use store::{HybridClock, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -182,20 +182,18 @@ impl Counter {
 /// Runs one step of a count. A record that expires later is counted again when it is swept.
 fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, StoreError> {
     let (after, mut n_bytes) = (recount.after.take(), 0);
-    let describe = |key: &RecordKey, pages: PageRange| describe_collection(store, key, pages);
-    let entries = recount.ranges.iter().flat_map(|range| store.scan(range, after.as_ref()));
+    let describe = |pages: PageRange| describe_collection(store, pages);
+    let entries = recount.ranges.iter().flat_map(|range| store.scan_headers(range, after.as_ref()));
     for (n_records, entry) in (1..).zip(entries) {
-        let (key, record) = entry?;
-        n_bytes += key.key().len() + record.len();
-        match Record::decode(record) {
-            Ok(Record { value: Some(value), expiry_ms, .. })
-                if expiry_ms.is_none_or(|expiry_ms| expiry_ms > now_ms) =>
-            {
+        let (key, header) = entry?;
+        n_bytes += key.key().len() + header.as_ref().map_or(0, |header| header.value_bytes);
+        match header {
+            Ok(header) if header.is_live(now_ms) => {
                 if let Some((range, number)) = key.as_page() {
-                    recount.contents.add_page(range, number, value, &describe);
+                    recount.contents.add_page(range, number, header.value_bytes as u64, &describe);
                 } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
-                    let bytes = (key.key().len() + value.len()) as u64;
-                    recount.contents.add(&key, database, expiry_ms.is_some(), bytes);
+                    let bytes = (key.key().len() + header.value_bytes) as u64;
+                    recount.contents.add(&key, database, header.expiry_ms.is_some(), bytes);
                 }
             }
             Ok(_) => {}
@@ -211,8 +209,10 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
 }
 
 /// The store reports a failed read itself, so here it only leaves the key unlisted.
-fn describe_collection(store: &Store, key: &RecordKey, pages: PageRange) -> Option<CollectionSize> {
-    let Record { kind, value, .. } = store.get(key).ok()?.filter(|it| it.kind.is_tree())?;
-    let head = Head::decode(&value?).ok().filter(|head| head.pages(key) == Some(pages))?;
-    Some(CollectionSize { kind: kind.name().to_owned(), length: head.n_elements(kind) })
+fn describe_collection(store: &Store, pages: PageRange) -> Option<(RecordKey, CollectionSize)> {
+    let value_of = |key: &RecordKey| store.get(key).ok()??.value;
+    let key = RecordKey::from_raw(value_of(&RecordKey::page(pages, OWNER_PAGE))?)?;
+    let kind = store.header(&key, ReadMode::Blocking).ok()?.filter(|it| it.kind.is_tree())?.kind;
+    let head = Head::decode(&value_of(&key)?).ok().filter(|it| it.pages(&key) == Some(pages))?;
+    Some((key, CollectionSize { kind: kind.name().to_owned(), length: head.n_elements(kind) }))
 }

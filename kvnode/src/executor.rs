@@ -42,6 +42,7 @@ pub(crate) use limits::ExecutorLimits;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
+pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
 use crate::Access;
 use crate::metrics::Metrics;

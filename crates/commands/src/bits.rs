@@ -183,7 +183,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> CommandResult {
     let length = result.len();
     if length > 0 {
         ctx.keyspace.put(target, result.into(), None);
-    } else if ctx.keyspace.get(target)?.is_some() {
+    } else if ctx.exists(target)? {
         ctx.keyspace.remove(target);
     }
     Ok(Reply::count(length))

@@ -69,7 +69,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
             return Err(SYNTAX_ERROR.into());
         }
     }
-    if !replace && ctx.entry()?.is_some() {
+    if !replace && ctx.exists(ctx.key)? {
         return Err(BUSY_KEY.into());
     }
     let ttl = u64::try_from(ctx.integer(2)?);

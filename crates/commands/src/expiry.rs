@@ -47,14 +47,14 @@ pub(super) fn expire(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult
     let new = form.expiry_ms(ctx.integer(2)?, ctx.keyspace).ok_or_else(|| {
         invalid_expiry(&String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase())
     })?;
-    let Some(entry) = ctx.entry()? else { return Ok(Reply::flag(false)) };
-    let old = entry.expiry_ms.map(|old| i64::try_from(old).unwrap_or(i64::MAX));
+    let Some(header) = ctx.header()? else { return Ok(Reply::flag(false)) };
+    let old = header.expiry_ms.map(|old| i64::try_from(old).unwrap_or(i64::MAX));
     // A key without an expiry counts as expiring last, so it fails GT and passes LT.
     let conditions_hold = !(only_if_no_ttl && old.is_some() || only_if_has_ttl && old.is_none())
         && (!greater || old.is_some_and(|old| new > old))
         && (!less || old.is_none_or(|old| new < old));
     if conditions_hold {
-        ctx.set_expiry(&entry, Some(u64::try_from(new).unwrap_or(0)));
+        ctx.set_expiry(header, Some(u64::try_from(new).unwrap_or(0)))?;
     }
     Ok(Reply::flag(conditions_hold))
 }
@@ -80,17 +80,17 @@ fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], CommandError> {
 
 pub(super) fn ttl(ctx: &mut Context<'_>, form: ExpiryFormat) -> CommandResult {
     let from_ms = if form.is_relative { ctx.keyspace.now_ms() } else { 0 };
-    let Some(entry) = ctx.entry()? else { return Ok(Reply::Integer(-2)) };
-    let Some(expiry_ms) = entry.expiry_ms else { return Ok(Reply::Integer(-1)) };
+    let Some(header) = ctx.header()? else { return Ok(Reply::Integer(-2)) };
+    let Some(expiry_ms) = header.expiry_ms else { return Ok(Reply::Integer(-1)) };
     let unit_ms = u64::from(form.unit_ms);
     let number = expiry_ms.saturating_sub(from_ms).saturating_add(unit_ms / 2) / unit_ms;
     Ok(Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX)))
 }
 
 pub(super) fn persist(ctx: &mut Context<'_>) -> CommandResult {
-    let entry = ctx.entry()?.filter(|entry| entry.expiry_ms.is_some());
-    if let Some(entry) = &entry {
-        ctx.set_expiry(entry, None);
+    let header = ctx.header()?.filter(|header| header.expiry_ms.is_some());
+    if let Some(header) = header {
+        ctx.set_expiry(header, None)?;
     }
-    Ok(Reply::flag(entry.is_some()))
+    Ok(Reply::flag(header.is_some()))
 }

@@ -13,7 +13,7 @@ pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
     // Read all keys first, so that a failed read deletes nothing.
     let mut found = Vec::new();
     for key in ctx.keys {
-        found.extend(ctx.keyspace.get(key)?.map(|_| key));
+        found.extend(ctx.replaced_version(key)?.map(|_| key));
     }
     found.sort_unstable();
     found.dedup();
@@ -24,13 +24,13 @@ pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
 pub(super) fn exists(ctx: &mut Context<'_>) -> CommandResult {
     let mut found = 0;
     for key in ctx.keys {
-        found += i64::from(ctx.keyspace.get(key)?.is_some());
+        found += i64::from(ctx.exists(key)?);
     }
     Ok(Reply::Integer(found))
 }
 
 pub(super) fn type_of(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::Simple(ctx.entry()?.map_or("none", |entry| entry.kind.name())))
+    Ok(Reply::Simple(ctx.header()?.map_or("none", |header| header.kind.name())))
 }
 
 struct CopyOptions {
@@ -72,11 +72,11 @@ fn copy_record(
     replace: bool,
     keep_source: bool,
 ) -> Result<CopyOutcome, CommandError> {
-    let Some(entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
     let Some(destination) = ctx.keys.get(1) else { return Err(SYNTAX_ERROR.into()) };
-    if !replace && ctx.keyspace.get(destination)?.is_some() {
+    if !replace && ctx.exists(destination)? && ctx.exists(ctx.key)? {
         return Ok(CopyOutcome::TargetExists);
     }
+    let Some(entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
     if keep_source {
         let entry = flatten(ctx.keyspace, ctx.key, entry, MAX_COPIED_BYTES)?;
         store_flat(ctx.keyspace, destination, entry)?;

@@ -33,7 +33,7 @@ use resp::Command;
 use resp::commands::Id;
 use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use ring::DatabaseSet;
-use store::{Kind, RecordKey, StoreError};
+use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
@@ -49,13 +49,21 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 pub trait Keyspace {
     /// Returns the live record of a key.
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError>;
+    /// Like [`Self::get`], but does not read a large value.
+    fn header(&mut self, key: &RecordKey) -> Result<Option<RecordHeader>, CommandError>;
     /// Returns a number that changes whenever the key does: its version, or a stand-in if the key
     /// is missing.
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError>;
     /// Writes a record under a new version, which it returns.
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;
-    /// Changes the expiry of a live record, which also gives it a new version.
-    fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>);
+    /// Changes the expiry of a live record, which also gives it a new version. Fails, without
+    /// writing, if that needs the value and the value cannot be read.
+    fn set_expiry(
+        &mut self,
+        key: &RecordKey,
+        header: RecordHeader,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), StoreError>;
     /// Removes the record of a key. WATCH sees this as a change even if the key was missing.
     fn remove(&mut self, key: &RecordKey);
     /// Returns a page of a collection. Pages are written and removed like other records.
@@ -102,6 +110,20 @@ pub struct Entry {
     pub expiry_ms: Option<u64>,
     /// The version of the last write.
     pub version: Version,
+}
+
+impl Entry {
+    /// Returns the record's header.
+    pub const fn header(&self) -> RecordHeader {
+        let Self { kind, expiry_ms, version, .. } = *self;
+        RecordHeader {
+            version,
+            expiry_ms,
+            kind,
+            value_bytes: self.value.len(),
+            is_tombstone: false,
+        }
+    }
 }
 
 /// Why a command failed. A failed command has applied nothing.
@@ -259,6 +281,24 @@ impl<'a> Context<'a> {
         self.keyspace.get(self.key)
     }
 
+    /// Reads the header of the first key.
+    fn header(&mut self) -> Result<Option<RecordHeader>, CommandError> {
+        self.keyspace.header(self.key)
+    }
+
+    fn exists(&mut self, key: &RecordKey) -> Result<bool, CommandError> {
+        Ok(self.keyspace.header(key)?.is_some())
+    }
+
+    /// Reads the version of a key that is about to be deleted or overwritten. That is the remedy
+    /// for a damaged record, which therefore counts as present, with version 0.
+    fn replaced_version(&mut self, key: &RecordKey) -> Result<Option<Version>, CommandError> {
+        match self.keyspace.header(key) {
+            Err(CommandError::Store(error)) if error.is_damage() => Ok(Some(0)),
+            header => Ok(header?.map(|header| header.version)),
+        }
+    }
+
     /// Reads the first key, which must hold a string.
     fn get_string(&mut self) -> Result<Option<Entry>, CommandError> {
         self.entry_of(Kind::String)
@@ -294,12 +334,16 @@ impl<'a> Context<'a> {
     }
 
     /// Changes the expiry, or removes the key if the new expiry is in the past.
-    fn set_expiry(&mut self, entry: &Entry, expiry_ms: Option<u64>) {
+    fn set_expiry(
+        &mut self,
+        header: RecordHeader,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), StoreError> {
         if self.is_past(expiry_ms) {
             self.keyspace.remove(self.key);
-        } else {
-            self.keyspace.set_expiry(self.key, entry, expiry_ms);
+            return Ok(());
         }
+        self.keyspace.set_expiry(self.key, header, expiry_ms)
     }
 
     fn is_past(&self, expiry_ms: Option<u64>) -> bool {

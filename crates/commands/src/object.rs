@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use resp::commands::unknown_subcommand_error;
-use store::unix_ms_of;
+use store::{RecordHeader, unix_ms_of};
 
 use super::collection::{Collection, Direction};
 use super::{
@@ -25,12 +25,12 @@ pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
     {
         return Err(unknown_subcommand_error("object", ctx.arg(1)).into());
     }
-    let Some(entry) = ctx.entry()? else { return Ok(Reply::Null) };
+    let Some(header) = ctx.header()? else { return Ok(Reply::Null) };
     match subcommand.as_slice() {
-        b"encoding" => Ok(Reply::text(encoding(&entry))),
+        b"encoding" => Ok(Reply::text(encoding(ctx, header)?)),
         b"refcount" => Ok(Reply::Integer(1)),
         b"idletime" => {
-            let idle_ms = ctx.keyspace.now_ms().saturating_sub(unix_ms_of(entry.version));
+            let idle_ms = ctx.keyspace.now_ms().saturating_sub(unix_ms_of(header.version));
             Ok(Reply::Integer(i64::try_from(idle_ms / 1_000).unwrap_or(i64::MAX)))
         }
         _ => Err("ERR ringkv does not evict keys, so access frequency is not tracked".into()),
@@ -38,24 +38,24 @@ pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 /// The encoding that Redis would report for this value, or for a large collection of its type.
-fn encoding(entry: &Entry) -> &'static str {
-    match entry.kind {
-        Kind::String if parse_integer(&entry.value).is_some() => "int",
-        Kind::String if entry.value.len() <= MAX_EMBEDDED_BYTES => "embstr",
-        Kind::String => "raw",
+fn encoding(ctx: &mut Context<'_>, header: RecordHeader) -> Result<&'static str, CommandError> {
+    let mut value = || ctx.entry().map(|entry| entry.map(|it| it.value).unwrap_or_default());
+    Ok(match header.kind {
+        Kind::String if header.value_bytes > MAX_EMBEDDED_BYTES => "raw",
+        Kind::String => parse_integer(&value()?).map_or("embstr", |_| "int"),
         Kind::LargeHash | Kind::Set => "hashtable",
         Kind::List => "quicklist",
         Kind::SortedSet => "skiplist",
         Kind::Stream => "stream",
         Kind::Hash => {
-            let fields = hash::decode(&entry.value).unwrap_or_default();
+            let fields = hash::decode(&value()?).unwrap_or_default();
             let (max_fields, max_field_bytes) = LISTPACK_LIMITS;
             let is_short =
                 |(field, value): &(Bytes, Bytes)| field.len().max(value.len()) <= max_field_bytes;
             let is_packed = fields.len() <= max_fields && fields.iter().all(is_short);
             if is_packed { "listpack" } else { "hashtable" }
         }
-    }
+    })
 }
 
 pub(super) fn memory(ctx: &mut Context<'_>) -> CommandResult {
@@ -67,9 +67,9 @@ pub(super) fn memory(ctx: &mut Context<'_>) -> CommandResult {
         5 if ctx.command.arg_is(3, "SAMPLES") => drop(ctx.integer(4)?),
         _ => return Err(SYNTAX_ERROR.into()),
     }
-    let Some(entry) = ctx.entry()? else { return Ok(Reply::Null) };
-    let value_bytes = if entry.kind.is_tree() { tree_bytes(ctx, &entry)? } else { 0 };
-    let value_bytes = value_bytes.max(entry.value.len());
+    let Some(header) = ctx.header()? else { return Ok(Reply::Null) };
+    let head = if header.kind.is_tree() { ctx.entry()? } else { None };
+    let value_bytes = head.map_or(Ok(0), |head| tree_bytes(ctx, &head))?.max(header.value_bytes);
     Ok(Reply::count(RECORD_OVERHEAD_BYTES + ctx.arg(2).len() + value_bytes))
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{CommandResult, Context, Reply};
+use super::{CommandError, CommandResult, Context, Kind, Reply};
 
 pub(super) fn append(ctx: &mut Context<'_>) -> CommandResult {
     let suffix = ctx.arg(2);
@@ -18,7 +18,10 @@ pub(super) fn append(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 pub(super) fn strlen(ctx: &mut Context<'_>) -> CommandResult {
-    Ok(Reply::count(ctx.get_string_or("")?.0.len()))
+    match ctx.header()? {
+        Some(header) if header.kind != Kind::String => Err(CommandError::WrongType),
+        header => Ok(Reply::count(header.map_or(0, |header| header.value_bytes))),
+    }
 }
 
 pub(super) fn get_range(ctx: &mut Context<'_>) -> CommandResult {

@@ -201,7 +201,7 @@ fn store(ctx: &mut Context<'_>, values: &[Option<Bytes>]) -> CommandResult {
         list.push(&[], value.as_deref().unwrap_or_default());
     }
     // Deleting a missing key would abort the transactions that watch it.
-    if !values.is_empty() || ctx.keyspace.get(destination)?.is_some() {
+    if !values.is_empty() || ctx.exists(destination)? {
         Collection::new(destination, Kind::List, list).save(ctx)?;
     }
     Ok(Reply::count(values.len()))

@@ -107,7 +107,7 @@ fn create(
 fn store(ctx: &mut Context<'_>, members: Vec<Member>) -> CommandResult {
     let reply = Reply::count(members.len());
     // Deleting a missing key would abort the transactions that watch it.
-    if !members.is_empty() || ctx.entry()?.is_some() {
+    if !members.is_empty() || ctx.exists(ctx.key)? {
         create(ctx, ctx.key, members)?.save(ctx)?;
     }
     Ok(reply)

@@ -6,7 +6,7 @@ use resp::is_keyword;
 use super::expiry::{
     AT_MILLISECONDS, AT_SECONDS, ExpiryFormat, MILLISECONDS, SECONDS, read_expiry,
 };
-use super::{CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR};
+use super::{CommandError, CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR};
 
 pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::value(ctx.get_string()?.map(|entry| entry.value)))
@@ -73,14 +73,15 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
         ctx.put_unless_expired(value, expiry_ms);
         return Ok(Reply::Ok);
     }
-    let old = if options.get { ctx.get_string()? } else { ctx.entry()? };
+    let returned = if options.get { ctx.get_string()? } else { None };
+    let old = if options.get { returned.as_ref().map(Entry::header) } else { ctx.header()? };
     let refused = (options.only_absent && old.is_some()) || (options.only_present && old.is_none());
     if !refused {
-        let kept = old.as_ref().and_then(|entry| entry.expiry_ms).filter(|_| options.keep_ttl);
+        let kept = old.and_then(|header| header.expiry_ms).filter(|_| options.keep_ttl);
         ctx.put_unless_expired(value, expiry_ms.or(kept));
     }
     Ok(match (options.get, refused) {
-        (true, _) => Reply::value(old.map(|entry| entry.value)),
+        (true, _) => Reply::value(returned.map(|entry| entry.value)),
         (false, true) => Reply::Null,
         (false, false) => Reply::Ok,
     })
@@ -88,7 +89,7 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
 
 pub(super) fn set_nx(ctx: &mut Context<'_>) -> CommandResult {
     let value = ctx.value(2)?;
-    let is_absent = ctx.entry()?.is_none();
+    let is_absent = !ctx.exists(ctx.key)?;
     if is_absent {
         ctx.put(value, None);
     }
@@ -123,7 +124,7 @@ pub(super) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
     let Some(entry) = ctx.get_string()? else { return Ok(Reply::Null) };
     let expiry_ms = options.expiry_ms(ctx, "getex")?;
     if expiry_ms.is_some() || options.persist && entry.expiry_ms.is_some() {
-        ctx.set_expiry(&entry, expiry_ms);
+        ctx.set_expiry(entry.header(), expiry_ms)?;
     }
     Ok(Reply::Bulk(entry.value))
 }
@@ -151,7 +152,7 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> CommandResult {
     let values = values(ctx)?;
     let mut is_absent = true;
     for key in ctx.keys {
-        is_absent &= ctx.keyspace.get(key)?.is_none();
+        is_absent &= !ctx.exists(key)?;
     }
     if is_absent {
         put_all(ctx, values);
@@ -169,7 +170,7 @@ pub(super) fn insert(ctx: &mut Context<'_>) -> CommandResult {
             arg => Some(read_expiry(ctx, arg, AT_MILLISECONDS, "ringkv.insert")?),
         };
         let value = ctx.value(position + 1)?;
-        if !ctx.is_past(expiry_ms) && ctx.keyspace.get(key)?.is_none() {
+        if !ctx.is_past(expiry_ms) && !ctx.exists(key)? {
             absent.push((key, value, expiry_ms));
         }
     }

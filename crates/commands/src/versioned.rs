@@ -4,7 +4,7 @@ use handoff::Version;
 use resp::is_keyword;
 
 use super::expiry::{MILLISECONDS, read_expiry};
-use super::{CommandResult, Context, Entry, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
+use super::{CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
 
 /// The precondition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,11 +21,19 @@ impl Condition {
         text.parse().map(Self::Version).map_err(|_| NOT_AN_INTEGER)
     }
 
-    fn holds(self, entry: Option<&Entry>) -> bool {
+    /// Reads the key's version. Only an unconditional write can do without a damaged one.
+    fn read_version(self, ctx: &mut Context<'_>) -> Result<Option<Version>, CommandError> {
+        match self {
+            Self::Any => ctx.replaced_version(ctx.key),
+            Self::Absent | Self::Version(_) => Ok(ctx.header()?.map(|header| header.version)),
+        }
+    }
+
+    fn holds(self, current: Option<Version>) -> bool {
         match self {
             Self::Any => true,
-            Self::Absent => entry.is_none(),
-            Self::Version(version) => entry.is_some_and(|entry| entry.version == version),
+            Self::Absent => current.is_none(),
+            Self::Version(version) => current == Some(version),
         }
     }
 }
@@ -34,14 +42,14 @@ fn version_reply(version: Version) -> Reply {
     Reply::Integer(i64::try_from(version).unwrap_or(i64::MAX))
 }
 
-/// The entry's version, or null if the key is missing.
-fn version_or_null(entry: Option<&Entry>) -> Reply {
-    entry.map_or(Reply::Null, |entry| version_reply(entry.version))
+/// The key's version, or null if the key is missing.
+fn version_or_null(current: Option<Version>) -> Reply {
+    current.map_or(Reply::Null, version_reply)
 }
 
 /// The reply to a write whose condition failed: 0 and the current version.
-fn conflict(entry: Option<&Entry>) -> CommandResult {
-    Ok(Reply::Array(vec![Reply::Integer(0), version_or_null(entry)]))
+fn conflict(current: Option<Version>) -> CommandResult {
+    Ok(Reply::Array(vec![Reply::Integer(0), version_or_null(current)]))
 }
 
 /// Runs WATCH: replies with each key's [`crate::Keyspace::watch`] number. EXEC later checks that
@@ -81,14 +89,14 @@ pub(super) fn put(ctx: &mut Context<'_>) -> CommandResult {
     let value = ctx.value(2)?;
     let mut old = None;
     if condition != Condition::Any || returns_old {
-        old = ctx.entry()?;
-        if !condition.holds(old.as_ref()) {
-            return conflict(old.as_ref());
+        old = condition.read_version(ctx)?;
+        if !condition.holds(old) {
+            return conflict(old);
         }
     }
     let version = ctx.put(value, expiry_ms);
     let mut reply = vec![Reply::Integer(1), version_reply(version)];
-    reply.extend(returns_old.then(|| version_or_null(old.as_ref())));
+    reply.extend(returns_old.then(|| version_or_null(old)));
     Ok(Reply::Array(reply))
 }
 
@@ -98,10 +106,10 @@ pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {
         4 if ctx.command.arg_is(2, "IFMATCH") => Condition::parse(ctx.command.arg(3))?,
         _ => return Err(SYNTAX_ERROR.into()),
     };
-    let entry = ctx.entry()?;
-    if entry.is_none() || !condition.holds(entry.as_ref()) {
-        return conflict(entry.as_ref());
+    let current = condition.read_version(ctx)?;
+    if current.is_none() || !condition.holds(current) {
+        return conflict(current);
     }
     ctx.keyspace.remove(ctx.key);
-    Ok(Reply::Array(vec![Reply::Integer(1), version_or_null(entry.as_ref())]))
+    Ok(Reply::Array(vec![Reply::Integer(1), version_or_null(current)]))
 }

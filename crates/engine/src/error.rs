@@ -123,6 +123,19 @@ pub enum StoreError {
         /// What is wrong with it.
         detail: String,
     },
+    /// Data that belongs to a client's key is corrupt or unreadable.
+    #[error(
+        "{cause}; this affects the key \"{key}\" in database {database}; if the error persists, \
+         delete or overwrite that key, or restore it from a backup"
+    )]
+    DamagedKey {
+        /// The name of the key, escaped and possibly shortened.
+        key: String,
+        /// The number of its database.
+        database: u8,
+        /// The error of the read.
+        cause: Box<Self>,
+    },
     /// The engine has stopped taking writes because an earlier operation failed.
     #[error("storage stopped: {0}")]
     Stopped(String),
@@ -145,10 +158,16 @@ impl StoreError {
             Self::Io(_) | Self::Stopped(_) => true,
             Self::Corrupt(_)
             | Self::Unreadable { .. }
+            | Self::DamagedKey { .. }
             | Self::SnapshotRevoked(_)
             | Self::TooManySnapshots
             | Self::WouldBlock => false,
         }
+    }
+
+    /// Whether a read failed because stored data is corrupt or unreadable.
+    pub const fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt(_) | Self::Unreadable { .. } | Self::DamagedKey { .. })
     }
 
     /// Whether a write failed because the volume or a quota is full. Such a write had no effect and

@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, ReadMode, Scan, Snapshot,
-    StoreError,
+    StoreError, Summary,
 };
 
 /// An in-memory engine that fails, hangs or runs out of space on request.
@@ -51,6 +51,10 @@ pub struct Faults {
     pub holds_prefetches: bool,
     /// The number of prefetches that have started.
     pub n_prefetches: usize,
+    /// The size of all values that [`Engine::read`] has returned.
+    pub n_read_bytes: usize,
+    /// The part of that size that was prefetched.
+    pub n_prefetched_bytes: usize,
     /// The number of hints, which have no other effect.
     pub n_hints: usize,
     /// The number of fsyncs so far.
@@ -103,21 +107,7 @@ impl FaultyEngine {
         self.engine.commit(&[Change::Put(ColumnFamily::Records, key.clone(), record.into())], true)
     }
 
-    /// Blocks while commits or syncs are held, and then injects a failure if one is configured.
-    fn wait_until_resumed(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
-        let mut faults = self.faults();
-        let waits = |faults: &mut Faults| faults.holds_commits || syncs && faults.holds_syncs;
-        self.resume.wait_while(&mut faults, waits);
-        if faults.fails {
-            return Err(StoreError::Io(std::io::Error::other("injected failure")));
-        }
-        faults.n_syncs += u64::from(syncs);
-        Ok(faults)
-    }
-}
-
-impl Engine for FaultyEngine {
-    fn read(
+    fn look_up(
         &self,
         cf: ColumnFamily,
         key: &[u8],
@@ -141,6 +131,45 @@ impl Engine for FaultyEngine {
         let (value, after_get) = (self.engine.get(cf, key), self.after_get.lock().take());
         after_get.into_iter().for_each(|call| call());
         value
+    }
+
+    /// Blocks while commits or syncs are held, and then injects a failure if one is configured.
+    fn wait_until_resumed(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
+        let mut faults = self.faults();
+        let waits = |faults: &mut Faults| faults.holds_commits || syncs && faults.holds_syncs;
+        self.resume.wait_while(&mut faults, waits);
+        if faults.fails {
+            return Err(StoreError::Io(std::io::Error::other("injected failure")));
+        }
+        faults.n_syncs += u64::from(syncs);
+        Ok(faults)
+    }
+}
+
+impl Engine for FaultyEngine {
+    fn read(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let value = self.look_up(cf, key, mode)?;
+        let n_bytes = value.as_ref().map_or(0, Bytes::len);
+        let mut faults = self.faults();
+        faults.n_read_bytes += n_bytes;
+        if mode == ReadMode::Prefetch {
+            faults.n_prefetched_bytes += n_bytes;
+        }
+        Ok(value)
+    }
+
+    fn read_summary(
+        &self,
+        cf: ColumnFamily,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        Ok(self.look_up(cf, key, mode)?.map(Summary::from))
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {

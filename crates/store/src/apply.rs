@@ -12,7 +12,7 @@ use planted::Bug;
 use super::meta::note_key;
 use super::record::RecordHeader;
 use super::records::Records;
-use super::{Op, RecordKey, Store, StoreError};
+use super::{Op, ReadMode, RecordKey, Store, StoreError};
 
 /// Maximum number of records per commit, which limits how long other writers wait. The thread
 /// yields after each commit.
@@ -85,7 +85,7 @@ fn changes_for_newer(
             applied.n_new_keys += i64::from(!header.is_tombstone) - i64::from(had_value);
         }
         if !header.is_tombstone {
-            applied.n_newer_bytes += (key.key().len() + record.len() - header.len()) as u64;
+            applied.n_newer_bytes += (key.key().len() + header.value_bytes) as u64;
         }
         newest.insert(key.clone(), header);
         puts.push(Op::Put(key.clone(), record.clone()));
@@ -105,8 +105,7 @@ fn headers(
         let ends = [first, last].map(|key| Bound::Included(&key.as_bytes()[..]));
         let found = stored.scan(ends[0], ends[1]).take(records.len() + 1).map(|entry| {
             let (key, record) = entry?;
-            let key = RecordKey::from_raw(key);
-            Ok(key.and_then(|key| header(&key, &record).map(|header| (key, header))))
+            Ok(unless_corrupt(&key, record.header().map(Some))?.map(|header| (key, header)))
         });
         let found = found.collect::<Result<Vec<_>, StoreError>>()?;
         if found.len() <= records.len() {
@@ -115,15 +114,20 @@ fn headers(
     }
     let mut headers = BTreeMap::new();
     for (key, _) in records {
-        let found = stored.get(key.as_bytes())?.and_then(|record| header(key, &record));
+        let found = unless_corrupt(key, stored.header(key.as_bytes(), ReadMode::Blocking))?;
         headers.extend(found.map(|header| (key.clone(), header)));
     }
     Ok(headers)
 }
 
-/// Decodes a stored header, treating a corrupt record as absent.
-fn header(key: &RecordKey, record: &[u8]) -> Option<RecordHeader> {
-    RecordHeader::decode(record)
-        .inspect_err(|error| tracing::warn!(?key, %error, "replacing a corrupt record"))
-        .ok()
+/// Treats a corrupt record as absent. An unreadable one may be intact and newer, so it is an error.
+fn unless_corrupt(
+    key: &RecordKey,
+    header: Result<Option<RecordHeader>, StoreError>,
+) -> Result<Option<RecordHeader>, StoreError> {
+    if let Err(error @ StoreError::Corrupt(_)) = &header {
+        tracing::warn!(?key, %error, "replacing a corrupt record");
+        return Ok(None);
+    }
+    header
 }

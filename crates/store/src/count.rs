@@ -4,7 +4,6 @@ use ring::{Point, RangeSet, RingRange};
 use shard_api::router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use shard_api::{Count, CountResponse};
 
-use super::record::RecordHeader;
 use super::{Store, StoreError};
 
 impl Store {
@@ -18,8 +17,8 @@ impl Store {
     ) -> Result<CountResponse, StoreError> {
         let mut count = Count::default();
         let mut last = None;
-        for entry in ranges.iter().flat_map(|range| self.scan(range, None)) {
-            let (key, record) = entry?;
+        for entry in ranges.iter().flat_map(|range| self.scan_headers(range, None)) {
+            let (key, header) = entry?;
             let point = key.point();
             if count.records >= max_records && last.is_some_and(|last| last != point) {
                 let rest = RingRange::new(point, Point::MAX).into_iter().collect();
@@ -31,13 +30,16 @@ impl Store {
             if key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE) {
                 continue;
             }
-            match RecordHeader::decode(&record) {
+            match header {
                 Ok(header) if header.is_live(now_ms) => {
                     count.keys += u64::from(key.as_page().is_none());
-                    count.bytes += (key.key().len() + record.len() - header.len()) as u64;
+                    count.bytes += (key.key().len() + header.value_bytes) as u64;
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(?key, %error, "found a corrupt record"),
+                Err(error @ StoreError::Corrupt(_)) => {
+                    tracing::warn!(?key, %error, "found a corrupt record");
+                }
+                Err(error) => return Err(key.name_in(error)),
             }
         }
         Ok(CountResponse { count, rest: RangeSet::default() })
@@ -45,9 +47,9 @@ impl Store {
 
     /// Returns the highest version of any record. Scans the entire store.
     pub fn max_version(&self) -> Result<u64, StoreError> {
-        self.scan(RingRange::FULL, None).try_fold(0, |highest, entry| {
-            let version = RecordHeader::decode(&entry?.1).map_or(0, |header| header.version);
-            Ok(highest.max(version))
+        self.scan_headers(RingRange::FULL, None).try_fold(0, |highest, entry| match entry?.1 {
+            Err(StoreError::Corrupt(_)) => Ok(highest),
+            header => Ok(header?.version.max(highest)),
         })
     }
 }

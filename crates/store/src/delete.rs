@@ -38,14 +38,11 @@ impl Store {
         mut should_continue: impl FnMut(&TrimProgress) -> bool,
     ) -> Result<TrimProgress, StoreError> {
         // A corrupt record is unreadable anyway, so it is deleted with the rest of its range.
-        let is_deletable = |key: &RecordKey, record: &[u8]| match RecordHeader::decode(record) {
-            Ok(header) => {
+        let is_deletable = |header: Option<RecordHeader>| match header {
+            Some(header) => {
                 header.version <= max_version && (kind == TrimKind::Records || header.is_tombstone)
             }
-            Err(error) => {
-                tracing::warn!(?key, %error, "found a corrupt record");
-                kind == TrimKind::Records
-            }
+            None => kind == TrimKind::Records,
         };
         let mut trimmed = TrimProgress::default();
         for range in ranges.iter() {
@@ -71,15 +68,21 @@ impl Store {
         &self,
         range: RingRange,
         after: &mut Option<RecordKey>,
-        is_deletable: impl Fn(&RecordKey, &[u8]) -> bool,
+        is_deletable: impl Fn(Option<RecordHeader>) -> bool,
     ) -> Result<u64, StoreError> {
         let mut n_deleted = 0;
         self.commit_with(|records| {
             let mut changes = Vec::new();
-            for (n_seen, entry) in self.scan(range, after.take().as_ref()).enumerate() {
-                let (key, record) = entry?;
-                if is_deletable(&key, &record) {
-                    let header = RecordHeader::decode(&record).ok();
+            for (n_seen, entry) in self.scan_headers(range, after.take().as_ref()).enumerate() {
+                let (key, header) = entry?;
+                let header = match header {
+                    Err(error @ StoreError::Corrupt(_)) => {
+                        tracing::warn!(?key, %error, "found a corrupt record");
+                        None
+                    }
+                    header => Some(header?),
+                };
+                if is_deletable(header) {
                     if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
                         changes.push(Change::Remove(
                             ColumnFamily::Expiry,

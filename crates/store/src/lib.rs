@@ -39,6 +39,8 @@ use engine::format::{self, StoreMode};
 use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 
+use records::LazyRecord;
+
 pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
 pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range};
 
@@ -46,9 +48,10 @@ pub use apply::ApplyStats;
 pub use clock::{HybridClock, unix_ms_of};
 pub use delete::TrimProgress;
 pub use meta::MetaKey;
-pub use op::Op;
+pub use op::{Op, Written};
 pub use pages::{OWNER_EXPIRY_MS, OWNER_PAGE};
 pub use pipeline::{BlockingLimit, Pipeline};
+pub use records::ScannedHeader;
 pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
 pub use write_counts::{Slice, WriteCounts, Writes};
@@ -123,9 +126,16 @@ impl Store {
     /// Like [`Store::get`], in the given mode.
     #[inline]
     pub fn read(&self, key: &RecordKey, mode: ReadMode) -> Result<Option<Record>, StoreError> {
-        let record = self.records.read(key.as_bytes(), mode)?;
-        let decoded = record.map(|record| decode(key, record)).transpose();
-        decoded.inspect_err(|error| self.engine.read_failures().record(error))
+        self.records.read(key.as_bytes(), mode).map_err(|error| self.records.name_key(key, error))
+    }
+
+    /// Like [`Store::read`], but does not read a large value.
+    pub fn header(
+        &self,
+        key: &RecordKey,
+        mode: ReadMode,
+    ) -> Result<Option<RecordHeader>, StoreError> {
+        self.records.header(key.as_bytes(), mode).map_err(|error| self.records.name_key(key, error))
     }
 
     /// Iterates over the encoded, committed records of `range` after the key `after`, in point
@@ -135,18 +145,37 @@ impl Store {
         range: RingRange,
         after: Option<&RecordKey>,
     ) -> impl Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send + use<> {
+        let pipeline = Arc::clone(&self.0.pipeline);
+        self.scan_lazy(range, after).map(move |entry| {
+            let (key, record) = entry?;
+            match pipeline.records.load(&key, record) {
+                Ok(record) => Ok((key, record)),
+                Err(error) => Err(pipeline.records.name_key(&key, error)),
+            }
+        })
+    }
+
+    /// Like [`Store::scan`], but does not read large values.
+    pub fn scan_headers(
+        &self,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> impl Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + Send + use<> {
+        self.scan_lazy(range, after).map(|entry| entry.map(|(key, record)| (key, record.header())))
+    }
+
+    fn scan_lazy(
+        &self,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> impl Iterator<Item = Result<(RecordKey, LazyRecord), StoreError>> + Send + use<> {
         let range = key_range(range, after);
         let entries = range.map(|(from, to)| {
             let (from, to) = (from.as_ref(), to.as_ref());
             self.records
                 .scan(from.map(|key| &key.as_bytes()[..]), to.map(|key| &key.as_bytes()[..]))
         });
-        entries.into_iter().flatten().map(|entry| {
-            let (key, record) = entry?;
-            let key = RecordKey::from_raw(key)
-                .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
-            Ok((key, record))
-        })
+        entries.into_iter().flatten()
     }
 
     /// Takes a snapshot of the committed records, without any I/O. It contains every released
@@ -180,9 +209,4 @@ impl Drop for Inner {
             let _ = committer.join();
         }
     }
-}
-
-#[inline]
-fn decode(key: &RecordKey, bytes: Bytes) -> Result<Record, StoreError> {
-    Record::decode(bytes).map_err(|error| StoreError::Corrupt(format!("{key:?}: {error}")))
 }

@@ -11,12 +11,20 @@ use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
+use resp::redis::DATABASES;
 use ring::{KeyHash, Point, RingRange, database_of};
 
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
 
 pub(super) const POINT_BYTES: usize = 16;
+
+/// Values of at least this size are not rewritten when their header changes. Smaller values are
+/// rewritten, so that reading them takes one lookup. This is part of the store format: it may be
+/// lowered but never raised.
+pub(super) const LARGE_VALUE_BYTES: usize = 256;
+/// An error shows at most this much of a key.
+const MAX_NAMED_KEY_BYTES: usize = 1_024;
 
 const FORMAT: u8 = 1;
 const TOMBSTONE: u8 = 0b01;
@@ -82,6 +90,21 @@ impl RecordKey {
     #[inline]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
+    }
+
+    /// Adds the key's name and the remedy to an error about damaged data, if this is a client's
+    /// key. Returns any other error as it is.
+    #[cold]
+    pub fn name_in(&self, error: StoreError) -> StoreError {
+        if !matches!(error, StoreError::Corrupt(_) | StoreError::Unreadable { .. }) {
+            return error;
+        }
+        let Some(database) = self.database().filter(|it| *it < DATABASES) else { return error };
+        let key = match self.key().split_at_checked(MAX_NAMED_KEY_BYTES) {
+            Some((start, [_, ..])) => format!("{}...", start.escape_ascii()),
+            _ => self.key().escape_ascii().to_string(),
+        };
+        StoreError::DamagedKey { key, database, cause: Box::new(error) }
     }
 }
 
@@ -206,7 +229,7 @@ impl From<RecordError> for StoreError {
     }
 }
 
-/// The header that precedes a record's value.
+/// Everything about a record that is known without reading its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordHeader {
     /// The version of the record.
@@ -215,7 +238,10 @@ pub struct RecordHeader {
     pub expiry_ms: Option<u64>,
     /// The type of its value.
     pub kind: Kind,
-    pub(crate) is_tombstone: bool,
+    /// The length of its value.
+    pub value_bytes: usize,
+    /// Whether the record marks a removal.
+    pub is_tombstone: bool,
 }
 
 impl RecordHeader {
@@ -235,7 +261,19 @@ impl RecordHeader {
         let kind = Kind::ALL.get(usize::from(flags >> KIND_SHIFT));
         let kind = kind.filter(|_| is_tombstone || flags & TOMBSTONE == 0);
         let kind = *kind.ok_or(RecordError::Flags(flags))?;
-        Ok(Self { version, expiry_ms, kind, is_tombstone })
+        Ok(Self { version, expiry_ms, kind, value_bytes: bytes.len(), is_tombstone })
+    }
+
+    /// Encodes the header of a record that is not a tombstone, followed by `value`.
+    pub(crate) fn encode_with(self, value: Bytes) -> Bytes {
+        let Self { version, expiry_ms, kind, .. } = self;
+        Record { version, expiry_ms, kind, value: Some(value) }.encode()
+    }
+
+    /// Whether the header can be changed without the value, with [`crate::Op::PutHeaderOnly`].
+    #[inline]
+    pub const fn is_separable(&self) -> bool {
+        self.value_bytes >= LARGE_VALUE_BYTES
     }
 
     /// Whether the record is neither a tombstone nor expired at `now_ms`.
@@ -252,6 +290,13 @@ impl RecordHeader {
 }
 
 impl Record {
+    /// Applies a header that was written without the value, unless the record is newer.
+    #[must_use]
+    pub fn with_header(self, header: RecordHeader) -> Self {
+        let RecordHeader { version, expiry_ms, kind, .. } = header;
+        if version > self.version { Self { version, expiry_ms, kind, ..self } } else { self }
+    }
+
     /// Encodes the record. The expiry of a tombstone is dropped.
     #[must_use]
     #[inline]

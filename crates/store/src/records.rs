@@ -11,16 +11,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily, Engine, ReadMode, Scan};
+use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
 
-use super::record::RecordHeader;
+use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
 use super::sweep::index_entry;
-use super::{OWNER_EXPIRY_MS, Op, StoreError};
+use super::{OWNER_EXPIRY_MS, OWNER_PAGE, Op, StoreError};
 
-/// Values of at least this size are not rewritten when their header changes. Smaller values are
-/// rewritten, so that reading them takes one lookup. This is part of the store format: it may be
-/// lowered but never raised.
-pub(super) const LARGE_VALUE_BYTES: usize = 256;
+/// The header of a scanned record. An error concerns only that record, and the scan can continue.
+pub type ScannedHeader = Result<RecordHeader, StoreError>;
+
+/// A scanned record whose value has not been read.
+pub(super) struct LazyRecord {
+    record: LazyValue,
+    separate_header: Option<Bytes>,
+}
+
+impl LazyRecord {
+    /// Returns the newest header. During a write to the key, its length may be the previous one.
+    pub(super) fn header(&self) -> ScannedHeader {
+        newest_header(&self.record.summary()?, self.separate_header.as_deref())
+    }
+}
 
 /// A view of the engine that combines records with their separately stored headers.
 pub(crate) struct Records {
@@ -36,52 +47,93 @@ impl Records {
         Self { has_headers: AtomicBool::new(has_headers.is_some()), engine }
     }
 
-    /// Returns the encoded record with its newest header.
+    /// Returns the record with its newest header.
     #[inline]
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.read(key, ReadMode::Blocking)
-    }
-
-    /// Like [`Records::get`], in the given mode.
-    #[inline]
-    pub(super) fn read(&self, key: &[u8], mode: ReadMode) -> Result<Option<Bytes>, StoreError> {
+    pub(super) fn read(&self, key: &[u8], mode: ReadMode) -> Result<Option<Record>, StoreError> {
         let Some(record) = self.engine.read(ColumnFamily::Records, key, mode)? else {
             return Ok(None);
         };
-        if record.len() < LARGE_VALUE_BYTES || !self.has_headers() {
-            return Ok(Some(record));
-        }
-        match self.engine.read(ColumnFamily::Headers, key, mode)? {
-            Some(header) => with_header(record, &header).map(Some),
-            None => Ok(Some(record)),
-        }
+        let header = self.separate_header(key, record.len(), mode)?;
+        decode(record, header.as_deref()).map(Some).inspect_err(|error| self.report(error))
     }
 
-    /// Iterates over record keys and encoded records, with the guarantees of [`Engine::scan`].
-    pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        if !self.has_headers() {
-            return self.engine.scan(ColumnFamily::Records, from, to);
+    /// Returns the newest header of a record, without reading a large value.
+    pub(super) fn header(
+        &self,
+        key: &[u8],
+        mode: ReadMode,
+    ) -> Result<Option<RecordHeader>, StoreError> {
+        let Some(summary) = self.engine.read_summary(ColumnFamily::Records, key, mode)? else {
+            return Ok(None);
+        };
+        let header = self.separate_header(key, summary.n_bytes, mode)?;
+        newest_header(&summary, header.as_deref()).map(Some).inspect_err(|error| self.report(error))
+    }
+
+    #[inline]
+    fn separate_header(
+        &self,
+        key: &[u8],
+        n_record_bytes: usize,
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        if n_record_bytes < LARGE_VALUE_BYTES || !self.has_headers() {
+            return Ok(None);
         }
-        let engine = Arc::clone(&self.engine);
-        let mut headers = self.engine.scan(ColumnFamily::Headers, from, to).peekable();
-        let records = self.engine.scan(ColumnFamily::Records, from, to);
-        Box::new(records.map(move |entry| {
+        self.engine.read(ColumnFamily::Headers, key, mode)
+    }
+
+    /// Counts a record that the engine could read, but that cannot be decoded.
+    #[cold]
+    fn report(&self, error: &StoreError) {
+        self.engine.read_failures().record(error);
+    }
+
+    /// Iterates over the records, with the guarantees of [`Engine::scan`].
+    pub(super) fn scan(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> impl Iterator<Item = Result<(RecordKey, LazyRecord), StoreError>> + Send + use<> {
+        let headers = self.has_headers().then(|| self.engine.scan(ColumnFamily::Headers, from, to));
+        let mut headers = headers.map(Iterator::peekable);
+        self.engine.scan_lazy(ColumnFamily::Records, from, to).map(move |entry| {
             let (key, record) = entry?;
-            let mut last = None;
-            while let Some(header) =
-                headers.next_if(|header| !matches!(header, Ok((at, _)) if *at > key))
+            let mut separate_header = None;
+            while let Some(headers) = &mut headers
+                && let Some(header) = headers.next_if(|it| !matches!(it, Ok((at, _)) if *at > key))
             {
-                last = Some(header?);
+                let (at, header) = header?;
+                separate_header = (at == key).then_some(header);
             }
-            match last {
-                // Read the record again, because the header may belong to a newer value.
-                Some((at, header)) if at == key => match engine.get(ColumnFamily::Records, &key)? {
-                    Some(record) => Ok((key, with_header(record, &header)?)),
-                    None => Ok((key, record)),
-                },
-                _ => Ok((key, record)),
-            }
-        }))
+            let key = RecordKey::from_raw(key)
+                .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
+            Ok((key, LazyRecord { record, separate_header }))
+        })
+    }
+
+    /// Reads the value of a scanned record. Returns the encoded record with its newest header.
+    pub(super) fn load(&self, key: &RecordKey, scanned: LazyRecord) -> Result<Bytes, StoreError> {
+        // Read the current record instead, because the header may belong to a newer value.
+        if let Some(header) = scanned.separate_header
+            && let Some(record) = self.engine.get(ColumnFamily::Records, key.as_bytes())?
+        {
+            return Ok(decode(record, Some(&header))?.encode());
+        }
+        scanned.record.load()
+    }
+
+    /// Like [`RecordKey::name_in`], but for a page it names the key of the collection.
+    #[cold]
+    pub(super) fn name_key(&self, key: &RecordKey, error: StoreError) -> StoreError {
+        if !error.is_damage() {
+            return error;
+        }
+        let owner = key.as_page().and_then(|(range, _)| {
+            let page = RecordKey::page(range, OWNER_PAGE);
+            RecordKey::from_raw(self.read(page.as_bytes(), ReadMode::Blocking).ok()??.value?)
+        });
+        owner.as_ref().unwrap_or(key).name_in(error)
     }
 
     /// Translates operations into engine changes, in order. The caller must hold the commit lock
@@ -90,23 +142,30 @@ impl Records {
         let (mut changes, mut new_headers) = (Vec::new(), HashSet::new());
         for op in ops {
             let key = op.key().as_bytes();
-            let header = op.record().and_then(|record| RecordHeader::decode(record).ok());
-            if let Op::PutHeader(_, _, Some(previous_expiry_ms)) = op {
+            let header = match op {
+                Op::PutHeaderOnly(_, header, _) => Some(*header),
+                _ => op.record().and_then(|record| RecordHeader::decode(record).ok()),
+            };
+            if let Op::PutHeader(.., Some(previous_expiry_ms))
+            | Op::PutHeaderOnly(.., Some(previous_expiry_ms)) = op
+            {
                 changes.push(Change::Remove(
                     ColumnFamily::Expiry,
                     index_entry(*previous_expiry_ms, op.key()).0,
                 ));
             }
-            if let Op::PutHeader(_, record, _) = op
-                && let Some(n_header_bytes) = header.map(RecordHeader::len)
-                && record.len() - n_header_bytes >= LARGE_VALUE_BYTES
-            {
+            let separate_header = match op {
+                Op::PutHeader(..) => header.filter(RecordHeader::is_separable),
+                Op::PutHeaderOnly(..) => header,
+                Op::Put(..) | Op::Remove(_) => None,
+            };
+            if let Some(header) = separate_header {
                 self.has_headers.store(true, Ordering::Release);
                 new_headers.insert(key);
                 changes.push(Change::Put(
                     ColumnFamily::Headers,
                     key.clone(),
-                    record.slice(..n_header_bytes),
+                    header.encode_with(Bytes::new()),
                 ));
             } else {
                 if self.has_headers() && (new_headers.remove(key) || self.may_have_header(key)) {
@@ -140,15 +199,20 @@ impl Records {
     }
 }
 
-/// Replaces the header of an encoded record with `header` if that is newer.
-fn with_header(record: Bytes, header: &[u8]) -> Result<Bytes, StoreError> {
-    let newer = RecordHeader::decode(header)?;
-    match RecordHeader::decode(&record) {
-        Ok(own) if own.version < newer.version => {
-            let value = record.get(own.len()..).unwrap_or_default();
-            Ok([header, value].concat().into())
-        }
-        // The record is newer, or it is corrupt, which the caller detects when decoding it.
-        _ => Ok(record),
-    }
+/// Decodes a record without copying its value. The separate header applies if it is newer.
+#[inline]
+pub(super) fn decode(record: Bytes, separate_header: Option<&[u8]>) -> Result<Record, StoreError> {
+    let record = Record::decode(record)?;
+    Ok(match separate_header {
+        Some(header) => record.with_header(RecordHeader::decode(header)?),
+        None => record,
+    })
+}
+
+/// Like [`decode`], for the header alone.
+fn newest_header(record: &Summary, separate_header: Option<&[u8]>) -> ScannedHeader {
+    let own = RecordHeader::decode(&record.prefix)?;
+    let separate = separate_header.map(RecordHeader::decode).transpose()?;
+    let newest = separate.filter(|it| it.version > own.version).unwrap_or(own);
+    Ok(RecordHeader { value_bytes: record.n_bytes.saturating_sub(own.len()), ..newest })
 }

@@ -5,11 +5,11 @@ use std::fmt;
 use std::iter::{self, Peekable};
 use std::ops::Bound;
 
-use bytes::Bytes;
-use engine::{ColumnFamily, SnapshotScan, StoreError};
+use engine::{ColumnFamily, LazyValue, SnapshotScan, StoreError};
 use ring::{Point, RingRange};
 
-use super::record::{Record, RecordError, RecordHeader, RecordKey};
+use super::record::{Record, RecordKey};
+use super::records::decode;
 
 /// A read-only view of the records that were committed when it was taken.
 ///
@@ -34,13 +34,14 @@ impl Snapshot {
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         let only = Bound::Included(&key.as_bytes()[..]);
         let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
-            .map(|cf| self.0.scan(cf, only, only).peekable());
-        Ok(next_entry(&mut records, &mut headers)?.and_then(|(_, record)| record))
+            .map(|cf| self.0.scan_lazy(cf, only, only).peekable());
+        Ok(next_entry(&mut records, &mut headers, |_| true)?.and_then(|(_, record)| record))
     }
 
     /// Iterates over the records of `range` in point order, including expired ones and tombstones.
     /// Removed keys that have not been compacted away appear without a record, so that the caller
-    /// can bound its work. The caller must stop at the first error.
+    /// can bound its work. So do the pages of collections, which may be garbage and are read with
+    /// [`Snapshot::get`]. The caller must stop at the first error.
     pub fn scan(
         &self,
         range: RingRange,
@@ -49,8 +50,9 @@ impl Snapshot {
         let end = range.last().next().map(Point::to_be_bytes);
         let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
-            .map(|cf| self.0.scan(cf, Bound::Included(&start), to).peekable());
-        iter::from_fn(move || next_entry(&mut records, &mut headers).transpose())
+            .map(|cf| self.0.scan_lazy(cf, Bound::Included(&start), to).peekable());
+        let is_wanted = |key: &RecordKey| key.as_page().is_none();
+        iter::from_fn(move || next_entry(&mut records, &mut headers, is_wanted).transpose())
     }
 }
 
@@ -62,8 +64,9 @@ impl fmt::Debug for Snapshot {
 
 /// Joins the next record with its separately stored header, if it has one.
 fn next_entry(
-    records: &mut Peekable<SnapshotScan>,
-    headers: &mut Peekable<SnapshotScan>,
+    records: &mut Peekable<SnapshotScan<LazyValue>>,
+    headers: &mut Peekable<SnapshotScan<LazyValue>>,
+    is_wanted: impl Fn(&RecordKey) -> bool,
 ) -> Result<Option<Entry>, StoreError> {
     let order = match (records.peek(), headers.peek()) {
         (Some(Ok((record_key, _))), Some(Ok((header_key, _)))) => record_key.cmp(header_key),
@@ -79,18 +82,9 @@ fn next_entry(
     };
     let key = RecordKey::from_raw(key)
         .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
-    let record = record.map(|record| decode(record, header.as_deref())).transpose();
-    let record = record.map_err(|error| StoreError::Corrupt(format!("{key:?}: {error}")))?;
+    let record = record
+        .filter(|_| is_wanted(&key))
+        .map(|record| decode(record.load()?, header.map(LazyValue::load).transpose()?.as_deref()));
+    let record = record.transpose().map_err(|error| key.name_in(error))?;
     Ok(Some((key, record)))
-}
-
-/// Decodes a record without copying its value. The separate header applies if it is newer.
-fn decode(record: Bytes, header: Option<&[u8]>) -> Result<Record, RecordError> {
-    let record = Record::decode(record)?;
-    Ok(match header.map(RecordHeader::decode).transpose()? {
-        Some(RecordHeader { version, expiry_ms, kind, .. }) if version > record.version => {
-            Record { version, expiry_ms, kind, ..record }
-        }
-        _ => record,
-    })
 }

@@ -12,14 +12,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ColumnFamily};
 use tokio::time::Instant;
 
-use super::record::RecordHeader;
-use super::{OWNER_EXPIRY_MS, RecordKey, Store, StoreError};
+use super::{OWNER_EXPIRY_MS, ReadMode, RecordKey, Store, StoreError};
 
 /// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
 /// Limits on the entries checked and the time spent per pruning commit. Other writers are blocked
-/// meanwhile, and checking an entry loads its record, which may be large.
+/// meanwhile, and checking an entry may wait for the disk.
 const MAX_PRUNED_ENTRIES: usize = 256;
 const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
 /// Fewer stale entries are not worth a pass over the index.
@@ -159,19 +158,15 @@ impl Sweeper {
 
     /// Whether an index entry still matches its record's expiry.
     fn is_current(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
-        let record = match self.store.records.get(key.as_bytes()) {
-            Ok(Some(record)) => record,
-            Ok(None) => return Ok(false),
-            // Keep the entry of an unreadable record, and continue with the following ones.
-            Err(error) if !error.is_fatal() => return Ok(true),
-            Err(error) => return Err(error),
-        };
-        match RecordHeader::decode(&record) {
-            Ok(header) => Ok(header.expiry_ms == Some(expiry_ms)),
-            Err(error) => {
+        match self.store.records.header(key.as_bytes(), ReadMode::Blocking) {
+            Ok(header) => Ok(header.is_some_and(|header| header.expiry_ms == Some(expiry_ms))),
+            Err(error @ StoreError::Corrupt(_)) => {
                 tracing::warn!(?key, %error, "cannot expire a corrupt record");
                 Ok(false)
             }
+            // Keep the entry of an unreadable record, and continue with the following ones.
+            Err(error) if !error.is_fatal() => Ok(true),
+            Err(error) => Err(error),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod clock;
 mod crash;
+mod damage;
 mod headers;
 mod legacy_formats;
 mod model;

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ring::RingRange;
 
 use super::commit_queue::SealedBatch;
 use super::record::key_range;
-use super::{BatchNo, BlockingLimit, Op, ReadMode, Record, RecordKey, Store, StoreError, decode};
+use super::{
+    BatchNo, BlockingLimit, Op, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Store,
+    StoreError, Written,
+};
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
 ///
@@ -30,8 +32,8 @@ struct Pending {
     batch: BatchNo,
     /// Index of the operation in its batch.
     index: usize,
-    /// The encoded record, or `None` for a removal.
-    record: Option<Bytes>,
+    /// A header is on its own only if its value has been committed.
+    written: Written,
 }
 
 impl Writer {
@@ -64,37 +66,50 @@ impl Writer {
         let Some(pending) = self.overlay.get(key) else {
             return Ok((self.store.read(key, mode)?, 0));
         };
-        let record = pending.record.clone().map(|record| decode(key, record)).transpose()?;
+        let record = pending.written.clone().into_record(|| self.store.read(key, mode))?;
         Ok((record, pending.batch))
+    }
+
+    /// Like [`Writer::read`], but does not read a large value.
+    pub fn header(
+        &mut self,
+        key: &RecordKey,
+        mode: ReadMode,
+    ) -> Result<(Option<RecordHeader>, BatchNo), StoreError> {
+        self.forget_released();
+        Ok(match self.overlay.get(key) {
+            Some(pending) => (pending.written.header()?, pending.batch),
+            None => (self.store.header(key, mode)?, 0),
+        })
     }
 
     /// Adds an operation to the open batch.
     #[inline]
-    pub fn write(&mut self, op: Op) {
+    pub fn write(&mut self, mut op: Op) {
+        let earlier = self.overlay.get_mut(op.key());
+        if let Some(Pending { written: Written::Record(record), .. }) = earlier.as_deref() {
+            op = op.with_value_of(Some(record));
+        }
         self.n_pending_bytes += op.n_bytes();
-        let next = Pending {
-            batch: self.open_batch_no,
-            index: self.ops.len(),
-            record: op.record().cloned(),
-        };
-        let earlier =
-            self.overlay.get_mut(op.key()).filter(|earlier| earlier.batch == self.open_batch_no);
+        let next =
+            Pending { batch: self.open_batch_no, index: self.ops.len(), written: op.written() };
+        let earlier = earlier.filter(|earlier| earlier.batch == self.open_batch_no);
         let earlier = earlier.and_then(|earlier| Some((self.ops.get_mut(earlier.index)?, earlier)));
         if let Some((earlier_op, earlier)) = earlier {
             self.n_pending_bytes -= earlier_op.n_bytes();
             *earlier_op = earlier_op.followed_by(op);
-            earlier.record = next.record;
+            earlier.written = next.written;
         } else {
             self.overlay.insert(op.key().clone(), next);
             self.ops.push(op);
         }
     }
 
-    /// Iterates over the records of `range` after the key `after` in point order, taking unreleased
+    /// Iterates over the headers of `range` after the key `after` in point order, taking unreleased
     /// writes and removals into account.
     pub fn scan_from(&mut self, range: RingRange, after: Option<&RecordKey>) -> WriterScan<'_> {
         self.forget_released();
-        let committed: CommittedScan = Box::new(self.store.scan(range, after));
+        let committed: CommittedScan = Box::new(self.store.scan_headers(range, after));
         let pending = key_range(range, after).map(|range| self.overlay.range(range));
         let pending = pending.unwrap_or_default().peekable();
         WriterScan { committed: committed.peekable(), pending, depends_on: 0 }
@@ -159,7 +174,8 @@ impl Writer {
     }
 }
 
-type CommittedScan = Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>;
+type CommittedScan =
+    Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + Send>;
 
 /// The iterator of [`Writer::scan_from`], which merges committed records with pending writes.
 pub struct WriterScan<'a> {
@@ -176,23 +192,22 @@ impl WriterScan<'_> {
 }
 
 impl Iterator for WriterScan<'_> {
-    type Item = Result<(RecordKey, Bytes), StoreError>;
+    type Item = Result<(RecordKey, ScannedHeader), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         next_overlaid(&mut self.committed, &mut self.pending, |pending| {
             self.depends_on = self.depends_on.max(pending.batch);
-            pending.record.clone()
+            pending.written.clone()
         })
     }
 }
 
-/// Returns the next entry of a scan in which `writes` override `records`. `record_of` returns the
-/// encoded record of a write, or `None` for a removal.
+/// Returns the next entry of a scan in which `writes` override `records`.
 pub fn next_overlaid<W>(
-    records: &mut Peekable<impl Iterator<Item = Result<(RecordKey, Bytes), StoreError>>>,
+    records: &mut Peekable<impl Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>>>,
     writes: &mut Peekable<btree_map::Range<'_, RecordKey, W>>,
-    mut record_of: impl FnMut(&W) -> Option<Bytes>,
-) -> Option<Result<(RecordKey, Bytes), StoreError>> {
+    mut effect_of: impl FnMut(&W) -> Written,
+) -> Option<Result<(RecordKey, ScannedHeader), StoreError>> {
     loop {
         let Some((written_key, _)) = writes.peek() else { return records.next() };
         match records.peek() {
@@ -204,8 +219,8 @@ pub fn next_overlaid<W>(
             Some(Ok(_)) | None => {}
         }
         let (key, write) = writes.next()?;
-        if let Some(record) = record_of(write) {
-            return Some(Ok((key.clone(), record)));
+        if let Some(header) = effect_of(write).header().transpose() {
+            return Some(Ok((key.clone(), header.map_err(StoreError::from))));
         }
     }
 }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Stored;
@@ -26,8 +25,8 @@ pub(super) const MAX_STEPS_WITHOUT_DELAY: u64 = 16;
 /// That delay ends early once there has been one write for this many records.
 const RECORDS_PER_WRITE: u64 = 4;
 
-/// Looks up the collection at a key. Returns `None` unless it still has its pages in that range.
-pub(super) type Describe<'a> = &'a dyn Fn(&RecordKey, PageRange) -> Option<CollectionSize>;
+/// Looks up the collection that has its pages in a range, and its key.
+pub(super) type Describe<'a> = &'a dyn Fn(PageRange) -> Option<(RecordKey, CollectionSize)>;
 
 /// What a scan has found.
 #[derive(Debug, Default)]
@@ -36,8 +35,8 @@ pub(super) struct Contents {
     n_records: u64,
     /// The largest keys, largest first.
     large_keys: Vec<(Point, LargeKey)>,
-    /// The collection whose pages are being scanned, with its key and the bytes so far.
-    collection: Option<(PageRange, RecordKey, u64)>,
+    /// The collection whose pages are being scanned, with the bytes so far.
+    collection: Option<(PageRange, u64)>,
 }
 
 impl Contents {
@@ -53,25 +52,25 @@ impl Contents {
         &mut self,
         range: PageRange,
         number: u64,
-        page: Bytes,
+        n_bytes: u64,
         describe: Describe<'_>,
     ) {
         self.n_records += 1;
-        self.tally.add_bytes(page.len() as u64);
+        self.tally.add_bytes(n_bytes);
         if number == OWNER_PAGE {
             self.end_collection(describe);
-            self.collection = RecordKey::from_raw(page).map(|key| (range, key, 0));
+            self.collection = Some((range, 0));
         } else if let Some((.., bytes)) = self.collection.as_mut().filter(|it| it.0 == range) {
-            *bytes += page.len() as u64;
+            *bytes += n_bytes;
         }
     }
 
     /// Must be called after the last page.
     pub(super) fn end_collection(&mut self, describe: Describe<'_>) {
-        if let Some((range, key, bytes)) = self.collection.take()
+        if let Some((range, bytes)) = self.collection.take()
             && bytes >= MIN_LARGE_KEY_BYTES
+            && let Some((key, collection)) = describe(range)
             && let Some(database) = key.database().filter(|database| *database < DATABASES)
-            && let Some(collection) = describe(&key, range)
         {
             self.add_if_large(&key, database, bytes, Some(collection));
         }

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use ring::{HashTags, KeyHash, Point, RingRange};
 use shard_api::{KeyName, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
-use store::{Durability, Kind, Op, RecordKey, StoreConfig};
+use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig};
 
 use super::*;
 

@@ -56,15 +56,15 @@ impl Executor {
         // At time 0, no record counts as expired.
         let mut transaction = self.transaction(0);
         for (key, expiry_ms) in ttls {
-            match transaction.load(&key) {
-                Ok(Some(entry)) if entry.expiry_ms == Some(expiry_ms) => {
-                    transaction.set_expiry(&key, &entry, Some(expiry_ms.wrapping_add(step_ms)));
+            let corrected = transaction.load_header(&key).and_then(|header| match header {
+                Some(header) if header.expiry_ms == Some(expiry_ms) => {
+                    transaction.set_expiry(&key, header, Some(expiry_ms.wrapping_add(step_ms)))
                 }
-                Ok(_) => {}
-                Err(error) => {
-                    let error = error.or_fatal();
-                    tracing::error!(%error, "cannot correct a TTL after a clock step");
-                }
+                _ => Ok(()),
+            });
+            if let Err(error) = corrected {
+                let error = error.or_fatal();
+                tracing::error!(%error, "cannot correct a TTL after a clock step");
             }
         }
     }

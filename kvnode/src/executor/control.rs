@@ -124,7 +124,7 @@ impl Executor {
             return;
         }
         // Loading an expired record removes it.
-        if let Err(error) = self.transaction(now_ms).load(key) {
+        if let Err(error) = self.transaction(now_ms).load_header(key) {
             let error = error.or_fatal();
             tracing::debug!(%error, "cannot read a record to check its expiry");
         }

@@ -13,7 +13,7 @@ use shard_api::router_protocol::RangeRefusal;
 use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
 use shell::clock::since_boot;
-use store::BatchNo;
+use store::{BatchNo, ReadMode};
 
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, ExecutorLimits, NotRun, RangeTable};
@@ -105,7 +105,9 @@ impl Executor {
             return;
         }
         let writer = &mut self.data.writer;
-        for waiter in waiters.take_wakeups(|key| !matches!(writer.get(key), Ok((None, _)))) {
+        let wakeups = waiters
+            .take_wakeups(|key| !matches!(writer.header(key, ReadMode::Blocking), Ok((None, _))));
+        for waiter in wakeups {
             self.data.broker.send(waiter.feed, writer.last_batch(), &Event::Wake(waiter.number));
         }
     }

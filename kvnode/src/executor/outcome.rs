@@ -10,9 +10,9 @@ use resp::commands::Id;
 use resp::redis::Reply;
 use ring::RingRange;
 use shard_api::router_protocol::RangeRefusal;
-use store::{BatchNo, RecordKey};
+use store::BatchNo;
 
-use super::CaptureQueue;
+use super::{CaptureQueue, RecordRead};
 
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by a handoff; the \
     command was not applied";
@@ -80,7 +80,7 @@ pub(super) enum NotRun {
     /// The uncommitted writes exceed their limit.
     Backlog,
     /// These records are not in memory.
-    Cold(Vec<RecordKey>),
+    Cold(Vec<RecordRead>),
     /// A snapshot is being taken, until this deadline at the latest.
     Barrier(Duration),
     /// The lease is unconfirmed, so another replica may be the leader.

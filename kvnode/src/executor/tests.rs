@@ -8,6 +8,7 @@ mod control;
 mod exec;
 mod expiry;
 mod handoff;
+mod large_values;
 mod pages;
 mod range;
 mod rename;

@@ -7,6 +7,7 @@
 //! Either can therefore be abandoned at a record that is not in memory, and run again later.
 
 pub(super) mod missing_keys;
+pub(super) mod reads;
 mod time_limit;
 
 use std::collections::BTreeMap;
@@ -21,12 +22,12 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind};
 use resp::redis::Reply;
-use ring::{DatabaseSet, RangeSet, RingRange};
+use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, ReadMode, Record, RecordHeader,
-    RecordKey, StoreError, Writer, key_range, next_overlaid,
+    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordHeader, RecordKey,
+    StoreError, Writer,
 };
 
 use super::clock_step::ProvisionalTtls;
@@ -35,17 +36,13 @@ use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
 use missing_keys::MissingKeys;
+use reads::RecordRead;
 use time_limit::TimeLimit;
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
 /// Bytes charged per lookup towards the next time check, in addition to the value.
 const LOOKUP_BYTES: usize = 256;
-/// After this many lookups, a command is too expensive to run again, so it waits for the disk.
-pub(super) const MAX_REPEATED_LOOKUPS: usize = 4_096;
-
-/// A key and its encoded record.
-type Scanned = Result<(RecordKey, Bytes), StoreError>;
 
 /// A handoff's subscription to all writes in its ranges.
 #[derive(Debug)]
@@ -87,8 +84,9 @@ pub(super) struct Transaction<'a> {
     staged: Option<Staged>,
     on_cold: OnCold,
     n_lookups: usize,
+    n_loaded_bytes: usize,
     /// The records that were needed but not in memory. If there are any, nothing is written.
-    cold_keys: Vec<RecordKey>,
+    cold_reads: Vec<RecordRead>,
     /// Restored if the transaction is abandoned, so that its lookups count only once.
     lookups_before: Lookups,
 }
@@ -132,7 +130,8 @@ impl<'a> Transaction<'a> {
             staged: None,
             on_cold,
             n_lookups: 0,
-            cold_keys: Vec::new(),
+            n_loaded_bytes: 0,
+            cold_reads: Vec::new(),
         }
     }
 
@@ -172,7 +171,12 @@ impl<'a> Transaction<'a> {
         let work = Work::default();
         let mut ctx =
             Context { command, key, keys, keyspace: self, max_value_bytes, max_reply_bytes, work };
-        commands::run(spec.id, &mut ctx)
+        let result = commands::run(spec.id, &mut ctx);
+        match result {
+            // The store cannot name the key for every kind of damage to a collection.
+            Err(CommandError::Store(error)) if keys.len() == 1 => Err(key.name_in(error).into()),
+            _ => result,
+        }
     }
 
     /// Whether a key has changed since WATCH returned `version`. Call this before the first write.
@@ -194,8 +198,8 @@ impl<'a> Transaction<'a> {
         self.on_cold = OnCold::Wait;
     }
 
-    pub(super) fn cold_keys(&self) -> &[RecordKey] {
-        &self.cold_keys
+    pub(super) fn cold_reads(&self) -> &[RecordRead] {
+        &self.cold_reads
     }
 
     /// Forgets the staged writes and the counted lookups so far.
@@ -209,9 +213,9 @@ impl<'a> Transaction<'a> {
 
     /// Rolls back, and returns the records that were not in memory.
     #[cold]
-    pub(super) fn abandon(&mut self) -> Vec<RecordKey> {
+    pub(super) fn abandon(&mut self) -> Vec<RecordRead> {
         self.roll_back();
-        std::mem::take(&mut self.cold_keys)
+        std::mem::take(&mut self.cold_reads)
     }
 
     /// Drops all writes from now on, until the transaction ends.
@@ -258,69 +262,10 @@ impl<'a> Transaction<'a> {
         self.data.writer.store().is_disk_full()
     }
 
-    /// Loads the live record of a key, without checking the time limit.
-    ///
-    /// An expired record is removed, so that it cannot reappear after a client has seen it expire:
-    /// the clock may step back, and the clock of the range's next owner may be behind.
-    pub(super) fn load(&mut self, key: &RecordKey) -> Result<Option<Entry>, StoreError> {
-        let Some(Record { version, expiry_ms, kind, value: Some(value) }) = self.record(key)?
-        else {
-            return Ok(None);
-        };
-        if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms) {
-            self.data.stats.lookups.expired += 1;
-            self.remove(key);
-            return Ok(None);
-        }
-        Ok(Some(Entry { kind, value, expiry_ms, version }))
-    }
-
-    /// Iterates over the encoded records of `range` that follow `after`, including staged ones. A
-    /// scan waits for the disk, so the transaction is not abandoned afterwards.
-    pub(super) fn scan<'scan>(
-        &'scan mut self,
-        range: RingRange,
-        after: Option<&RecordKey>,
-    ) -> Result<impl Iterator<Item = Scanned> + use<'scan>, StoreError> {
-        if self.on_cold == OnCold::Fail {
-            return Err(StoreError::WouldBlock);
-        }
-        self.wait_for_disk();
-        let staged = self.staged.as_ref().zip(key_range(range, after));
-        let staged = staged.map(|(staged, bounds)| staged.writes.range(bounds));
-        let mut staged = staged.unwrap_or_default().peekable();
-        let (mut applied, depends_on) =
-            (self.data.writer.scan_from(range, after), &mut self.depends_on);
-        let applied = std::iter::from_fn(move || {
-            let entry = applied.next();
-            *depends_on = applied.depends_on().max(*depends_on);
-            entry
-        });
-        let mut applied = applied.peekable();
-        Ok(std::iter::from_fn(move || {
-            next_overlaid(&mut applied, &mut staged, |(_, op)| op.record().cloned())
-        }))
-    }
-
-    /// Reads the newest record, which may be expired or a tombstone.
-    fn record(&mut self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
-        if let Some((_, op)) = self.staged.as_ref().and_then(|staged| staged.writes.get(key)) {
-            return Ok(op.record().cloned().map(Record::decode).transpose()?);
-        }
-        self.n_lookups += 1;
-        let mode = match (self.on_cold, self.n_lookups <= MAX_REPEATED_LOOKUPS) {
-            (OnCold::Abandon | OnCold::Fail, true) => ReadMode::NonBlocking,
-            (OnCold::Fail, false) => return Err(StoreError::WouldBlock),
-            (OnCold::Abandon, false) | (OnCold::Wait, _) => ReadMode::Blocking,
-        };
-        let found = self.data.writer.read(key, mode);
-        if let Err(StoreError::WouldBlock) = found {
-            self.cold_keys.push(key.clone());
-            self.discard_writes();
-        }
-        let (record, batch) = found?;
-        self.depends_on = self.depends_on.max(batch);
-        Ok(record)
+    /// Counts a lookup of a client's key.
+    fn count_hit(&mut self, is_hit: bool) {
+        let Lookups { hits, misses, .. } = &mut self.data.stats.lookups;
+        *(if is_hit { hits } else { misses }) += u64::from(self.counts_hits);
     }
 
     /// Checks the time limit, if enough has been loaded since the last check.
@@ -346,12 +291,22 @@ impl<'a> Transaction<'a> {
         let value = value.map(|value| value.bytes);
         let record = Record { version, expiry_ms, kind, value }.encode();
         self.stage_or_apply(version, op(key.clone(), record));
+        self.track_ttl(key, expiry_ms);
+        version
+    }
+
+    /// Remembers a relative TTL, in case the wall clock turns out to have stepped.
+    #[inline]
+    fn track_ttl(&mut self, key: &RecordKey, expiry_ms: Option<u64>) {
         if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl)
             && expiry_ms != OWNER_EXPIRY_MS
         {
             self.data.provisional_ttls.record(key, expiry_ms, &self.data.clock);
         }
-        version
+    }
+
+    fn is_captured(&self, key: &RecordKey) -> bool {
+        self.captures.iter().any(|capture| capture.ranges.contains(key.point()))
     }
 
     fn stage_or_apply(&mut self, version: Version, mut op: Op) {
@@ -383,7 +338,9 @@ impl<'a> Transaction<'a> {
         // Only a captured removal leaves a tombstone.
         let is_tombstone =
             |record: &Bytes| RecordHeader::decode(record).is_ok_and(|it| !it.is_live(0));
-        if op.record().is_none_or(|record| !self.captures.is_empty() && is_tombstone(record)) {
+        if matches!(op, Op::Remove(_))
+            || !self.captures.is_empty() && op.record().is_some_and(is_tombstone)
+        {
             self.data.missing.removed(key.point());
         }
         self.data.waiters.on_write(key);
@@ -400,10 +357,16 @@ fn is_marker(key: &RecordKey) -> bool {
 impl Keyspace for Transaction<'_> {
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
         let entry = self.load(key)?;
-        let Lookups { hits, misses, .. } = &mut self.data.stats.lookups;
-        *(if entry.is_some() { hits } else { misses }) += u64::from(self.counts_hits);
+        self.count_hit(entry.is_some());
         self.charge_lookup(entry.as_ref().map(|entry| &entry.value))?;
         Ok(entry)
+    }
+
+    fn header(&mut self, key: &RecordKey) -> Result<Option<RecordHeader>, CommandError> {
+        let header = self.load_header(key)?;
+        self.count_hit(header.is_some());
+        self.charge_lookup(None)?;
+        Ok(header)
     }
 
     fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError> {
@@ -434,8 +397,8 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {
-        Ok(match self.get(key)? {
-            Some(entry) => i64::try_from(entry.version).unwrap_or(i64::MAX),
+        Ok(match self.header(key)? {
+            Some(header) => i64::try_from(header.version).unwrap_or(i64::MAX),
             None => self.data.missing.token(key.point()),
         })
     }
@@ -444,19 +407,28 @@ impl Keyspace for Transaction<'_> {
         self.write(key, Some(value), expiry_ms, Op::Put)
     }
 
-    fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>) {
-        debug_assert!(
-            self.record(key).map_or(true, |it| it.is_some_and(|it| it.version == entry.version)),
-            "a stale entry would overwrite a newer value"
-        );
-        let value = Some(Value { kind: entry.kind, bytes: entry.value.clone() });
-        let former_ms = entry.expiry_ms;
-        self.write(key, value, expiry_ms, |key, record| Op::PutHeader(key, record, former_ms));
+    fn set_expiry(
+        &mut self,
+        key: &RecordKey,
+        header: RecordHeader,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), StoreError> {
+        let former_ms = header.expiry_ms;
+        // A handoff sends whole records.
+        if header.is_separable() && !self.is_captured(key) {
+            let version = self.data.clock.next_version();
+            let header = RecordHeader { version, expiry_ms, ..header };
+            self.stage_or_apply(version, Op::PutHeaderOnly(key.clone(), header, former_ms));
+            self.track_ttl(key, expiry_ms);
+        } else if let Some(Record { kind, value: Some(bytes), .. }) = self.record(key)? {
+            let value = Some(Value { kind, bytes });
+            self.write(key, value, expiry_ms, |key, record| Op::PutHeader(key, record, former_ms));
+        }
+        Ok(())
     }
 
     fn remove(&mut self, key: &RecordKey) {
-        let is_captured = self.captures.iter().any(|capture| capture.ranges.contains(key.point()));
-        if is_captured && !planted::is(Bug::DelNotTransferred) {
+        if self.is_captured(key) && !planted::is(Bug::DelNotTransferred) {
             // Write a tombstone, so that the handoff sends the removal to its target.
             self.write(key, None, None, Op::Put);
         } else {

@@ -1,15 +1,16 @@
 //! Shell. Reads the records of waiting commands on other threads, so that the data thread does not
 //! wait for the disk (ADR 34). This only fills caches: the commands then run as usual.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use futures_util::future::join_all;
 use resp::Command;
 use tokio::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::data_thread::DataThread;
-use crate::executor::Rehearsal;
+use super::readers::ReadBudget;
+use crate::executor::{MAX_COLD_READS, Rehearsal};
 
 /// Maximum number of times that one command is rehearsed. Each round reaches one level deeper into
 /// a collection, or one call further into a script.
@@ -25,7 +26,7 @@ pub(super) fn start(
     command: &Command,
 ) -> Option<PrefetchTask> {
     let rehearsal = thread.executor.borrow_mut().rehearse(database, command);
-    (!rehearsal.cold_keys.is_empty()).then(|| spawn(thread, database, command, rehearsal))
+    (!rehearsal.cold_reads.is_empty()).then(|| spawn(thread, database, command, rehearsal))
 }
 
 /// Like [`start`], for a command that has just been abandoned at a cold record.
@@ -34,11 +35,11 @@ pub(super) fn start_after_miss(
     database: u8,
     command: &Command,
 ) -> PrefetchTask {
-    let mut cold_keys = Vec::new();
-    if thread.executor.borrow().list_records(database, command, &mut cold_keys)
-        && cold_keys.len() == 1
+    let mut cold_reads = Vec::new();
+    if thread.executor.borrow().list_records(database, command, &mut cold_reads)
+        && cold_reads.len() == 1
     {
-        return spawn(thread, database, command, Rehearsal { cold_keys, may_need_more: false });
+        return spawn(thread, database, command, Rehearsal { cold_reads, may_need_more: false });
     }
     start(thread, database, command).unwrap_or_else(|| PrefetchTask::new(spawn_local(async {})))
 }
@@ -52,17 +53,20 @@ fn spawn(
     thread.metrics.cold_commands.inc();
     let (thread, command, mut rehearsal) = (Rc::clone(thread), command.clone(), first);
     PrefetchTask::new(spawn_local(async move {
+        let budget = ReadBudget::default();
+        let mut requested = BTreeSet::new();
         for round in 1..=MAX_ROUNDS {
-            join_all(rehearsal.cold_keys.iter().map(|key| thread.readers.read(key.clone()))).await;
-            if !rehearsal.may_need_more || round == MAX_ROUNDS {
+            let mut reads = rehearsal.cold_reads;
+            // A record comes up again if it was evicted, cannot be cached, or cannot be read.
+            reads.retain(|read| requested.len() < MAX_COLD_READS && requested.insert(read.clone()));
+            if reads.is_empty() {
                 return;
             }
-            let next = thread.executor.borrow_mut().rehearse(database, &command);
-            // The same keys come up again if they cannot be cached, or cannot be read.
-            if next.cold_keys.is_empty() || next.cold_keys == rehearsal.cold_keys {
+            thread.readers.read(&reads, &budget).await;
+            if !rehearsal.may_need_more || round == MAX_ROUNDS || budget.is_spent() {
                 return;
             }
-            rehearsal = next;
+            rehearsal = thread.executor.borrow_mut().rehearse(database, &command);
         }
     }))
 }

@@ -1,12 +1,40 @@
 //! Shell. The threads that read a shard's records from disk into its caches.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use store::{ReadMode, RecordKey, Store};
+use futures_util::{StreamExt as _, stream};
+use store::{ReadMode, Store};
 use tokio::sync::Semaphore;
+
+use crate::executor::{Extent, RecordRead};
 
 /// Maximum number of threads that read for a shard at once.
 pub(super) const MAX_READERS: u32 = 64;
+/// One command leaves half of the readers to others.
+const MAX_READERS_PER_COMMAND: usize = MAX_READERS as usize / 2;
+/// Maximum number of records that a thread reads before other commands get their turn.
+const MAX_READS_PER_TURN: usize = 32;
+/// No further value is read for a command once this many bytes have been. The page cache of the
+/// smallest recommended shard would evict more before the command runs.
+pub(super) const MAX_PREFETCH_BYTES: usize = 32 << 20;
+/// A value of up to this size is never a blob, so it arrives with its header.
+const MAX_INLINE_BYTES: usize = 2 << 10;
+
+/// Counts the bytes of values that have been read for one command. Clones share the count.
+#[derive(Clone, Default)]
+pub(super) struct ReadBudget(Arc<AtomicUsize>);
+
+impl ReadBudget {
+    pub(super) fn is_spent(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= MAX_PREFETCH_BYTES
+    }
+
+    /// Returns whether a value of this size may still be read.
+    fn spend(&self, n_bytes: usize) -> bool {
+        self.0.fetch_add(n_bytes, Ordering::Relaxed) < MAX_PREFETCH_BYTES
+    }
+}
 
 /// Limits the reads of a shard.
 pub(super) struct Readers {
@@ -26,30 +54,56 @@ impl Readers {
 
     /// Has the kernel read the records in the background, unless all readers are busy. This takes
     /// one thread for all of them, but nobody learns when they have arrived.
-    pub(super) fn hint(&self, mut keys: Vec<RecordKey>) {
+    pub(super) fn hint(&self, mut reads: Vec<RecordRead>) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
         let store = self.store.clone();
         tokio::task::spawn_blocking(move || {
-            let is_cold = |key: &RecordKey| store.read(key, ReadMode::Hint).is_err();
-            keys.retain(is_cold);
+            let is_cold = |read: &RecordRead| !try_read(&store, read, ReadMode::Hint);
+            reads.retain(is_cold);
             // A record that has arrived by then may refer to a blob.
-            if let Some(last) = keys.pop() {
-                let _ = store.read(&last, ReadMode::Prefetch);
-                keys.retain(is_cold);
+            if let Some(last) = reads.pop() {
+                try_read(&store, &last, ReadMode::Prefetch);
+                reads.retain(is_cold);
             }
             drop((store, permit));
         });
     }
 
-    /// Waits until a record is in memory. If it cannot be read, its command will report that.
-    pub(super) async fn read(&self, key: RecordKey) {
+    /// Waits until the records are in memory, as far as the budget allows. If one cannot be read,
+    /// its command will report that.
+    pub(super) async fn read(&self, reads: &[RecordRead], budget: &ReadBudget) {
+        let n_each = reads.len().div_ceil(MAX_READERS_PER_COMMAND).clamp(1, MAX_READS_PER_TURN);
+        let take_turn = |reads: &[RecordRead]| self.take_turn(reads.to_vec(), budget.clone());
+        let turns = stream::iter(reads.chunks(n_each));
+        turns.for_each_concurrent(MAX_READERS_PER_COMMAND, take_turn).await;
+    }
+
+    async fn take_turn(&self, reads: Vec<RecordRead>, budget: ReadBudget) {
         let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
         let store = self.store.clone();
         // The permit comes back here, so that the next read finds the thread idle and reuses it.
         let _permit = shell::blocking::run(move || {
-            let _ = store.read(&key, ReadMode::Prefetch);
+            reads.iter().for_each(|read| prefetch(&store, read, &budget));
             permit
         })
         .await;
+    }
+}
+
+fn prefetch(store: &Store, read: &RecordRead, budget: &ReadBudget) {
+    if let Ok(Some(header)) = store.header(&read.key, ReadMode::Prefetch)
+        && read.extent == Extent::Whole
+        && budget.spend(header.value_bytes)
+        && header.value_bytes > MAX_INLINE_BYTES
+    {
+        try_read(store, read, ReadMode::Prefetch);
+    }
+}
+
+/// Makes a read only for its effect on the caches. Returns whether it has succeeded.
+fn try_read(store: &Store, read: &RecordRead, mode: ReadMode) -> bool {
+    match read.extent {
+        Extent::Header => store.header(&read.key, mode).is_ok(),
+        Extent::Whole => store.read(&read.key, mode).is_ok(),
     }
 }

@@ -16,7 +16,7 @@ impl RecentKeys {
     }
 
     /// Records a request for these keys, and returns whether all of them were already recent.
-    pub(super) fn touch(&mut self, keys: &[RecordKey]) -> bool {
+    pub(super) fn touch<'a>(&mut self, keys: impl IntoIterator<Item = &'a RecordKey>) -> bool {
         let mut are_recent = true;
         for key in keys {
             // The low bits of a point differ even between keys with the same hash tag.

@@ -67,8 +67,9 @@ pub(crate) fn read_page(
         if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
             continue;
         }
-        let database =
-            key.database().ok_or_else(|| corrupt(&key, "the key does not match its point"))?;
+        let database = key
+            .database()
+            .ok_or_else(|| StoreError::Corrupt(format!("{key:?} has the wrong point")))?;
         // Several keys share a point only if their hashes collide. Their elements count together.
         let n_skipped = query.offset.filter(|_| point == Some(from)).unwrap_or(0);
         let record = Live { key, database: database.into(), expiry_ms, kind, value };
@@ -161,8 +162,7 @@ impl Page<'_> {
     fn put_tree(&mut self, record: &Live, n_skipped: u64) -> Result<bool, StoreError> {
         let Live { ref key, database, expiry_ms, kind, ref value } = *record;
         let damaged = |error| match error {
-            CommandError::Store(StoreError::Corrupt(detail)) => corrupt(key, &detail),
-            CommandError::Store(error) => error,
+            CommandError::Store(error) => key.name_in(error),
             other => corrupt(key, &other.to_string()),
         };
         let elements = Elements::new(key, kind, value).map_err(damaged)?;
@@ -195,7 +195,7 @@ impl Page<'_> {
 }
 
 fn corrupt(key: &RecordKey, detail: &str) -> StoreError {
-    StoreError::Corrupt(format!("{key:?}: {detail}"))
+    key.name_in(StoreError::Corrupt(detail.to_owned()))
 }
 
 #[cfg(test)]

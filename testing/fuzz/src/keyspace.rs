@@ -9,7 +9,7 @@ use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
 use ring::DatabaseSet;
-use store::{Kind, RecordKey};
+use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use crate::rdb_input::with_checksum;
 
@@ -92,6 +92,10 @@ impl Keyspace for Records {
         Ok(self.entries.get(key).cloned())
     }
 
+    fn header(&mut self, key: &RecordKey) -> Result<Option<RecordHeader>, CommandError> {
+        Ok(self.entries.get(key).map(Entry::header))
+    }
+
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {
         Ok(self.get(key)?.map_or(0, |entry| entry.version.cast_signed()))
     }
@@ -102,8 +106,15 @@ impl Keyspace for Records {
         version
     }
 
-    fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>) {
-        self.put(key, Value { kind: entry.kind, bytes: entry.value.clone() }, expiry_ms);
+    fn set_expiry(
+        &mut self,
+        key: &RecordKey,
+        header: RecordHeader,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), StoreError> {
+        let bytes = self.entries[key].value.clone();
+        self.put(key, Value { kind: header.kind, bytes }, expiry_ms);
+        Ok(())
     }
 
     fn remove(&mut self, key: &RecordKey) {

@@ -83,7 +83,7 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
         Progress::Staging { .. } => return Err(GAP.into()),
     };
     // Without support for collections, saving fails below, before a hidden record is written.
-    if !replaces && ctx.keyspace.supports_collections() && ctx.entry()?.is_some() {
+    if !replaces && ctx.keyspace.supports_collections() && ctx.exists(ctx.key)? {
         // An error must not write. The staged parts expire either way.
         if last.is_none() {
             record(ctx, Progress::Finished);

@@ -28,7 +28,7 @@ pub(super) fn store(ctx: &mut Context<'_>, operation: Operation) -> CommandResul
     let keys = combine(ctx, ctx.keys.get(1..).unwrap_or_default(), operation)?;
     let mut entries = Builder::default();
     keys.iter().for_each(|key| entries.push(key, &[]));
-    if !keys.is_empty() || ctx.entry()?.is_some() {
+    if !keys.is_empty() || ctx.exists(ctx.key)? {
         Collection::new(ctx.key, Kind::Set, entries).save(ctx)?;
     }
     Ok(Reply::count(keys.len()))

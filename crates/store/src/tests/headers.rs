@@ -1,6 +1,6 @@
 //! Tests of headers that are stored separately from their large values.
 
-use super::super::records::LARGE_VALUE_BYTES;
+use super::super::record::LARGE_VALUE_BYTES;
 use super::*;
 
 fn large(version: u64, expiry_ms: Option<u64>) -> Bytes {

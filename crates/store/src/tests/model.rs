@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::super::records::LARGE_VALUE_BYTES;
+use super::super::record::LARGE_VALUE_BYTES;
 use super::*;
 
 const N_KEYS: u8 = 24;
@@ -95,7 +95,7 @@ fn check(backend: &Backend, durability: Durability, steps: &[Step]) {
                 };
                 let previous_expiry_ms = record.expiry_ms;
                 (record.version, record.expiry_ms) = (version, expiry.map(u64::from));
-                writer.write(Op::PutHeader(key(*n), record.encode(), previous_expiry_ms));
+                writer.write(header_op(key(*n), record, previous_expiry_ms));
             }
             Step::Tombstone(n) => {
                 writer.write(Op::Put(key(*n), tombstone(version).encode()));
@@ -108,6 +108,8 @@ fn check(backend: &Backend, durability: Durability, steps: &[Step]) {
             Step::Get(n) => {
                 let (found, batch) = writer.get(&key(*n)).unwrap();
                 assert_eq!(found.as_ref(), model.get(&key(*n)));
+                let (header, _) = writer.header(&key(*n), ReadMode::Blocking).unwrap();
+                assert_eq!(header, found.as_ref().map(header_of));
                 assert!(batch <= writer.last_batch());
             }
             Step::Scan(a, b, after) => {
@@ -142,15 +144,30 @@ fn check(backend: &Backend, durability: Durability, steps: &[Step]) {
     }
 }
 
+fn header_of(record: &Record) -> RecordHeader {
+    RecordHeader::decode(&record.encode()).unwrap()
+}
+
+/// Uses both ways to change the header of a large value.
+fn header_op(key: RecordKey, record: &Record, previous_expiry_ms: Option<u64>) -> Op {
+    let header = header_of(record);
+    if header.is_separable() && !record.version.is_multiple_of(4) {
+        Op::PutHeaderOnly(key, header, previous_expiry_ms)
+    } else {
+        Op::PutHeader(key, record.encode(), previous_expiry_ms)
+    }
+}
+
 fn check_scan(writer: &mut Writer, model: &Model, a: Point, b: Point, after: Option<&RecordKey>) {
     let range = RingRange::new(a.min(b), a.max(b)).unwrap();
     let mut expected = model.clone();
     expected.retain(|key, _| range.contains(key.point()) && after.is_none_or(|a| key > a));
     let last_batch = writer.last_batch();
     let mut scan = writer.scan_from(range, after);
-    let found: Vec<(RecordKey, Record)> = scan.by_ref().map(decoded).collect();
+    let found: Vec<_> =
+        scan.by_ref().map(Result::unwrap).map(|(key, it)| (key, it.unwrap())).collect();
     assert!(scan.depends_on() <= last_batch);
-    assert_eq!(found, expected.into_iter().collect::<Vec<_>>());
+    assert_eq!(found, Vec::from_iter(expected.into_iter().map(|(key, it)| (key, header_of(&it)))));
 }
 
 /// Checks at several times that the index yields exactly the expired records.

@@ -1,6 +1,6 @@
 //! Tests of snapshots of the store.
 
-use super::super::records::LARGE_VALUE_BYTES;
+use super::super::record::LARGE_VALUE_BYTES;
 use super::*;
 
 fn records_of(snapshot: &Snapshot, range: RingRange) -> Model {

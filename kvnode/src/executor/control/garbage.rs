@@ -4,7 +4,7 @@ use commands::Keyspace as _;
 use commands::collection::Head;
 use planted::Bug;
 use ring::PageRange;
-use store::{OWNER_PAGE, Record, RecordHeader, RecordKey, StoreError};
+use store::{OWNER_PAGE, Record, RecordKey, StoreError};
 
 use crate::executor::Executor;
 use crate::executor::check::check_point;
@@ -63,12 +63,12 @@ impl Executor {
         let (mut pages, mut n_bytes, mut collected) = (Vec::new(), 0, Collected::All);
         let scan = writer.scan_from(range.points(), after.or(Some(&owner_page)));
         for (n_seen, entry) in (1..).zip(scan) {
-            let (key, record) = entry?;
-            let is_tombstone = RecordHeader::decode(&record).is_ok_and(|it| !it.is_live(0));
+            let (key, header) = entry?;
+            let is_tombstone = header.as_ref().is_ok_and(|it| it.is_tombstone);
             if !is_tombstone && key != owner_page && key.as_page().is_some() {
                 pages.push(key.clone());
             }
-            n_bytes += record.len();
+            n_bytes += header.map_or(0, |it| it.value_bytes);
             if n_seen >= MAX_BATCH_PAGES || n_bytes >= MAX_BATCH_BYTES {
                 collected = Collected::Until(key);
                 break;

@@ -6,7 +6,7 @@ use commands::{CommandError, Keyspace as _, Value};
 use resp::commands::MAX_KEY_BYTES;
 use ring::{DatabaseSet, KeyHash, Point, RingRange, database_of};
 use shard_api::{TagRequest, TagResponse, TagStep, TaggedRecord};
-use store::{BatchNo, Record, RecordHeader, RecordKey, StoreError};
+use store::{BatchNo, Record, RecordKey, StoreError};
 
 use crate::executor::check::check_point;
 use crate::executor::handlers::range::MAX_CHUNK_RECORDS;
@@ -50,14 +50,15 @@ impl Executor {
         let (mut n_seen, mut n_bytes) = (0, 0);
         for range in rest.iter() {
             for entry in self.data.writer.scan_from(range, None) {
-                let (key, content) = entry?;
+                let (key, header) = entry?;
+                let header = header.map_err(|error| key.name_in(error))?;
                 let is_full = n_seen >= MAX_CHUNK_RECORDS || n_bytes >= MAX_STEP_BYTES;
                 if is_full && key.point() > from {
                     response.next = Some(key.point());
                     return Ok(response);
                 }
-                (n_seen, n_bytes) = (n_seen + 1, n_bytes + content.len());
-                if RecordHeader::decode(&content)?.is_live(now_ms) {
+                (n_seen, n_bytes) = (n_seen + 1, n_bytes + header.value_bytes);
+                if header.is_live(now_ms) {
                     let found = databases & key.database().into_iter().collect();
                     response.occupied = response.occupied | found;
                 }
@@ -75,26 +76,31 @@ impl Executor {
         let rest = RingRange::new(from.max(migrating_range.start()), migrating_range.last());
         let rest = self.range_table.ranges.ranges().intersection(&rest.into_iter().collect());
         let (mut response, mut n_seen, mut n_bytes) = (TagResponse::default(), 0, 0);
-        for range in rest.iter() {
+        let mut moving = Vec::new();
+        'scan: for range in rest.iter() {
             for entry in self.data.writer.scan_from(range, None) {
-                let (key, content) = entry?;
+                let (key, header) = entry?;
                 if n_seen >= MAX_CHUNK_RECORDS || n_bytes >= MAX_STEP_BYTES {
                     response.next = Some(key.point());
-                    return Ok(response);
+                    break 'scan;
                 }
                 n_seen += 1;
                 let Some(database) = key.database() else { continue };
                 let hash = self.range_table.key_hash(database);
                 // Skip records that are already at their destination.
                 let point = hash.destination(key.key()).filter(|point| *point != key.point());
-                if let Some(point) = point
-                    && RecordHeader::decode(&content)?.is_live(now_ms)
-                {
-                    n_bytes += content.len();
-                    let key = key.as_bytes().slice(key.as_bytes().len() - key.key().len()..);
-                    response.records.push(TaggedRecord { point, key, content });
+                let Some(point) = point else { continue };
+                let header = header.map_err(|error| key.name_in(error))?;
+                if header.is_live(now_ms) {
+                    n_bytes += key.key().len() + header.value_bytes;
+                    moving.push((point, key));
                 }
             }
+        }
+        for (point, key) in moving {
+            let Some(record) = self.data.writer.get(&key)?.0 else { continue };
+            let key = key.as_bytes().slice_ref(key.key());
+            response.records.push(TaggedRecord { point, key, content: record.encode() });
         }
         Ok(response)
     }
@@ -137,7 +143,7 @@ impl Executor {
             let key = RecordKey::of(hash, &record.key);
             let mut transaction = self.transaction(now_ms);
             // Loading an expired record already removes it.
-            if key.point() != record.point && transaction.load(&key)?.is_some() {
+            if key.point() != record.point && transaction.load_header(&key)?.is_some() {
                 transaction.remove(&key);
             }
             last = last.max(transaction.depends_on());

@@ -5,7 +5,7 @@ use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
 use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE, RangeRefusal};
-use store::{BatchNo, RecordHeader, RecordKey, StoreError};
+use store::{BatchNo, RecordKey};
 
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
@@ -117,7 +117,7 @@ pub(super) fn scan_chunk(
     let mut n_bytes = 0;
     let mut scan = transaction.scan(range, None)?;
     while let Some(entry) = scan.next() {
-        let (key, record) = entry?;
+        let (key, header) = entry?;
         // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
         let upper_half = key.point().0 >> 64;
         let is_chunk_full = n_seen - n_other_databases >= chunk.limit
@@ -128,7 +128,7 @@ pub(super) fn scan_chunk(
             break;
         }
         n_seen += 1;
-        n_bytes += key.key().len() + record.len();
+        n_bytes += key.key().len() + header.as_ref().map_or(0, |it| it.value_bytes);
         last_upper_half = Some(upper_half);
         // A collection's pages share their upper half, so a chunk could not end among them.
         if let Some((pages, _)) = key.as_page() {
@@ -138,18 +138,20 @@ pub(super) fn scan_chunk(
             n_seen += SEEK_RECORDS - 1;
             continue;
         }
-        let header = RecordHeader::decode(&record).map_err(StoreError::from)?;
-        if !header.is_live(now_ms) {
+        // A damaged record counts as a key, so that it can be listed and flushed.
+        let header = header.ok();
+        if header.is_some_and(|header| !header.is_live(now_ms)) {
             continue;
         }
         if !key.database().is_some_and(|database| includes(database, key.key())) {
             n_other_databases += 1;
             continue;
         }
+        let kind = header.map(|header| header.kind).unwrap_or_default();
         match &chunk.kind {
             ChunkKind::Count => {}
             ChunkKind::Flush { .. } => removals.push(key),
-            ChunkKind::Keys(options) if options.matches(key.key(), header.kind.name())? => {
+            ChunkKind::Keys(options) if options.matches(key.key(), kind.name())? => {
                 done.keys.push(Bytes::copy_from_slice(key.key()));
             }
             ChunkKind::Keys(_) => continue,

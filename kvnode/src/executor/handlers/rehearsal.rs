@@ -14,13 +14,19 @@ use store::{BatchNo, RecordKey, Store};
 use super::script::ScriptRunner;
 use super::transact::{Effects, Invocation, Prefetch};
 use crate::executor::keys::{Guards, collect_keys};
-use crate::executor::{CommandOutcome, Executor, ExecutorLimits, NotRun, Transaction};
+use crate::executor::{
+    CommandOutcome, Executor, ExecutorLimits, Extent, NotRun, RecordRead, Transaction,
+};
+
+/// A script or a write that has needed the values of this many of its keys is expected to need the
+/// others too. Until then only their headers are read, since it may just replace or delete them.
+const VALUES_TO_EXPECT_MORE: usize = 3;
 
 /// The records that a command needs next.
 #[derive(Debug, Default)]
 pub(crate) struct Rehearsal {
     /// Sorted, and without duplicates.
-    pub(crate) cold_keys: Vec<RecordKey>,
+    pub(crate) cold_reads: Vec<RecordRead>,
     /// Whether these records can lead to others.
     pub(crate) may_need_more: bool,
 }
@@ -30,19 +36,21 @@ impl Executor {
         self.data.writer.store()
     }
 
-    /// If a command needs no records but those of its keys, appends them to `keys` and returns
+    /// If a command needs no records but those of its keys, appends them to `reads` and returns
     /// `true`. Such a command need not be rehearsed.
     pub(crate) fn list_records(
         &self,
         database: u8,
         command: &Command,
-        keys: &mut Vec<RecordKey>,
+        reads: &mut Vec<RecordRead>,
     ) -> bool {
         let (database, command) = unwrap_database(database, command);
-        let hash = self.range_table.key_hash(database);
-        valid_spec(&command).is_some_and(|spec| {
-            reads_only_its_keys(spec.id) && collect_keys(&command, spec, hash, keys).is_ok()
-        })
+        let Some(spec) = valid_spec(&command) else { return false };
+        let Some(extent) = extent_of_keys(spec.id) else { return false };
+        let mut keys = Vec::new();
+        let result = collect_keys(&command, spec, self.range_table.key_hash(database), &mut keys);
+        reads.extend(keys.into_iter().map(|key| RecordRead { key, extent }));
+        result.is_ok()
     }
 
     /// Runs a router's command ahead of its turn, if it is a command on keys that need not wait.
@@ -94,10 +102,11 @@ impl Executor {
                 Ok(())
             },
         );
-        let mut cold_keys = if let Err(NotRun::Cold(keys)) = outcome { keys } else { Vec::new() };
-        cold_keys.sort_unstable();
-        cold_keys.dedup();
-        Rehearsal { cold_keys, may_need_more }
+        let mut cold_reads =
+            if let Err(NotRun::Cold(reads)) = outcome { reads } else { Vec::new() };
+        cold_reads.sort_unstable();
+        cold_reads.dedup();
+        Rehearsal { cold_reads, may_need_more }
     }
 }
 
@@ -119,19 +128,40 @@ fn touch_records(
         {
             break;
         }
-        let n_cold_keys = transaction.cold_keys().len();
+        let n_cold_reads = transaction.cold_reads().len();
         if spec.is_script() {
             let _ = scripts.run(command, spec, &keys, transaction, guards, limits);
         } else {
             let _ = transaction.run(command, spec, &keys, limits);
         }
         // The command has stopped at its first cold record, but will need its other keys too.
-        if keys.len() > 1 && transaction.cold_keys().len() > n_cold_keys {
-            keys.iter().for_each(|key| drop(transaction.load(key)));
+        if let Some(missed) = transaction.cold_reads().get(n_cold_reads).cloned() {
+            touch_other_keys(spec, &keys, &missed, transaction);
         }
-        may_need_more |= !reads_only_its_keys(spec.id);
+        may_need_more |= extent_of_keys(spec.id).is_none();
     }
     may_need_more
+}
+
+/// Looks up the keys that a command has not reached, because it has stopped at `missed`.
+fn touch_other_keys(
+    spec: &CommandSpec,
+    keys: &[RecordKey],
+    missed: &RecordRead,
+    transaction: &mut Transaction<'_>,
+) {
+    let is_plain_read = spec.kind == Kind::Read && !spec.is_script();
+    let mut expects_values = false;
+    for (number, key) in (1..).zip(keys) {
+        if *key == missed.key {
+            expects_values = missed.extent == Extent::Whole
+                && (is_plain_read || number >= VALUES_TO_EXPECT_MORE);
+        } else if expects_values {
+            let _ = transaction.load(key);
+        } else {
+            let _ = transaction.load_header(key);
+        }
+    }
 }
 
 /// Returns the database and the command within a RINGKV.IN, or else the arguments.
@@ -143,6 +173,11 @@ fn valid_spec(command: &Command) -> Option<&'static CommandSpec> {
     lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()))
 }
 
-const fn reads_only_its_keys(id: Id) -> bool {
-    matches!(id, Id::Get | Id::MGet | Id::Exists)
+/// For the frequent commands that read nothing but their keys, returns how much of those they read.
+const fn extent_of_keys(id: Id) -> Option<Extent> {
+    match id {
+        Id::Get | Id::MGet => Some(Extent::Whole),
+        Id::Exists => Some(Extent::Header),
+        _ => None,
+    }
 }

@@ -54,11 +54,11 @@ impl Executor {
         let before = load_intents(&mut transaction, &record_key)?;
         let mut intents = before.clone();
         let needs_key = matches!(request.step, Step::Lock | Step::Delete);
-        let entry = if needs_key { transaction.load(&key)? } else { None };
+        let header = if needs_key { transaction.load_header(&key)? } else { None };
         // The migration to hash tags changes versions, so use them only once it is complete.
         let is_stable = hash.hash_tags == HashTags::On;
-        let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
-        let entry = entry.filter(|_| request.step == Step::Lock);
+        let version = header.filter(|_| is_stable).map_or(0, |header| header.version);
+        let entry = if request.step == Step::Lock { transaction.load(&key)? } else { None };
         let entry =
             entry.map(|entry| flatten(&mut transaction, &key, entry, max_bytes)).transpose()?;
         let record = entry.map(encode);

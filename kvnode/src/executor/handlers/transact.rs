@@ -81,7 +81,7 @@ impl Executor {
 
         let mut result = body(&mut transaction, guards, scripts);
 
-        if !transaction.cold_keys().is_empty() {
+        if !transaction.cold_reads().is_empty() {
             result = Err(NotRun::Cold(transaction.abandon()));
         } else if effects == Effects::Discarded {
             transaction.roll_back();

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 
 use store::ReadMode;
 
-use super::super::transaction::MAX_REPEATED_LOOKUPS;
+use super::super::transaction::reads::MAX_REPEATED_LOOKUPS;
 use super::*;
 
 impl Fixture {
-    fn evict(&mut self) {
+    pub(super) fn evict(&mut self) {
         self.sync();
         self.engine.faults().cached_keys = Some(HashSet::new());
     }
@@ -18,8 +18,8 @@ impl Fixture {
         self.evict();
         let command = command(line);
         loop {
-            let cold_keys =
-                self.executor.rehearse(self.client.client.database(), &command).cold_keys;
+            let cold_reads =
+                self.executor.rehearse(self.client.client.database(), &command).cold_reads;
             match self.executor.execute(
                 &mut self.client,
                 &command,
@@ -29,8 +29,11 @@ impl Fixture {
                 CommandOutcome::Hold(Hold::Read) => assert!(!self.executor.has_open_writes()),
                 outcome => return show(&reply_of(outcome).0),
             }
-            let key = cold_keys.first().expect("the rehearsal has found what the command needs");
-            self.store.read(key, ReadMode::Prefetch).expect("read");
+            let read = cold_reads.first().expect("the rehearsal has found what the command needs");
+            match read.extent {
+                Extent::Header => assert!(self.store.header(&read.key, ReadMode::Prefetch).is_ok()),
+                Extent::Whole => assert!(self.store.read(&read.key, ReadMode::Prefetch).is_ok()),
+            }
         }
     }
 }

@@ -36,6 +36,18 @@ fn a_captured_removal_writes_a_tombstone() {
 }
 
 #[test]
+fn a_new_expiry_of_a_large_value_is_captured_with_the_value() {
+    let mut fixture = Fixture::new();
+    fixture.call("SETRANGE k 9999 v");
+    fixture.sync();
+    fixture.call("EXPIRE k 9");
+    let queue = fixture.open_capture(range_of("k").into(), 1 << 20);
+    fixture.call("EXPIRE k 5");
+    fixture.sync();
+    assert_eq!(records(&queue), [(RecordKey::new(b"k"), fixture.stored("k").unwrap())]);
+}
+
+#[test]
 fn an_expire_request_removes_only_served_expired_records() {
     let mut fixture = Fixture::new();
     let queue = fixture.open_capture(range_of("k").into(), 1 << 20);

@@ -69,7 +69,7 @@ fn a_damaged_record_returns_an_error() {
     fixture.call("SET k v");
     fixture.sync();
     fixture.damage(b"k", b"garbage");
-    for line in ["GET k", "INCR k", "DEL k"] {
+    for line in ["GET k", "INCR k", "TTL k"] {
         let text = fixture.call(line);
         assert!(text.starts_with("ERR stored data is damaged"), "{line}: {text}");
     }

@@ -37,8 +37,9 @@ impl Connection {
                 let (database, n_hints) = (self.session.client.database(), hints.len());
                 let is_listed =
                     self.thread.executor.borrow().list_records(database, command, &mut hints);
+                let keys = hints[n_hints..].iter().map(|read| &read.key);
                 if is_independent
-                    && self.thread.recent_keys.borrow_mut().touch(&hints[n_hints..])
+                    && self.thread.recent_keys.borrow_mut().touch(keys)
                     && self.overtake(command)
                 {
                     hints.truncate(n_hints);

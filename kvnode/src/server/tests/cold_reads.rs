@@ -3,14 +3,16 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
 use ring::{HashTags, Point};
 use shard_api::router_protocol::overtaking::INDEPENDENT;
+use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
 
 use super::super::lookahead::MAX_LOOKAHEAD_COMMANDS;
 use super::super::prefetch::MAX_ROUNDS;
-use super::super::readers::MAX_READERS;
+use super::super::readers::{MAX_PREFETCH_BYTES, MAX_READERS};
 use super::{Client, Harness, config, serving, with_server};
 use crate::config::Config;
 use crate::executor::RangeTable;
@@ -133,6 +135,31 @@ fn a_script_that_keeps_finding_cold_keys_finally_waits_for_them_and_runs_once() 
 }
 
 #[test]
+fn the_values_that_are_read_ahead_for_one_command_are_limited() {
+    const VALUE_BYTES: usize = 1 << 20;
+    with_server(config(), async |server| {
+        let n_keys = MAX_PREFETCH_BYTES / VALUE_BYTES + 8;
+        let mut client = fill(server, 0).await;
+        let value = Some(vec![0; VALUE_BYTES].into());
+        let record = Record { version: 1, expiry_ms: None, kind: Kind::String, value }.encode();
+        for key in numbered(n_keys, "k#") {
+            let key = RecordKey::new(key.as_bytes()).as_bytes().clone();
+            let put = Change::Put(ColumnFamily::Records, key, record.clone());
+            server.engine.commit(&[put], true).expect("committed");
+        }
+        server.engine.faults().cached_keys = Some(HashSet::new());
+        client.send(&["MULTI"]).await;
+        client.send(&numbered(n_keys, "GETBIT k# 0")).await;
+        client.expect_replies(&["+OK"]).await;
+        client.expect_replies(&vec!["+QUEUED"; n_keys]).await;
+        client.check(&[("EXEC", "~0")]).await;
+        let faults = server.engine.faults();
+        assert_eq!(faults.n_prefetched_bytes / VALUE_BYTES, MAX_PREFETCH_BYTES / VALUE_BYTES);
+        assert_eq!((faults.n_read_bytes - faults.n_prefetched_bytes) / VALUE_BYTES, n_keys);
+    });
+}
+
+#[test]
 fn the_commands_of_a_router_that_stops_waiting_are_dropped() {
     with_server(config(), async |server| {
         let (mut client, mut router) = (fill(server, 1).await, server.connect().await);
@@ -163,7 +190,7 @@ async fn waiting_router(server: &Harness) -> Client {
     let mut router = fill(server, 3).await;
     router.call(&server.hello).await;
     evict_and_stall(server);
-    let hot = store::RecordKey::new(b"k1").as_bytes().to_vec();
+    let hot = RecordKey::new(b"k1").as_bytes().to_vec();
     server.engine.faults().cached_keys = Some(HashSet::from([hot]));
     router.send(&["GET k0"]).await;
     wait_for_reads(server, 1).await;

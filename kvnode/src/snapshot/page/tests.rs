@@ -188,7 +188,7 @@ fn a_corrupt_record_fails_the_page() {
     ] {
         let error = first_page(&snapshot_of(&[op])).unwrap_err();
         assert!(
-            matches!(&error, PageError::Store(StoreError::Corrupt(text)) if text.contains("bad")),
+            matches!(&error, PageError::Store(it) if it.to_string().contains("bad")),
             "{error}"
         );
     }
