@@ -20,6 +20,8 @@ pub struct StoreConfig {
     pub cache_bytes: u64,
     /// Size at which a memtable is flushed. Up to about five memtables exist under heavy load.
     pub memtable_bytes: u64,
+    /// Size of all memtables together at which commits wait for a flush.
+    pub write_buffer_bytes: u64,
     /// Approximate limit on the total size of the WAL files.
     pub wal_bytes: u64,
     /// Disk space reserved for operations that free space. Writes that grow the store are refused
@@ -37,6 +39,7 @@ impl StoreConfig {
             durability,
             cache_bytes: 32 << 20,
             memtable_bytes: 16 << 20,
+            write_buffer_bytes: 256 << 20,
             wal_bytes: 128 << 20,
             disk_reserve_bytes: 64 << 20,
             garbage_interval: Duration::from_secs(10),

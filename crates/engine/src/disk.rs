@@ -15,6 +15,7 @@ mod replica;
 mod snapshot;
 mod space;
 mod sweeper;
+mod write_buffer;
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,6 +30,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
 use shell::durable_file::sync_dir;
 use shell::file_lock::FileLock;
+use shell::memory::MemoryBudget;
 use tokio::time::Instant;
 
 use super::memtable::{Key, Memtable, POSITION_KEY};
@@ -44,6 +46,7 @@ use crate::position::Position;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use replica::RecoveredLog;
 use snapshot::Snapshots;
+use write_buffer::{WriteBuffer, Writer};
 
 /// Commits stall when this many full memtables are waiting to be flushed.
 const MAX_IMMUTABLE: usize = 4;
@@ -68,6 +71,7 @@ pub(super) struct Shared {
     /// Serializes the deletion of WAL files.
     wal_removal: Mutex<()>,
     memtables: RwLock<Memtables>,
+    write_buffer: WriteBuffer,
     pub(super) tables: Tables,
     snapshots: Snapshots,
     reserve: Reserve,
@@ -160,6 +164,7 @@ impl DiskEngine {
             first_retained_wal: AtomicU64::new(u64::MAX),
             wal_removal: Mutex::new(()),
             memtables: RwLock::new(memtables),
+            write_buffer: WriteBuffer::default(),
             tables,
             snapshots: Snapshots::default(),
             reserve,
@@ -258,13 +263,13 @@ impl Engine for DiskEngine {
         let shared = &self.shared;
         shared.keep_pace();
         let mut wal = shared.wal.lock();
-        let memtable = shared.memtable_with_room(&mut wal, MAX_IMMUTABLE)?;
+        let memtable = shared.memtable_with_room(&mut wal, Writer::Shard)?;
         shared.reserve.write(|| wal.append(changes, sync))?;
         if sync {
             wal.sync_changes()?;
             shared.record_sync(&wal)?;
         }
-        memtable.apply(changes);
+        shared.apply_to(&memtable, changes);
         wal.applied = wal.last();
         memtable.wal_bytes.store(wal.n_bytes(), Ordering::Relaxed);
         Ok(())
@@ -280,6 +285,10 @@ impl Engine for DiskEngine {
 
     fn can_commit_now(&self) -> bool {
         self.shared.has_room() && self.shared.commit_delay().is_none()
+    }
+
+    fn charge_memtables_to(&self, budget: &MemoryBudget) {
+        self.shared.charge_memtables_to(budget);
     }
 
     fn headroom_bytes(&self) -> u64 {
@@ -327,7 +336,7 @@ impl Shared {
     /// Whether a commit can start without a stall.
     fn has_room(&self) -> bool {
         let memtables = self.memtables.read();
-        memtables.immutable.len() < MAX_IMMUTABLE || !self.is_full(&memtables.active)
+        !self.is_full(&memtables.active) || !self.is_write_buffer_full(&memtables, Writer::Shard)
     }
 
     fn is_flush_behind(&self) -> bool {
@@ -335,11 +344,11 @@ impl Shared {
     }
 
     /// Returns the memtable for the next commit, rotating the memtable and WAL if either is full.
-    /// Rotation stalls while `max_immutable` memtables are waiting to be flushed.
+    /// Rotation stalls while the write buffer is full.
     fn memtable_with_room(
         &self,
         wal: &mut Wal,
-        max_immutable: usize,
+        writer: Writer,
     ) -> Result<Arc<Memtable>, StoreError> {
         let active = Arc::clone(&self.memtables.read().active);
         self.background.lock().check()?;
@@ -347,7 +356,7 @@ impl Shared {
             return Ok(active);
         }
         let is_stalled = |work: &mut BackgroundState| {
-            work.stop_reason.is_none() && self.memtables.read().immutable.len() >= max_immutable
+            work.stop_reason.is_none() && self.is_write_buffer_full(&self.memtables.read(), writer)
         };
         if is_stalled(&mut self.background.lock()) {
             // The stall may be long, and no other thread can sync the WAL until it ends.
@@ -385,6 +394,7 @@ impl Shared {
         let mut work = self.background.lock();
         change(&mut work);
         self.update_pace(&work);
+        self.update_charge();
         drop(work);
         self.changed.notify_all();
     }

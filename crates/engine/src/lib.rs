@@ -36,6 +36,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use shell::memory::MemoryBudget;
 
 pub use checkpoint::{Checkpoint, CheckpointChunk, CheckpointStaging};
 pub use config::{Durability, StoreConfig};
@@ -234,6 +235,9 @@ pub trait Engine: Send + Sync {
     fn manage_space(&self, _is_full: bool) -> Result<(), StoreError> {
         Ok(())
     }
+
+    /// Counts the memtables against `budget` from now on.
+    fn charge_memtables_to(&self, _budget: &MemoryBudget) {}
 
     /// Returns the volume's free bytes including the reserve, or 0 while the reserve is in use.
     /// Space that only snapshots occupy counts as free, because they are revoked when it is needed.

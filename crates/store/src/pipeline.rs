@@ -17,6 +17,7 @@ use std::time::Duration;
 use engine::{Change, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig, StoreError};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use planted::Bug;
+use shell::memory::MemoryBudget;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -143,6 +144,11 @@ impl Pipeline {
     #[inline]
     pub fn is_disk_full(&self) -> bool {
         self.disk.is_full(&*self.engine)
+    }
+
+    /// Counts the engine's memtables against `budget` from now on.
+    pub fn charge_memtables_to(&self, budget: &MemoryBudget) {
+        self.engine.charge_memtables_to(budget);
     }
 
     /// Starts reclaiming space in the background if the volume is full. Call about once per second.

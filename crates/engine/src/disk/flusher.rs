@@ -26,11 +26,13 @@ impl Shared {
             // Free the memtable on this thread and outside the lock, where it delays no request.
             let mut memtables = self.memtables.write();
             let written = memtables.immutable.pop_back();
+            self.write_buffer.retire(&oldest);
             drop(memtables);
             self.notify(|work| {
                 (work.needs_compaction, work.flush_time) = (true, started.elapsed());
             });
             drop((oldest, written));
+            self.notify(|_| ());
             // Free the blocks on this thread. Otherwise that cost falls on the last thread to close
             // the file, which may be a committer.
             for wal in removed {

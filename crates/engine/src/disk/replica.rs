@@ -8,14 +8,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use planted::Bug;
 
-use super::{DiskEngine, MAX_IMMUTABLE, read_flushed_position};
+use super::write_buffer::Writer;
+use super::{DiskEngine, read_flushed_position};
 use crate::position::Position;
 use crate::wal::recovery::recover_log;
 use crate::wal::{FrameLocation, read_body};
 use crate::{Change, Checkpoint, OnFailure, OpenError, StoreConfig, StoreError};
-
-/// A follower cannot slow down its leader, so applying entries tolerates a longer flush backlog.
-const MAX_IMMUTABLE_IN_REPLICA: usize = 4 * MAX_IMMUTABLE;
 
 /// The state of the Raft log found when opening a replica's engine.
 pub struct RecoveredLog {
@@ -94,7 +92,8 @@ impl DiskEngine {
     /// Applies the committed changes of the entries up to `position` to the memtable.
     pub fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
         let mut wal = self.shared.wal.lock();
-        self.shared.memtable_with_room(&mut wal, MAX_IMMUTABLE_IN_REPLICA)?.apply(changes);
+        let memtable = self.shared.memtable_with_room(&mut wal, Writer::Replica)?;
+        self.shared.apply_to(&memtable, changes);
         wal.applied = position;
         Ok(())
     }

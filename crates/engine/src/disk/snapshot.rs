@@ -58,7 +58,8 @@ impl Shared {
         let undo_log = memtables.active.start_undo_log();
         let mut open = self.snapshots.0.lock();
         open.retain(|state| state.check().is_ok());
-        if open.len() >= MAX_SNAPSHOTS {
+        let pins_too_much = self.write_buffer.pinned_bytes() > self.config.write_buffer_bytes / 2;
+        if open.len() >= MAX_SNAPSHOTS || !open.is_empty() && pins_too_much {
             return Err(StoreError::TooManySnapshots);
         }
         let view = View {

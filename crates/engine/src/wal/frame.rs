@@ -26,6 +26,7 @@ const FORMAT_WITHOUT_POSITIONS: u8 = 1;
 const MARKER: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
+const CHANGE_HEADER_BYTES: usize = 7;
 
 /// What a WAL header records about the previous file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,6 +123,8 @@ pub(crate) fn encode_frame(
 
 /// Appends the encoded changes to `bytes`. The inverse of [`decode_changes`].
 pub fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
+    // Growing the buffer after a large value would hold that value twice.
+    bytes.reserve(changes.iter().map(|change| CHANGE_HEADER_BYTES + change.n_bytes()).sum());
     for change in changes {
         let (cf, key, value) = change.parts();
         bytes.put_u8(cf as u8 | if value.is_none() { REMOVED } else { 0 });

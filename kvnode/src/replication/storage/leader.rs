@@ -12,6 +12,7 @@ use engine::{
 };
 use parking_lot::Mutex;
 use planted::Bug;
+use shell::memory::MemoryBudget;
 use store::{Durability, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -119,6 +120,10 @@ impl Engine for ReplicatedEngine {
 
     fn lease(&self) -> Option<&Arc<Lease>> {
         Some(&self.lease)
+    }
+
+    fn charge_memtables_to(&self, budget: &MemoryBudget) {
+        self.disk.charge_memtables_to(budget);
     }
 
     fn headroom_bytes(&self) -> u64 {
