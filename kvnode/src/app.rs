@@ -117,6 +117,8 @@ pub(crate) fn assemble(
     );
     let usage = UsageMeter::new(opened.store.clone(), config.data_dir.clone());
     registry.register_collector(Box::new(usage));
+    registry.register_collector(Box::new(config.memory.clone()));
+    opened.store.charge_memtables_to(&config.memory.shared);
     if let Some(replica) = &opened.replica {
         replica.metrics.register(&mut registry);
     }
@@ -135,7 +137,7 @@ pub(crate) fn assemble(
     let Listeners { resp, http, peer } = listeners;
     let data = DataServer {
         listener: resp,
-        executor: executor.with_access(config.access.clone()),
+        executor: executor.with_access(config.access.clone()).with_memory(config.memory.clone()),
         requests: receiver,
         config: config.clone(),
         metrics: Arc::clone(&metrics),
@@ -153,7 +155,9 @@ pub(crate) fn assemble(
     };
     let Addresses { resp, http, peer, .. } = &config.addresses;
     let cache_bytes = config.store.cache_bytes;
-    tracing::info!(shard = %config.name, %resp, %http, %peer, cache_bytes, "listening");
+    let budget_bytes = config.memory.budget_bytes();
+    let shard = &config.name;
+    tracing::info!(%shard, %resp, %http, %peer, cache_bytes, budget_bytes, "listening");
     Ok(Parts { data, control, drain })
 }
 

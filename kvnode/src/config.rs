@@ -1,5 +1,7 @@
 //! Pure. The configuration of a storage process, including its limits.
 
+mod sizing;
+
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -11,10 +13,14 @@ use serde::{Deserialize, Serialize};
 use store::{Durability, MAX_KEY_BYTES, StoreConfig};
 
 use crate::Access;
+use crate::memory::ShardMemory;
 use crate::ownership::RingSource;
 use crate::transfer::{HandoffLimits, ScanPauses};
+pub use sizing::MemoryOptions;
 
 const MIB: usize = 1024 * 1024;
+/// The memory that a command may need for each argument: a parsed key, a write, and a reply.
+const ARGUMENT_BYTES: usize = 256;
 
 /// The configuration of a host, a replica or an unreplicated shard.
 #[derive(Clone, Debug)]
@@ -56,9 +62,10 @@ pub struct Config {
     pub ahead_bytes_max: usize,
     /// A client that has filled `ahead_bytes_max` is disconnected after reading nothing this long.
     pub unread_wait: Duration,
-    /// The limit on pending commands and unread replies across all clients, in bytes. Above it, the
-    /// client that holds the most is disconnected, preferring those with unread replies.
-    pub clients_bytes_max: usize,
+    /// A client that stalls for this long is disconnected if other work needs its memory.
+    pub stall_wait: Duration,
+    /// The memory budget, which [`Config::with_memory`] sizes.
+    pub memory: ShardMemory,
     /// The size of uncommitted writes, in bytes, at which commands start to wait.
     pub pending_bytes_max: usize,
     /// The limits on handoffs.
@@ -97,7 +104,8 @@ impl Config {
             output_bytes_pause: MIB,
             ahead_bytes_max: 128 * MIB,
             unread_wait: Duration::from_secs(30),
-            clients_bytes_max: 1024 * MIB,
+            stall_wait: Duration::from_secs(2),
+            memory: ShardMemory::default(),
             pending_bytes_max: 64 * MIB,
             handoff: HandoffLimits::DEFAULT,
             scan_pauses: ScanPauses::default(),
@@ -130,7 +138,13 @@ impl Config {
     }
 
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
-        resp::Limits::for_values(self.value_bytes_max.max(MAX_KEY_BYTES))
+        let limits = resp::Limits::for_values(self.value_bytes_max.max(MAX_KEY_BYTES));
+        let fitting_bytes = self.memory.overflow.capacity().max(limits.max_bulk_bytes + MIB);
+        resp::Limits {
+            max_args: limits.max_args.min(self.memory.command_bytes / ARGUMENT_BYTES),
+            max_command_bytes: limits.max_command_bytes.min(fitting_bytes),
+            ..limits
+        }
     }
 }
 

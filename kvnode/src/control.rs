@@ -179,6 +179,7 @@ fn add_snapshot_routes(opened: &mut OpenedVolume, parts: &mut ControlParts) -> G
         parts.requests.clone(),
         Arc::clone(&parts.client_metrics),
         parts.config.scan_pauses.snapshots.clone(),
+        parts.config.memory.outgoing.clone(),
         SnapshotMetrics::register(&mut parts.registry, open.clone()),
     );
     opened.routes = std::mem::take(&mut opened.routes).merge(snapshot::routes(snapshots));

@@ -45,6 +45,7 @@ pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
 use crate::Access;
+use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use clock_step::ProvisionalTtls;
 use handlers::script::ScriptRunner;
@@ -74,6 +75,7 @@ pub(crate) struct Executor {
     identity: Identity,
     access: Access,
     limits: ExecutorLimits,
+    memory: ShardMemory,
     range_table: RangeTable,
     /// Holds commands while a snapshot is taken.
     gate: Gate<Claims>,
@@ -123,6 +125,7 @@ impl Executor {
             identity,
             access: Access::default(),
             limits,
+            memory: ShardMemory::default(),
             range_table,
             gate: Gate::default(),
             captures: Vec::new(),
@@ -139,6 +142,11 @@ impl Executor {
         }
     }
 
+    /// Makes commands wait while `memory` has no room for their replies.
+    pub(crate) fn with_memory(self, memory: ShardMemory) -> Self {
+        Self { memory, ..self }
+    }
+
     /// Starts a transaction for the shard's internal work at the given time. It writes directly and
     /// waits for the disk, so it needs no commit.
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
@@ -149,6 +157,9 @@ impl Executor {
     fn check_capacity(&mut self, grows: bool) -> Result<(), NotRun> {
         if grows && self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
+        }
+        if !self.memory.admits_command() {
+            return Err(NotRun::Memory);
         }
         self.check_backlog()
     }
@@ -164,7 +175,12 @@ impl Executor {
 
     /// Whether the uncommitted writes exceed their limit, so that commands must wait.
     pub(crate) fn has_backlog(&mut self) -> bool {
-        self.data.writer.pending_bytes() > self.limits.max_pending_bytes
+        self.pending_bytes() > self.limits.max_pending_bytes
+    }
+
+    /// The size of the uncommitted writes.
+    pub(crate) fn pending_bytes(&mut self) -> usize {
+        self.data.writer.pending_bytes()
     }
 
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].

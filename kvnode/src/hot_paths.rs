@@ -58,6 +58,7 @@ impl BenchShard {
             max_reply_bytes: 1 << 24,
             max_pending_bytes: 1 << 26,
             max_atomic_bytes: 1 << 24,
+            max_working_bytes: 512 << 20,
             max_transaction_time: scripting::DEFAULT_TIME_LIMIT,
         };
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));

@@ -36,8 +36,9 @@ mod unreplicated;
 mod usage;
 
 pub use app::Listeners;
-pub use config::{Addresses, Config, ReplicaAssignment, ReplicaConfig};
+pub use config::{Addresses, Config, MemoryOptions, ReplicaAssignment, ReplicaConfig};
 pub use host::{HostEntry, create_host_file, run_on_pool};
+pub use memory::ShardMemory;
 pub use ownership::RingSource;
 pub use replication::{bootstrap_group, discard_replica};
 pub use run_error::RunError;

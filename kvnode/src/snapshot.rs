@@ -15,11 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use barrier::Unconfirmed;
+use bytes::Bytes;
 use handoff::Shard;
 use parking_lot::Mutex;
 use ring::{RangeSet, RingRange};
 use shard_api::{Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage};
 use shell::clock::since_boot;
+use shell::memory::MemoryBudget;
 use store::{Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -35,6 +37,10 @@ pub(crate) use routes::routes;
 
 /// Maximum wait for a quorum to confirm this replica's leadership.
 const MAX_LEASE_WAIT: Duration = Duration::from_secs(1);
+/// Reserved for reading a page, which may end with a large value, until its size is known.
+const PAGE_RESERVATION_BYTES: usize = 18 << 20;
+/// Maximum wait for that reservation.
+const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// Interval between checks of whether an open snapshot has ended.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -52,6 +58,7 @@ struct Shared {
     shard: Shard,
     catalog: Mutex<Catalog<Arc<OpenSnapshot>>>,
     pacer: Pacer,
+    memory: MemoryBudget,
     metrics: SnapshotMetrics,
 }
 
@@ -68,10 +75,11 @@ impl Snapshots {
         control: ControlSender,
         clients: Arc<Metrics>,
         pauses: PauseDeadline,
+        memory: MemoryBudget,
         metrics: SnapshotMetrics,
     ) -> Self {
         let (catalog, pacer) = (Mutex::new(Catalog::new()), Pacer::new(clients, pauses));
-        Self { store, control, shared: Arc::new(Shared { shard, catalog, pacer, metrics }) }
+        Self { store, control, shared: Arc::new(Shared { shard, catalog, pacer, memory, metrics }) }
     }
 
     /// Checks that a hold would succeed, so that a barrier that cannot complete pauses no client.
@@ -165,6 +173,8 @@ impl Snapshots {
         }
         let permit = self.shared.pacer.admit().await;
         let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
+        let memory = timeout(MAX_MEMORY_WAIT, self.shared.memory.reserve(PAGE_RESERVATION_BYTES));
+        let mut memory = memory.await.map_err(|_| busy("the shard's memory is in use"))?;
         // A waiting request has no reference, so it cannot drop the last one on this thread.
         let (snapshot, ranges) = self.shared.renew(id)?;
         let shared = Arc::clone(&self.shared);
@@ -179,7 +189,8 @@ impl Snapshots {
             PageError::ReaderTooOld => Problem::reader_too_old(),
         })?;
         self.shared.metrics.read_bytes.inc_by(page.fragment.len() as u64);
-        Ok(page)
+        memory.resize(page.fragment.len());
+        Ok(SnapshotPage { fragment: Bytes::from_owner(memory.attach(page.fragment)), ..page })
     }
 
     /// Whether this replica was the leader at some time during the call.

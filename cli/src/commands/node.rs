@@ -85,14 +85,14 @@ pub(crate) struct NodeArgs {
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
+    /// Limit on client buffers within the memory budget; above it, commands wait
     #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = size::any::<usize>)]
     max_clients_bytes: usize,
-    /// Memory for this process and its replicas, from which caches and write buffers are sized
+    /// Memory for this process and its replicas, from which the cache and the budget are sized
     /// [default: the limit of the container or cgroup]
     #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     memory_bytes: Option<u64>,
-    /// Size of the read cache [default: a quarter of the shard's memory, or 32 MiB without a limit]
+    /// Size of the read cache [default: up to a quarter of the shard's memory limit, or 32 MiB]
     #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     cache_bytes: Option<u64>,
     /// Disk space to reserve so that deletes still work when the disk is full
@@ -212,23 +212,22 @@ fn config(args: NodeArgs) -> Config {
         uses_leases: !args.no_leases,
     });
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
-    let mut defaults = Config { replication, ..defaults };
-    if let Some(n_bytes) = args.memory_bytes.or_else(shell::memory::limit_bytes) {
-        defaults = defaults.fit_into(n_bytes);
-    }
+    let defaults = Config { replication, ..defaults }.with_memory(kvnode::MemoryOptions {
+        host_bytes: args.memory_bytes.or_else(shell::memory::limit_bytes),
+        cache_bytes: args.cache_bytes,
+        max_clients_bytes: args.max_clients_bytes,
+    });
     Config {
         replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {
             durability: args.durability.into(),
-            cache_bytes: args.cache_bytes.unwrap_or(defaults.store.cache_bytes),
             disk_reserve_bytes: args.disk_reserve_bytes,
             ..defaults.store
         },
         value_bytes_max: args.max_value_bytes,
         script_time_max: args.max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
         clients_max: args.max_clients,
-        clients_bytes_max: args.max_clients_bytes,
         handoff: HandoffLimits {
             trim_delay: Duration::from_secs(args.delete_after),
             ..HandoffLimits::DEFAULT

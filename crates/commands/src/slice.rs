@@ -33,7 +33,10 @@ pub(super) fn get_range(ctx: &mut Context<'_>) -> CommandResult {
         |index: i64| if index < 0 { (length + index.max(-length)).max(0) } else { index };
     let (start, end) = (from_end(start), from_end(end).min(length - 1));
     Ok(Reply::Bulk(match (usize::try_from(start), usize::try_from(end)) {
-        (Ok(start), Ok(end)) if start <= end && !is_backwards => value.slice(start..=end),
+        // A slice would keep the whole value in memory until the reply has been sent.
+        (Ok(start), Ok(end)) if start <= end && !is_backwards => {
+            Bytes::copy_from_slice(&value[start..=end])
+        }
         _ => Bytes::new(),
     }))
 }

@@ -92,9 +92,9 @@ impl CommandDecoder {
         let State::Frame = self.state else { return 0 };
         let frame = &self.frame;
         match read_header(buffer.get(frame.position..).unwrap_or_default()) {
-            Ok(Some((size, bytes))) => {
-                (frame.position + size + bytes + 2).saturating_sub(buffer.len())
-            }
+            Ok(Some((size, bytes))) => (frame.position + size + bytes + 2)
+                .min(self.limits.max_command_bytes)
+                .saturating_sub(buffer.len()),
             _ => 0,
         }
     }

@@ -177,7 +177,7 @@ pub(crate) fn line(out: &mut BytesMut, kind: u8, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn length(out: &mut BytesMut, kind: u8, value: usize) {
+pub(crate) fn length(out: &mut BytesMut, kind: u8, value: usize) {
     decimal_line(out, kind, false, value as u64);
 }
 

@@ -39,7 +39,7 @@ pub use pubsub::{
     MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,
     TopicKind,
 };
-pub use reply::Reply;
+pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};
 pub use server::{execute_acl, execute_server_command, subcommand_help, time_reply};

@@ -176,6 +176,7 @@ impl Executor {
         let refusal = match reason {
             NotRun::Failed(error) => return error_reply(error.into_text()),
             NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            NotRun::Memory => return CommandOutcome::Hold(Hold::Memory),
             NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
             NotRun::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),
             NotRun::NoLease(lease, at) => return CommandOutcome::Hold(Hold::Lease(lease, at)),

@@ -13,6 +13,8 @@ const MAX_WRITE_OVERHEAD_BYTES: usize = 1 << 20;
 pub(crate) struct ExecutorLimits {
     pub(crate) max_value_bytes: usize,
     pub(crate) max_reply_bytes: usize,
+    /// The memory that is reserved for the running command.
+    pub(crate) max_working_bytes: usize,
     /// Maximum size of uncommitted writes. Above it, commands wait.
     pub(crate) max_pending_bytes: usize,
     /// Maximum bytes that a script or transaction may write before it is aborted.
@@ -23,12 +25,16 @@ pub(crate) struct ExecutorLimits {
 
 impl ExecutorLimits {
     pub(crate) fn of(config: &Config) -> Self {
+        let max_working_bytes = config.memory.command_bytes;
+        let one_value_bytes = config.value_bytes_max + MAX_WRITE_OVERHEAD_BYTES;
+        // The rest is for the value that is being read when the limit is reached.
+        let reply_bytes = (max_working_bytes / 4 * 3).max(one_value_bytes);
         Self {
             max_value_bytes: config.value_bytes_max,
-            max_reply_bytes: config.reply_bytes_max,
+            max_reply_bytes: config.reply_bytes_max.min(reply_bytes),
+            max_working_bytes,
             max_pending_bytes: config.pending_bytes_max,
-            max_atomic_bytes: MAX_ATOMIC_BYTES
-                .max(config.value_bytes_max + MAX_WRITE_OVERHEAD_BYTES),
+            max_atomic_bytes: MAX_ATOMIC_BYTES.min(max_working_bytes / 8 * 5).max(one_value_bytes),
             max_transaction_time: config.script_time_max,
         }
     }

@@ -16,6 +16,8 @@ use super::{CaptureQueue, RecordRead};
 
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by a handoff; the \
     command was not applied";
+const MEMORY_IN_USE: &str = "TRYAGAIN the shard's memory is full of replies that clients have \
+    yet to read; the command was not applied";
 
 #[derive(Debug)]
 pub(crate) enum CommandOutcome {
@@ -44,6 +46,8 @@ pub(crate) enum Hold {
     CaptureFull(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,
+    /// The sending of earlier replies, which have filled the memory budget.
+    Memory,
     /// Records that have to be read from disk.
     Read,
     /// The release from a snapshot's barrier, or this deadline, measured since system boot.
@@ -59,6 +63,7 @@ impl Hold {
             Self::RangeTable(text) => text.clone(),
             Self::CaptureFull(_) => WRITES_SLOWED.into(),
             Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
+            Self::Memory => MEMORY_IN_USE.into(),
             Self::Read => "TRYAGAIN the disk is slow to read; the command was not applied".into(),
             Self::Barrier(_) => {
                 "TRYAGAIN a snapshot is being taken; the command was not applied".into()
@@ -79,6 +84,8 @@ pub(super) enum NotRun {
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.
     Backlog,
+    /// Earlier replies have filled the memory budget.
+    Memory,
     /// These records are not in memory.
     Cold(Vec<RecordRead>),
     /// A snapshot is being taken, until this deadline at the latest.

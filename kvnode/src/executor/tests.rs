@@ -43,6 +43,7 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,
     max_atomic_bytes: 1 << 24,
+    max_working_bytes: 512 << 20,
     // Unoptimized code takes longer than the real limit to reach some of the others.
     max_transaction_time: std::time::Duration::from_secs(600),
 };

@@ -2,6 +2,8 @@
 
 mod ahead;
 mod execution;
+mod memory;
+mod pressure;
 
 use std::future::poll_fn;
 use std::io;
@@ -16,7 +18,6 @@ use planted::Bug;
 use resp::redis::Reply;
 use resp::{CommandDecoder, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING};
-use shell::budget::{EvictionReason, MemoryUsage, Share};
 use shell::drain::DrainToken;
 use store::BatchNo;
 use tokio::io::AsyncReadExt as _;
@@ -31,11 +32,11 @@ use super::output::Output;
 use super::socket::{write, write_or_read};
 use crate::encryption::TLS_REQUIRED;
 use crate::executor::PublishedView;
+use memory::{ConnectionMemory, Eviction, StallTimer};
+use pressure::Allowance;
 
 /// Minimum buffer space reserved for a read.
 const MIN_READ_BYTES: usize = 16 << 10;
-/// Maximum buffer space reserved at once for a large value.
-const MAX_READ_BYTES: usize = 1 << 20;
 const STOPPING: &str = "TRYAGAIN the shard is shutting down; the command was not applied";
 
 /// A connection from a router or a direct client.
@@ -50,7 +51,13 @@ pub(super) struct Connection {
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     read_ahead: ReadAhead,
     output: Output,
-    memory: Share,
+    memory: ConnectionMemory,
+    /// Total bytes received so far.
+    n_read: u64,
+    /// Runs while the connection holds memory and waits for the client.
+    stalled: StallTimer,
+    /// Runs while the client must read before it can send more.
+    unread: StallTimer,
     /// The newest batch whose replies may be sent.
     released: watch::Receiver<BatchNo>,
     /// Set while a reply waits for this batch to be fsynced. Until then, `released` watches the
@@ -94,7 +101,10 @@ impl Connection {
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),
             output: Output::default(),
-            memory: thread.memory.share(),
+            memory: ConnectionMemory::new(&thread.config.memory),
+            n_read: 0,
+            stalled: StallTimer::default(),
+            unread: StallTimer::default(),
             retry_rx: thread.retry_tx.subscribe(),
             held: None,
             lookahead: Lookahead::default(),
@@ -111,7 +121,7 @@ impl Connection {
 
     /// Serves the client until either side closes. Returns the limit that the client exceeded, if
     /// it was disconnected for that reason.
-    pub(super) async fn run(mut self) -> io::Result<Option<EvictionReason>> {
+    pub(super) async fn run(mut self) -> io::Result<Option<Eviction>> {
         let token = self.drain.clone();
         let mut draining = pin!(token.signaled());
         let mut input_deadline = Instant::now();
@@ -120,6 +130,7 @@ impl Connection {
             let turn = self.run_commands().await;
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
+            self.memory.charge_replies(self.output.held_bytes());
             if let Some(id) = self.feed {
                 let serving = feed::serve(&self.thread, id, (self.stream, self.input), self.drain);
                 return Box::pin(serving).await.map(|()| None);
@@ -145,14 +156,14 @@ impl Connection {
             let (is_gated, is_held) = (self.output.is_gated(), self.held.is_some());
             let released = self.released();
             let has_ready = !self.output.ready(released).is_empty();
-            let wants_input = self.wants_input(has_ready);
-            let read_by = match self.report_memory(has_ready).await {
-                Ok(read_by) => read_by,
-                Err(excess) => return Ok(Some(excess)),
+            let Allowance { may_read, missing_bytes, check_at } = match self.allowance(has_ready) {
+                Ok(allowance) => allowance,
+                Err(eviction) => return Ok(Some(eviction)),
             };
+            let watches_memory = check_at.is_some() || self.memory.is_counted();
             let input = match self.has_output_room() {
-                _ if !wants_input => &mut self.input,
-                true => reserve_input(&self.decoder, &mut self.input),
+                _ if !may_read => &mut self.input,
+                true => reserve_input(&mut self.input, missing_bytes),
                 false => self.read_ahead.write_buffer(),
             };
             let (stream, output) = (&mut self.stream, &mut self.output);
@@ -161,8 +172,8 @@ impl Connection {
                 changed = self.released.changed(), if is_gated => {
                     changed.map_err(io::Error::other)?;
                 }
-                n_read = write_or_read(stream, input, wants_input, output, released),
-                    if wants_input || has_ready => {
+                n_read = write_or_read(stream, input, may_read, output, released),
+                    if may_read || has_ready => {
                     match n_read {
                         Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.on_read(n_bytes)),
                         Err(error) => self.handle_write_error(error)?,
@@ -171,8 +182,7 @@ impl Connection {
                 () = wait_held(&self.thread, self.held.as_mut(), &mut self.retry_rx),
                     if is_held => self.retry_held().await,
                 () = &mut draining, if !self.is_draining => {}
-                () = self.memory.evicted() => {}
-                () = sleep_until_or_forever(read_by) => {}
+                () = self.memory.wait(check_at), if watches_memory => {}
                 () = async { sleep_until(input_deadline).await },
                     if self.is_draining && !self.is_closing => {
                     self.is_closing = true;
@@ -233,7 +243,7 @@ impl Connection {
     fn push_drain_error(&mut self) {
         let is_stopping = self.thread.drain.is_draining();
         let text = if is_stopping { STOPPING.into() } else { format!("ERR {TLS_REQUIRED}").into() };
-        self.push_reply(&Reply::Error(text), 0);
+        self.push_reply(Reply::Error(text), 0);
     }
 
     /// Whether this is a direct client that has received a reply to every command.
@@ -246,50 +256,18 @@ impl Connection {
             && self.decoder.is_between_commands(&self.input)
     }
 
-    async fn close(self) -> io::Result<Option<EvictionReason>> {
+    async fn close(self) -> io::Result<Option<Eviction>> {
         close(self.stream, if self.session.is_router { BYE } else { b"" }).await;
         Ok(None)
-    }
-
-    /// Whether to read more input, either to run it or, while replies are unread, to buffer it.
-    fn wants_input(&self, has_unread_replies: bool) -> bool {
-        let has_output_room =
-            self.has_output_room() || (has_unread_replies && self.has_read_ahead_room());
-        !self.is_closing && (self.held.is_none() && has_output_room || self.should_look_ahead())
     }
 
     fn has_output_room(&self) -> bool {
         self.output.len() < self.thread.config.output_bytes_pause
     }
 
-    fn has_read_ahead_room(&self) -> bool {
-        self.read_ahead.len() < self.thread.config.ahead_bytes_max
-    }
-
-    /// Reports the connection's memory usage to the shared budget. Returns the deadline by which
-    /// the client must read some replies, if there is one.
-    async fn report_memory(
-        &mut self,
-        has_unread_replies: bool,
-    ) -> Result<Option<Instant>, EvictionReason> {
-        let held_bytes = self.held.as_ref().map_or(0, |held| held.command.raw().len());
-        let command_bytes = self.input.len()
-            + self.read_ahead.len()
-            + held_bytes
-            + self.lookahead.n_bytes()
-            + self.session.client.queued_bytes();
-        let usage = MemoryUsage {
-            bytes: command_bytes + self.output.len(),
-            unread_bytes: if has_unread_replies { self.output.len() } else { 0 },
-            must_read: has_unread_replies && !self.has_output_room() && !self.has_read_ahead_room(),
-        };
-        let memory = &mut self.memory;
-        poll_fn(|cx| Poll::Ready(memory.update(usage, Instant::now, cx.waker()))).await
-    }
-
     /// Reads the available input without waiting.
     async fn read(&mut self) -> io::Result<()> {
-        let mut read = pin!(self.stream.read_buf(reserve_input(&self.decoder, &mut self.input)));
+        let mut read = pin!(self.stream.read_buf(reserve_input(&mut self.input, 0)));
         if let Poll::Ready(n_read) = poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx))).await {
             self.on_read(n_read?);
         }
@@ -297,6 +275,7 @@ impl Connection {
     }
 
     fn on_read(&mut self, n_bytes: usize) {
+        self.n_read += n_bytes as u64;
         self.is_closing |= n_bytes == 0;
         // The router has given up on these commands, so a late write could undo a newer one.
         if n_bytes == 0
@@ -347,9 +326,8 @@ impl Connection {
     }
 }
 
-fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
-    let missing = decoder.missing_bytes(input).min(MAX_READ_BYTES);
-    input.reserve(missing.max(MIN_READ_BYTES));
+fn reserve_input(input: &mut BytesMut, missing_bytes: usize) -> &mut BytesMut {
+    input.reserve(missing_bytes + MIN_READ_BYTES);
     input
 }
 
@@ -357,12 +335,4 @@ fn reserve_input<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a m
 fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
     let limits = thread.config.decoder_limits();
     if session.is_locked() { resp::redis::limits_before_auth(limits) } else { limits }
-}
-
-/// Sleeps until `instant`, or forever if it is `None`.
-async fn sleep_until_or_forever(instant: Option<Instant>) {
-    match instant {
-        Some(instant) => sleep_until(instant).await,
-        None => std::future::pending().await,
-    }
 }

@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use resp::redis::ServerInfo;
-use shell::budget::Budget;
 use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
@@ -19,6 +18,7 @@ use super::readers::Readers;
 use super::recent_keys::RecentKeys;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
+use crate::memory::UNCOUNTED_BYTES;
 use crate::metrics::Metrics;
 
 /// The state shared by all connections of a shard.
@@ -28,7 +28,6 @@ pub(super) struct DataThread {
     /// Connections above this limit are refused.
     pub(super) max_connections: usize,
     pub(super) metrics: Arc<Metrics>,
-    pub(super) memory: Arc<Budget>,
     pub(super) drain: DrainToken,
     /// The newest batch whose replies may be sent.
     pub(super) released: watch::Receiver<BatchNo>,
@@ -55,7 +54,6 @@ impl DataThread {
             executor: RefCell::new(executor),
             max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),
             metrics,
-            memory: Budget::new(config.clients_bytes_max, config.unread_wait),
             config,
             drain,
             released,
@@ -79,6 +77,7 @@ impl DataThread {
     pub(super) async fn run_sealer(&self, mut lone_writer: Option<InlineFsyncPolicy>) {
         let mut released = self.released.clone();
         let mut sealed: VecDeque<(BatchNo, Instant)> = VecDeque::new();
+        let mut memory = self.config.memory.shared.charge(0);
         loop {
             tokio::select! {
                 () = self.seal_requested.notified() => {
@@ -92,7 +91,8 @@ impl DataThread {
                         sealed.push_back((batch, now));
                     }
                 }
-                changed = released.changed(), if !sealed.is_empty() => {
+                // Memory may also be held for a batch that a request for a sync has sealed.
+                changed = released.changed(), if !sealed.is_empty() || memory.bytes() > 0 => {
                     if changed.is_err() {
                         return;
                     }
@@ -107,6 +107,9 @@ impl DataThread {
                 self.metrics.commit_seconds.observe(latency.as_secs_f64());
                 lone_writer.iter_mut().for_each(|lone_writer| lone_writer.record_commit(latency));
             }
+            // A commit copies the writes: first for the log, and then into the memtable.
+            let pending_bytes = self.executor.borrow_mut().pending_bytes();
+            memory.resize(2 * pending_bytes.saturating_sub(UNCOUNTED_BYTES));
         }
     }
 
@@ -131,6 +134,11 @@ impl DataThread {
                     tokio::time::sleep(until.saturating_sub(since_boot())).await;
                 }
                 Hold::Lease(lease, arrived) => lease.wait(*arrived).await,
+                Hold::Memory => {
+                    // Commands that have waited longer go first.
+                    tokio::task::yield_now().await;
+                    self.config.memory.wait_for_admission().await;
+                }
                 Hold::Backlog => {
                     let mut released = self.released.clone();
                     released.mark_unchanged();

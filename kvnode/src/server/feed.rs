@@ -102,7 +102,7 @@ impl Feed<'_> {
             return Err(io::Error::other("the feed is over its limit"));
         }
         let released = *self.thread.released.borrow();
-        self.output.push(*batch, released, |out| out.extend_from_slice(frame));
+        self.output.push_shared(*batch, released, frame);
         Ok(())
     }
 }

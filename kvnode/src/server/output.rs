@@ -3,16 +3,24 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
+use resp::Protocol;
+use resp::redis::{Reply, ReplySink};
 use store::BatchNo;
 
-/// An empty buffer is freed if its capacity exceeds this.
-const MAX_RETAINED_BYTES: usize = 64 << 10;
+/// A buffer of this size is not appended to, and is freed once it has been sent.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Encoded replies, with the batches that they wait for.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    bytes: BytesMut,
+    /// Full buffers and large values, which precede `tail`.
+    chunks: VecDeque<Bytes>,
+    /// The total size of `chunks`.
+    chunk_bytes: usize,
+    /// How much of the first chunk has been consumed.
+    offset: usize,
+    tail: BytesMut,
     /// Total bytes consumed so far.
     n_written: u64,
     /// Bytes from a gate's `start` onwards wait for its `batch`. Sorted by both fields.
@@ -36,30 +44,79 @@ impl Output {
         released: BatchNo,
         encode: impl FnOnce(&mut BytesMut),
     ) {
-        let newest = self.gates.back().map_or(released, |gate| gate.batch);
-        if batch > newest {
-            let start = self.n_written + self.bytes.len() as u64;
-            self.gates.push_back(Gate { start, batch });
-        }
-        encode(&mut self.bytes);
+        self.gate(batch, released);
+        encode(self.buffer());
     }
 
-    /// Returns the bytes that may be sent.
+    /// Like [`Self::push`], but without copying the reply's large values.
+    #[inline]
+    pub(super) fn push_reply(
+        &mut self,
+        batch: BatchNo,
+        released: BatchNo,
+        reply: Reply,
+        protocol: Protocol,
+    ) {
+        self.gate(batch, released);
+        reply.encode_into(self, protocol);
+    }
+
+    /// Like [`Self::push`], for bytes that several connections send.
+    pub(super) fn push_shared(&mut self, batch: BatchNo, released: BatchNo, bytes: &Bytes) {
+        self.gate(batch, released);
+        if bytes.len() < CHUNK_BYTES {
+            self.buffer().extend_from_slice(bytes);
+        } else {
+            self.share(bytes.clone());
+        }
+    }
+
+    #[inline]
+    fn gate(&mut self, batch: BatchNo, released: BatchNo) {
+        let newest = self.gates.back().map_or(released, |gate| gate.batch);
+        if batch > newest {
+            let start = self.n_written + self.len() as u64;
+            self.gates.push_back(Gate { start, batch });
+        }
+    }
+
+    /// Turns the tail into a chunk. A buffer grows by doubling, so it may have to be trimmed.
+    #[cold]
+    fn seal_tail(&mut self) {
+        let tail = std::mem::take(&mut self.tail);
+        let is_sparse = tail.capacity() - tail.len() > tail.len() / 8;
+        self.push_chunk(if is_sparse { Bytes::copy_from_slice(&tail) } else { tail.freeze() });
+    }
+
+    fn push_chunk(&mut self, chunk: Bytes) {
+        if !chunk.is_empty() {
+            self.chunk_bytes += chunk.len();
+            self.chunks.push_back(chunk);
+        }
+    }
+
+    /// Returns the next bytes that may be sent.
     pub(super) fn ready(&mut self, released: BatchNo) -> &[u8] {
         while self.gates.front().is_some_and(|gate| gate.batch <= released) {
             self.gates.pop_front();
         }
         let end = self.gates.front().map_or(u64::MAX, |gate| gate.start - self.n_written);
-        let end = usize::try_from(end).unwrap_or(usize::MAX).min(self.bytes.len());
-        self.bytes.get(..end).unwrap_or_default()
+        let next = self.chunks.front().map_or(&self.tail[..], |chunk| &chunk[self.offset..]);
+        &next[..usize::try_from(end).unwrap_or(usize::MAX).min(next.len())]
     }
 
-    /// Discards bytes that have been sent.
+    /// Discards bytes that [`Self::ready`] has returned and that have been sent.
     pub(super) fn consume(&mut self, n_bytes: usize) {
-        self.bytes.advance(n_bytes);
         self.n_written += n_bytes as u64;
-        if self.bytes.is_empty() && self.bytes.capacity() > MAX_RETAINED_BYTES {
-            self.bytes = BytesMut::new();
+        if self.chunks.is_empty() && self.tail.capacity() > CHUNK_BYTES {
+            let tail = std::mem::take(&mut self.tail);
+            self.push_chunk(tail.freeze());
+        }
+        let Some(chunk) = self.chunks.front() else { return self.tail.advance(n_bytes) };
+        self.offset += n_bytes;
+        if self.offset == chunk.len() {
+            self.chunk_bytes -= std::mem::take(&mut self.offset);
+            self.chunks.pop_front();
         }
     }
 
@@ -68,11 +125,36 @@ impl Output {
         !self.gates.is_empty()
     }
 
+    /// The number of unsent bytes.
     pub(super) fn len(&self) -> usize {
-        self.bytes.len()
+        self.held_bytes() - self.offset
+    }
+
+    /// The bytes in memory, including the part of a chunk that has been sent.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.chunk_bytes + self.tail.len()
+    }
+
+    pub(super) const fn n_written(&self) -> u64 {
+        self.n_written
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.held_bytes() == 0
+    }
+}
+
+impl ReplySink for Output {
+    #[inline]
+    fn buffer(&mut self) -> &mut BytesMut {
+        if self.tail.len() >= CHUNK_BYTES {
+            self.seal_tail();
+        }
+        &mut self.tail
+    }
+
+    fn share(&mut self, bytes: Bytes) {
+        self.seal_tail();
+        self.push_chunk(bytes);
     }
 }

@@ -1,6 +1,7 @@
 mod access;
 mod cold_reads;
 mod encryption;
+mod memory;
 mod output;
 mod pressure;
 mod shutdown;
@@ -58,7 +59,7 @@ fn config() -> Config {
         clients_max: 8,
         output_bytes_pause: 64 << 10,
         ahead_bytes_max: 64 << 20,
-        clients_bytes_max: 256 << 20,
+        stall_wait: Duration::from_secs(60),
         unread_wait: Duration::from_secs(60),
         hold_wait: Duration::from_secs(60),
         drain_wait: Duration::from_secs(120),

@@ -1,10 +1,13 @@
 //! Pure. The reply to a command, independent of the protocol version that encodes it.
 
+mod streaming;
+
 use std::borrow::Cow;
 
 use crate::Protocol;
 use crate::encode::{self, MAP, PAIR_MAP, PAIRS};
 use bytes::{Bytes, BytesMut};
+pub use streaming::ReplySink;
 
 /// A reply that has not been encoded yet.
 #[derive(Clone, Debug, PartialEq)]

@@ -31,7 +31,7 @@ impl Connection {
             }
             let is_independent =
                 self.session.is_router && self.input.starts_with(overtaking::INDEPENDENT);
-            let Some(input) = self.decoder.decode(&mut self.input).transpose() else { break };
+            let Some(input) = self.decode().transpose() else { break };
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
                 let (database, n_hints) = (self.session.client.database(), hints.len());
@@ -69,7 +69,7 @@ impl Connection {
         let Some((reply, batch)) = finished else { return false };
         let n_overtaken = usize::from(self.held.is_some()) + self.lookahead.len();
         self.output.push(0, 0, |out| overtaking::notice(out, n_overtaken));
-        self.push_reply(&reply, batch);
+        self.push_reply(reply, batch);
         true
     }
 }

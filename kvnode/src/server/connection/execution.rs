@@ -51,7 +51,7 @@ impl Connection {
                     prefetch_task,
                     Some(deadline.max(Instant::now() + MIN_READ_WAIT)),
                 ),
-                None => (self.decoder.decode(&mut self.input), None, None),
+                None => (self.decode(), None, None),
             };
             let command = match decoded {
                 Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
@@ -133,14 +133,14 @@ impl Connection {
         deadline: Option<Instant>,
     ) {
         match outcome {
-            CommandOutcome::Reply(reply, batch) => self.push_reply(&reply, batch),
+            CommandOutcome::Reply(reply, batch) => self.push_reply(reply, batch),
             CommandOutcome::ReplyWhenDurable(reply, batch) => {
-                self.push_reply_when_durable(&reply, batch);
+                self.push_reply_when_durable(reply, batch);
                 // The command may have unlocked a key that others wait for.
                 self.thread.retry_tx.send_replace(());
             }
             CommandOutcome::Close(reply) => {
-                self.push_reply(&reply, 0);
+                self.push_reply(reply, 0);
                 self.is_closing = true;
                 self.discard_input();
                 // Nothing after QUIT is read, so the decoder's state can be discarded.
@@ -168,27 +168,27 @@ impl Connection {
             CommandOutcome::RunInChunks(id) => {
                 let thread = Rc::clone(&self.thread);
                 let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
-                self.push_reply(&reply, batch);
+                self.push_reply(reply, batch);
             }
             CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
             CommandOutcome::OpenFeed(id) => self.feed = Some(id),
         }
     }
 
-    pub(super) fn push_reply(&mut self, reply: &Reply, batch: BatchNo) {
+    pub(super) fn push_reply(&mut self, reply: Reply, batch: BatchNo) {
         if let Reply::Error(_) = reply {
             self.thread.metrics.errors.inc();
         }
         let protocol = self.session.protocol();
         let released = self.thread.executor.borrow().released_batch();
-        self.output.push(batch, released, |out| reply.encode(out, protocol));
+        self.output.push_reply(batch, released, reply, protocol);
     }
 
-    fn push_reply_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
+    fn push_reply_when_durable(&mut self, reply: Reply, batch: BatchNo) {
         let durable = self.thread.executor.borrow_mut().request_sync();
         let Some(durable) = durable else { return self.push_reply(reply, batch) };
         let (protocol, synced) = (self.session.protocol(), *durable.borrow());
-        self.output.push(batch, synced, |out| reply.encode(out, protocol));
+        self.output.push_reply(batch, synced, reply, protocol);
         (self.released, self.awaited_durable_batch) = (durable, Some(batch));
     }
 
@@ -196,7 +196,7 @@ impl Connection {
     pub(super) async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };
         if Instant::now() >= deadline {
-            return self.push_reply(&Reply::Error(hold.timeout_error()), 0);
+            return self.push_reply(Reply::Error(hold.timeout_error()), 0);
         }
         let outcome = self.execute(&command, prefetch);
         self.handle_outcome(outcome, command, prefetch, Some(deadline)).await;
@@ -211,6 +211,6 @@ impl Connection {
             () = drain.signaled() => None,
         };
         let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
-        self.push_reply(&Reply::Bulk(view), 0);
+        self.push_reply(Reply::Bulk(view), 0);
     }
 }

@@ -1,3 +1,7 @@
+use bytes::{Bytes, BytesMut};
+use resp::Protocol;
+use resp::redis::Reply;
+
 use super::super::output::Output;
 
 fn push(output: &mut Output, batch: u64, released: u64, text: &str) {
@@ -29,6 +33,34 @@ fn replies_wait_for_their_batch_and_for_earlier_replies() {
     push(&mut output, 3, 3, "g");
     assert!(!output.is_gated());
     assert_eq!(take(&mut output, 3), "g");
+}
+
+#[test]
+fn large_values_are_sent_without_a_copy_and_freed_afterwards() {
+    let large = Bytes::from(vec![7; 1 << 20]);
+    for protocol in [Protocol::Resp2, Protocol::Resp3, Protocol::Resp3WithResp2Nulls] {
+        let pairs = vec![(Reply::text("x".repeat(1_000)), Reply::Null); 100];
+        let reply = Reply::Array(vec![
+            Reply::Map(pairs.clone()),
+            Reply::Set(vec![Reply::Bulk(large.clone())]),
+            Reply::Pairs(pairs.clone()),
+            Reply::PairMap(pairs),
+        ]);
+        let mut expected = BytesMut::new();
+        reply.encode(&mut expected, protocol);
+        let mut output = Output::default();
+        output.push_reply(0, 0, reply, protocol);
+        push(&mut output, 1, 0, "gated");
+        assert!(!large.is_unique());
+        let mut sent = Vec::new();
+        while let Some(piece) = output.ready(0).chunks(50_000).next().map(<[u8]>::to_vec) {
+            output.consume(piece.len());
+            sent.extend(piece);
+        }
+        assert!(sent == expected && large.is_unique());
+        assert_eq!(take(&mut output, 1), "gated");
+        assert_eq!(output.held_bytes(), 0);
+    }
 }
 
 #[test]

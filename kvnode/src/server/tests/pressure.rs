@@ -44,21 +44,6 @@ fn a_client_that_keeps_sending_without_reading_is_disconnected() {
 }
 
 #[test]
-fn clients_share_one_memory_budget() {
-    let config = Config { clients_bytes_max: 12_000_000, ..config() };
-    with_server(config, async |server| {
-        let (mut greedy, _, commands) = setup(server).await;
-        let (mut modest, reply, _) = setup(server).await;
-        let few = &commands[..commands.len() / 4];
-        modest.write(few).await;
-        // Each client stays below its own limit, but together they exceed the shared budget.
-        while greedy.stream.write_all(few).await.is_ok() {}
-        assert_eq!(server.metrics.disconnected.get(), 1);
-        modest.expect_replies(&vec![reply; N_COMMANDS / 4]).await;
-    });
-}
-
-#[test]
 fn a_slow_reader_does_not_block_other_clients() {
     with_server(config(), async |server| {
         let (mut lazy, mut other) = (server.connect().await, server.connect().await);

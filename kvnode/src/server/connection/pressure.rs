@@ -1,0 +1,91 @@
+//! Shell. Decides whether a connection may read more, and when its client is disconnected.
+
+use bytes::BytesMut;
+use resp::{Decoded, ProtocolError};
+use tokio::time::Instant;
+
+use super::Connection;
+use super::memory::{Eviction, Requests, StallTimer};
+use crate::memory::UNCOUNTED_BYTES;
+
+/// A peer counts as stalled until it has transferred this much.
+const MIN_PROGRESS_BYTES: u64 = 1 << 20;
+/// A router may stall this many times longer, because many clients share its connection.
+const ROUTER_PATIENCE: u32 = 5;
+
+/// What a connection may do until it next wakes up.
+pub(super) struct Allowance {
+    pub(super) may_read: bool,
+    /// The bytes that the command being received has announced but not sent.
+    pub(super) missing_bytes: usize,
+    /// When to check again whether the client has stalled.
+    pub(super) check_at: Option<Instant>,
+}
+
+impl Connection {
+    /// Decodes the next command. A large one takes its buffer with it, so that both are freed.
+    #[inline]
+    pub(super) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
+        let n_before = self.input.len();
+        let decoded = self.decoder.decode(&mut self.input);
+        if n_before - self.input.len() > UNCOUNTED_BYTES {
+            self.input = BytesMut::from(&self.input[..]);
+            self.memory.end_request();
+        }
+        decoded
+    }
+
+    /// Reserves memory for further input, and checks that the client is making progress.
+    #[inline]
+    pub(super) fn allowance(&mut self, has_unread_replies: bool) -> Result<Allowance, Eviction> {
+        let config = &self.thread.config;
+        let has_output_room = self.has_output_room();
+        let needs_input = !self.is_closing && self.held.is_none() && has_output_room;
+        let wants_input = needs_input
+            || !self.is_closing && self.should_look_ahead()
+            || !self.is_closing
+                && self.held.is_none()
+                && has_unread_replies
+                && self.read_ahead.len() < config.ahead_bytes_max;
+        let queued_bytes = self.session.client.queued_bytes();
+        let missing_bytes = self.decoder.missing_bytes(&self.input);
+        let requests = Requests {
+            buffered_bytes: self.input.len()
+                + self.read_ahead.len()
+                + self.held.as_ref().map_or(0, |held| held.command.raw().len())
+                + self.lookahead.n_bytes()
+                + queued_bytes,
+            missing_bytes,
+            needs_input,
+            is_in_transaction: queued_bytes > 0,
+        };
+        let may_read = self.memory.reserve_requests(&config.memory, requests) && wants_input;
+        let waits_for_peer = has_unread_replies || needs_input && may_read;
+        if !waits_for_peer || has_output_room && !self.memory.is_counted() {
+            self.stalled.stop();
+            self.unread.stop();
+            return Ok(Allowance { may_read, missing_bytes, check_at: None });
+        }
+        let must_read = !has_output_room && !may_read && !self.read_ahead.is_empty();
+        let check_at = Some(self.check_progress(must_read)?);
+        Ok(Allowance { may_read, missing_bytes, check_at })
+    }
+
+    /// Returns the time of the next check. `must_read` means that the client can send no more.
+    fn check_progress(&mut self, must_read: bool) -> Result<Instant, Eviction> {
+        let config = &self.thread.config;
+        let now = Instant::now();
+        let n_written = self.output.n_written();
+        if !must_read {
+            self.unread.stop();
+        } else if self.unread.update(now, n_written, 1) >= config.unread_wait {
+            return Err(Eviction::ReadTimeout);
+        }
+        let patience = if self.session.is_router { ROUTER_PATIENCE } else { 1 };
+        let stalled = self.stalled.update(now, n_written + self.n_read, MIN_PROGRESS_BYTES);
+        if stalled >= config.stall_wait * patience && self.memory.delays_others(&config.memory) {
+            return Err(Eviction::Stalled);
+        }
+        Ok(now + StallTimer::INTERVAL)
+    }
+}
