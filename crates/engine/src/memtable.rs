@@ -1,7 +1,7 @@
 //! Shell. The memtable, which holds recent changes in sorted order until they are flushed to SSTs.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound;
+use std::ops::{Bound, Deref};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -14,6 +14,8 @@ use crate::position::Position;
 
 /// Approximate memory overhead of an entry: its B-tree slot and two allocations.
 const ENTRY_BYTES: usize = 100;
+/// Values of at least this size are shared with their readers.
+const MIN_SHARED_BYTES: usize = 4 << 10;
 /// Maximum number of entries written or read per lock acquisition.
 const MAX_ENTRIES_PER_LOCK: usize = 64;
 /// A scan also releases the lock once it has copied this many bytes of values.
@@ -26,7 +28,47 @@ pub(super) const POSITION_KEY: &[u8] = b"position";
 
 /// Maps each key to its newest value, or to `None` for a tombstone.
 pub(super) type Entries = BTreeMap<Key, Value>;
-type Value = Option<Box<[u8]>>;
+type Value = Option<StoredValue>;
+
+/// The bytes of a value. Reads copy a small one, and share a large one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum StoredValue {
+    Small(Box<[u8]>),
+    /// Boxed, so that it does not enlarge every entry.
+    Large(Box<Bytes>),
+}
+
+impl StoredValue {
+    /// Copies even a large value, which may be a slice of a whole log entry or WAL file.
+    #[inline]
+    fn new(value: &[u8]) -> Self {
+        if value.len() < MIN_SHARED_BYTES {
+            Self::Small(value.into())
+        } else {
+            Self::Large(Box::new(Bytes::copy_from_slice(value)))
+        }
+    }
+
+    #[inline]
+    pub(super) fn to_bytes(&self) -> Bytes {
+        match self {
+            Self::Small(value) => Bytes::copy_from_slice(value),
+            Self::Large(value) => Bytes::clone(value),
+        }
+    }
+}
+
+impl Deref for StoredValue {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Small(value) => value,
+            Self::Large(value) => value,
+        }
+    }
+}
 
 /// Lets a snapshot read a memtable as it was. For each key that has changed since the snapshot, it
 /// holds the earlier entry, or `None` if there was none.
@@ -82,7 +124,7 @@ impl Contents {
         let earlier = match self.tables[cf as usize].entry(key) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
-                entry.insert(value.map(Box::from));
+                entry.insert(value.map(StoredValue::new));
                 self.filter[word] |= bit;
                 return None;
             }
@@ -91,10 +133,10 @@ impl Contents {
         match (earlier, value) {
             // Overwrite in place, or the next allocation would reuse memory that is not in the CPU
             // cache.
-            (Some(earlier), Some(value)) if earlier.len() == value.len() => {
+            (Some(StoredValue::Small(earlier)), Some(value)) if earlier.len() == value.len() => {
                 earlier.copy_from_slice(value);
             }
-            (earlier, value) => *earlier = value.map(Box::from),
+            (earlier, value) => *earlier = value.map(StoredValue::new),
         }
         Some(n_earlier_bytes)
     }
@@ -117,6 +159,8 @@ pub(super) struct Memtable {
     /// Locked while a batch is applied, so that no undo log starts in the middle of one.
     undo_logs: Mutex<Vec<Weak<UndoLog>>>,
     n_bytes: AtomicU64,
+    /// The size of the largest value that has been written, unless all were small.
+    pub(super) largest_bytes: AtomicU64,
     pub(super) wal_bytes: AtomicU64,
 }
 
@@ -126,7 +170,14 @@ impl Memtable {
         let contents =
             Contents { tables: Default::default(), filter: vec![0; FILTER_WORDS].into() };
         let (contents, undo_logs) = (RwLock::new(contents), Mutex::default());
-        Self { wal_number: wal, contents, undo_logs, n_bytes, wal_bytes }
+        Self {
+            wal_number: wal,
+            contents,
+            undo_logs,
+            n_bytes,
+            largest_bytes: AtomicU64::new(0),
+            wal_bytes,
+        }
     }
 
     pub(super) fn n_bytes(&self) -> u64 {
@@ -144,7 +195,11 @@ impl Memtable {
             let (mut added_bytes, mut freed_bytes) = (0, 0);
             for change in chunk {
                 let (cf, key, value) = change.parts();
-                added_bytes += value.map_or(0, Bytes::len);
+                let value_bytes = value.map_or(0, Bytes::len);
+                if value_bytes >= MIN_SHARED_BYTES {
+                    self.largest_bytes.fetch_max(value_bytes as u64, Ordering::Relaxed);
+                }
+                added_bytes += value_bytes;
                 match contents.insert(cf, Key::new(key), value.map(|value| &value[..])) {
                     Some(n_earlier_bytes) => freed_bytes += n_earlier_bytes,
                     None => added_bytes += key.len() + ENTRY_BYTES,
@@ -182,7 +237,7 @@ impl Memtable {
 
     /// Returns `None` if the key has no entry, and `Some(None)` if it has a tombstone.
     pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<Option<Bytes>> {
-        self.contents.read().get(cf, key).map(|value| value.as_deref().map(Bytes::copy_from_slice))
+        self.contents.read().get(cf, key).map(|value| value.as_ref().map(StoredValue::to_bytes))
     }
 
     /// Like [`Memtable::get`], but copies only the start of the value.
@@ -239,7 +294,7 @@ impl Memtable {
         for (n_visited, (key, value)) in (1..).zip(stored) {
             let earlier = saved.as_ref().and_then(|saved| saved[cf as usize].get(key));
             if let Some(value) = earlier.map_or(Some(value), Option::as_ref) {
-                let value = value.as_deref().map(Bytes::copy_from_slice);
+                let value = value.as_ref().map(StoredValue::to_bytes);
                 n_bytes += value.as_ref().map_or(0, Bytes::len);
                 entries.push((Bytes::copy_from_slice(&key.bytes), value));
             }

@@ -60,6 +60,14 @@ pub(super) fn is_tagged(stored: &[u8]) -> bool {
     stored.first() == Some(&MARKER)
 }
 
+/// Like [`pack`] with compression, but does not copy a value that is stored as it is.
+pub(super) fn pack_blob(value: Bytes) -> Bytes {
+    match value.first() {
+        Some(&MARKER) => pack(&value, true),
+        _ => compress(&value).unwrap_or(value),
+    }
+}
+
 fn compress(value: &[u8]) -> Option<Bytes> {
     let length = u32::try_from(value.len()).ok().filter(|_| value.len() >= MIN_COMPRESSED_BYTES)?;
     if value.len() >= 4 * SAMPLE_BYTES {

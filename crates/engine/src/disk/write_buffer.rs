@@ -1,5 +1,6 @@
 //! Shell. Limits the memory of all memtables together, and charges it to the process's budget.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -73,11 +74,15 @@ impl Shared {
     pub(super) fn update_charge(&self) {
         let memtables = self.memtables.read();
         let flushing_bytes: u64 = memtables.immutable.iter().map(|it| it.n_bytes()).sum();
+        // A flush copies each value into a block, and again when the block's buffer grows.
+        let oldest = memtables.immutable.back();
+        let block_bytes = oldest.map_or(0, |it| 2 * it.largest_bytes.load(Ordering::Relaxed));
         let active_bytes = memtables.active.n_bytes().max(self.config.memtable_bytes);
         // No wait frees these. If they could fill the budget, the backup that pins them would wait
         // for itself.
         let lasting_bytes = active_bytes + self.write_buffer.pinned_bytes();
-        let n_bytes = flushing_bytes + lasting_bytes.min(self.config.write_buffer_bytes);
+        let n_bytes =
+            flushing_bytes + block_bytes + lasting_bytes.min(self.config.write_buffer_bytes);
         if let Some(reservation) = &mut *self.write_buffer.reservation.lock() {
             reservation.resize(usize::try_from(n_bytes).unwrap_or(usize::MAX));
         }
@@ -107,7 +112,7 @@ mod tests {
             engine.commit(&large, false).unwrap();
         }
         assert!(!engine.shared.has_room());
-        assert!((20_000..21_000).contains(&budget.used()));
+        assert!((40_000..41_000).contains(&budget.used()), "two memtables and a flush");
 
         let shared = &engine.shared;
         let stalls = || shared.is_write_buffer_full(&shared.memtables.read(), Writer::Replica);

@@ -11,7 +11,7 @@ use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueTyp
 use super::{HAS_BLOBS_KEY, NEWEST, Tables};
 use crate::format::Generation;
 use crate::memtable::{Entries, Key, Memtable};
-use crate::packing::{BlobId, bare_reference, blob_key, pack, reference};
+use crate::packing::{BlobId, bare_reference, blob_key, pack, pack_blob, reference};
 use crate::{ColumnFamily, StoreError, Summary};
 
 /// Minimum number of entries for which a flush uses a second thread.
@@ -83,7 +83,7 @@ impl Tables {
         let generation = self.generation();
         let may_pack = generation >= Generation::Collections;
         let large = (0..).zip(records).filter_map(|(position, (key, value))| {
-            value.as_deref().filter(|value| is_large(key, value)).map(|it| (position, key, it))
+            value.as_ref().filter(|value| is_large(key, value)).map(|it| (position, key, it))
         });
         let n_bytes: u64 = large.clone().map(|(.., value)| value.len() as u64).sum();
         if !may_pack || n_bytes <= self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR {
@@ -94,7 +94,11 @@ impl Tables {
         // A retry keeps the blobs that it has written, since the volume may lack room for more.
         if unsettled.is_none() {
             let blobs = large.map(|(position, key, value)| {
-                entry(&blob_key(first + position, &key.bytes), Some(pack(value, true)), number)
+                entry(
+                    &blob_key(first + position, &key.bytes),
+                    Some(pack_blob(value.to_bytes())),
+                    number,
+                )
             });
             self.blobs.register_tables(
                 &write_tables(&self.blobs, blobs)?,
