@@ -15,6 +15,9 @@ pub(crate) enum Abort {
         MAX_BUFFER_BYTES >> 20
     )]
     Memory,
+    /// Like `Memory`, under a lower limit of this many bytes.
+    #[error("not enough memory for the script ({0} bytes under the shard's memory limit)")]
+    ShardMemory(usize),
     #[error("the script nests its calls too deeply")]
     Stack,
     #[error("the script's data or pattern is nested too deeply")]
@@ -45,7 +48,7 @@ impl Abort {
                 "ERR {self}; nothing was applied; do less work per script, or raise \
                  --max-script-ms (node.maxScriptMilliseconds)"
             ),
-            Self::Memory | Self::ReplySize | Self::Values => {
+            Self::Memory | Self::ShardMemory(_) | Self::ReplySize | Self::Values => {
                 format!("ERR {self}; nothing was applied; do less work per script")
             }
             _ => format!("ERR {self}; nothing was applied"),

@@ -96,6 +96,11 @@ impl Interpreter {
         self.time_limit = time_limit;
     }
 
+    /// Limits the memory of each later script to `n_bytes`, or [`MAX_MEMORY_BYTES`] if less.
+    pub fn set_memory_limit(&mut self, n_bytes: usize) {
+        self.meter.set_max_memory_bytes(n_bytes.min(MAX_MEMORY_BYTES));
+    }
+
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
     ///
     /// A [`Reply::Error`] is an error that Redis would also return. As in Redis, the writes made
@@ -119,12 +124,17 @@ impl Interpreter {
         // references to Lua values that those frames held.
         let may_have_leaked =
             matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
+        let memory_limit = self.meter.max_memory_bytes();
         if may_have_leaked || !self.release_memory() {
             *self = Self { time_limit: self.time_limit, ..Self::new()? };
+            self.set_memory_limit(memory_limit);
         }
         match outcome {
             Err(Abort::Memory) if planted::is(Bug::ScriptOutOfMemoryCommits) => {
                 Ok(Reply::Error("ERR not enough memory".into()))
+            }
+            Err(Abort::Memory) if memory_limit < MAX_MEMORY_BYTES => {
+                Err(Abort::ShardMemory(memory_limit).into_text())
             }
             outcome => outcome.map_err(Abort::into_text),
         }
@@ -170,7 +180,7 @@ impl Interpreter {
                 library::call_host(lua, meter, host, request)
             })?;
             meter.adjust_hook(lua)?;
-            lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+            lua.set_memory_limit(meter.max_memory_bytes())?;
             let outcome = sandbox.run.call((function, tail_call_line, call_host, keys, arguments));
             lua.set_memory_limit(0)?;
             outcome
@@ -189,7 +199,7 @@ impl Interpreter {
         let capacity = if words.is_empty() { 0 } else { words.len().next_power_of_two() };
         let table = self.lua.create_table_with_capacity(capacity, 0)?;
         for (index, word) in (1..).zip(words) {
-            if self.lua.used_memory() + word.len() > MAX_MEMORY_BYTES {
+            if self.lua.used_memory() + word.len() > self.meter.max_memory_bytes() {
                 return Err(Abort::Memory);
             }
             self.meter.charge(word.len())?;

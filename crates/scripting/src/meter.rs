@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use shell::clock::thread_time;
 
 use crate::failure::Abort;
-use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
+use crate::limits::MAX_MEMORY_BYTES;
 
 /// The default limit on CPU time, which does not advance while a process is paused or descheduled.
 pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -69,6 +69,7 @@ pub(crate) struct Meter {
     timer: Mutex<Timer>,
     n_unchecked_steps: AtomicUsize,
     hook_interval: AtomicUsize,
+    max_memory_bytes: AtomicUsize,
 }
 
 impl Meter {
@@ -77,12 +78,21 @@ impl Meter {
             timer: Mutex::new(Timer::new(DEFAULT_TIME_LIMIT, Instant::now())),
             n_unchecked_steps: AtomicUsize::new(0),
             hook_interval: AtomicUsize::new(0),
+            max_memory_bytes: AtomicUsize::new(MAX_MEMORY_BYTES),
         }
     }
 
     /// Resets the timer for the next script.
     pub(crate) fn reset(&self, max_cpu_time: Duration) {
         *self.timer.lock() = Timer::new(max_cpu_time, Instant::now());
+    }
+
+    pub(crate) fn max_memory_bytes(&self) -> usize {
+        self.max_memory_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_max_memory_bytes(&self, n_bytes: usize) {
+        self.max_memory_bytes.store(n_bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn check_time(&self) -> Result<(), Abort> {
@@ -127,7 +137,7 @@ impl Meter {
         // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit.
         // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.
         let live = lua.used_memory().max(1);
-        let percent = (live + MAX_MEMORY_BYTES) / 2 * 100 / live;
+        let percent = (live + self.max_memory_bytes()) / 2 * 100 / live;
         lua.gc_set_pause(percent.clamp(105, 200) as i32);
         self.adjust_hook(lua)
     }
@@ -146,7 +156,7 @@ impl<'a> Buffer<'a> {
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Abort> {
-        if self.bytes.len() + bytes.len() > MAX_BUFFER_BYTES {
+        if self.bytes.len() + bytes.len() > self.meter.max_memory_bytes() / 2 {
             return Err(Abort::Memory);
         }
         self.bytes.extend_from_slice(bytes);

@@ -38,6 +38,11 @@ impl ExecutorLimits {
             max_transaction_time: config.script_time_max,
         }
     }
+
+    /// The maximum size of a script's Lua heap.
+    pub(crate) fn max_script_bytes(&self) -> usize {
+        (self.max_working_bytes / 8 * 5).min(scripting::MAX_MEMORY_BYTES)
+    }
 }
 
 #[cfg(test)]

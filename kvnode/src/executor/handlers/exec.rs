@@ -145,7 +145,7 @@ fn run_queued(
         } else {
             transaction.run(command, spec, keys, remaining).map_err(NotRun::Failed)
         };
-        let reply = match outcome {
+        let mut reply = match outcome {
             Err(NotRun::Failed(error)) if !error.aborts() => error.into_reply(),
             outcome => outcome?,
         };
@@ -154,6 +154,7 @@ fn run_queued(
             CommandError::limit(format!("ERR reply is over the limit of {limit} bytes; read less"))
         })?;
         transaction.check_limits()?;
+        reply.detach();
         replies.push(reply);
     }
     Ok(Reply::Array(replies))

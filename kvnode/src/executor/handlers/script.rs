@@ -75,18 +75,21 @@ impl ScriptRunner {
             keys: args.by_ref().take(n_keys).collect(),
             arguments: args.collect(),
         };
+        let heap_bytes = limits.max_script_bytes();
+        // A reply exists beside the heap, whether it is converted to Lua values or from them.
+        let max_reply_bytes = heap_bytes.min(limits.max_working_bytes - heap_bytes);
         let mut run = Run {
             transaction,
             guards,
             first_key: keys.first(),
-            // Replies to calls become Lua values, so the script's memory limit applies.
-            limits: ExecutorLimits { max_reply_bytes: scripting::MAX_MEMORY_BYTES, ..limits },
+            limits: ExecutorLimits { max_reply_bytes, ..limits },
             read_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
         let interpreter = self.interpreter().map_err(CommandError::limit)?;
         interpreter.set_time_limit(limits.max_transaction_time);
-        match interpreter.run(&script, limits.max_reply_bytes, &mut run) {
+        interpreter.set_memory_limit(heap_bytes);
+        match interpreter.run(&script, limits.max_reply_bytes.min(max_reply_bytes), &mut run) {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))

@@ -133,6 +133,15 @@ fn a_missing_key_counts_as_changed_after_a_restart_or_a_handoff() {
 }
 
 #[test]
+fn a_script_stays_within_the_memory_of_the_running_command() {
+    let mut fixture = Fixture::new();
+    let script = "EVAL return#string.rep(string.rep('x',1e3),4e3) 0";
+    assert!(fixture.call(script).contains("4000000"));
+    fixture.limits().max_working_bytes = 4 << 20;
+    assert!(fixture.call(script).contains("under the shard's memory limit"));
+}
+
+#[test]
 fn every_limit_aborts_a_whole_transaction_or_script() {
     type Tighten = fn(&mut ExecutorLimits);
     let cases: [(Tighten, &str, &str); 8] = [
