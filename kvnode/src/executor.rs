@@ -158,10 +158,12 @@ impl Executor {
         if grows && self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
-        if !self.memory.admits_command() {
-            return Err(NotRun::Memory);
-        }
+        self.check_memory()?;
         self.check_backlog()
+    }
+
+    fn check_memory(&self) -> Result<(), NotRun> {
+        if self.memory.admits_command() { Ok(()) } else { Err(NotRun::Memory) }
     }
 
     /// Holds a command during a barrier, or while too many writes are uncommitted. Every command

@@ -6,6 +6,7 @@ mod feed;
 mod held;
 mod lone_writer;
 mod lookahead;
+mod memory;
 mod output;
 mod prefetch;
 mod readers;

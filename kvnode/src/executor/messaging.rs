@@ -42,6 +42,7 @@ impl Executor {
         let point = point_of(spec.id, command);
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
             .map_err(NotRun::Refused)?;
+        self.check_memory()?;
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, self.limits);
         self.send_messages(reply.is_ok().then_some(0));
         Ok(CommandOutcome::Reply(reply?, 0))

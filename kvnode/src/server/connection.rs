@@ -2,7 +2,6 @@
 
 mod ahead;
 mod execution;
-mod memory;
 mod pressure;
 
 use std::future::poll_fn;
@@ -28,11 +27,11 @@ use super::data_thread::DataThread;
 use super::feed;
 use super::held::{Held, is_cancelled_by_drain, wait_held};
 use super::lookahead::Lookahead;
+use super::memory::{ConnectionMemory, Eviction, StallTimer};
 use super::output::Output;
 use super::socket::{write, write_or_read};
 use crate::encryption::TLS_REQUIRED;
 use crate::executor::PublishedView;
-use memory::{ConnectionMemory, Eviction, StallTimer};
 use pressure::Allowance;
 
 /// Minimum buffer space reserved for a read.

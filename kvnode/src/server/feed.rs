@@ -13,6 +13,7 @@ use store::BatchNo;
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
+use super::memory::{ConnectionMemory, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, StallTimer};
 use super::output::Output;
 use super::socket::write_or_read;
 
@@ -29,6 +30,8 @@ struct Feed<'a> {
     id: u64,
     decoder: CommandDecoder,
     output: Output,
+    memory: ConnectionMemory,
+    stalled: StallTimer,
 }
 
 /// Serves the feed until the router closes it or `drain` is signaled. `input` holds the bytes that
@@ -42,7 +45,8 @@ pub(super) async fn serve(
     let events = thread.executor.borrow_mut().open_feed(id);
     let mut events = events.ok_or_else(|| io::Error::other("the feed is already open"))?;
     let (decoder, output) = (CommandDecoder::new(Limits::default()), Output::default());
-    let mut feed = Feed { thread, id, decoder, output };
+    let memory = ConnectionMemory::new(&thread.config.memory);
+    let mut feed = Feed { thread, id, decoder, output, memory, stalled: StallTimer::default() };
     let (mut released, mut is_ending) = (thread.released.clone(), false);
     let mut silence = pin!(sleep_until(Instant::now() + MAX_SILENCE));
     loop {
@@ -54,6 +58,7 @@ pub(super) async fn serve(
             break;
         }
         let (batch, is_gated) = (*released.borrow_and_update(), feed.output.is_gated());
+        let check_at = feed.check_memory(batch)?;
         input.reserve(READ_BYTES);
         let output = &mut feed.output;
         tokio::select! {
@@ -74,6 +79,7 @@ pub(super) async fn serve(
                 }
             }
             Some(event) = events.recv(), if !is_ending => feed.push(&event)?,
+            () = feed.memory.wait(check_at), if check_at.is_some() => {}
             () = &mut silence => return Err(io::ErrorKind::TimedOut.into()),
         }
     }
@@ -95,11 +101,34 @@ impl Feed<'_> {
         Ok(())
     }
 
+    /// Charges for the unsent messages, which makes publishers wait. Returns when to check again
+    /// whether the router has stalled.
+    fn check_memory(&mut self, released: BatchNo) -> io::Result<Option<Instant>> {
+        self.memory.charge_replies(self.output.held_bytes());
+        if !self.memory.is_counted() || self.output.ready(released).is_empty() {
+            self.stalled.stop();
+            return Ok(None);
+        }
+        let config = &self.thread.config;
+        let now = Instant::now();
+        let stalled = self.stalled.update(now, self.output.n_written(), MIN_PROGRESS_BYTES);
+        if stalled >= config.stall_wait * ROUTER_PATIENCE
+            && self.memory.delays_others(&config.memory)
+        {
+            return Err(self.disconnect());
+        }
+        Ok(Some(now + StallTimer::INTERVAL))
+    }
+
+    fn disconnect(&self) -> io::Error {
+        tracing::warn!("disconnecting a router that reads published messages too slowly");
+        self.thread.metrics.disconnected.inc();
+        io::Error::other("the feed is over its limit")
+    }
+
     fn push(&mut self, (batch, frame): &(BatchNo, Bytes)) -> io::Result<()> {
         if self.output.len() > MAX_FEED_BYTES {
-            tracing::warn!("disconnecting a router that reads published messages too slowly");
-            self.thread.metrics.disconnected.inc();
-            return Err(io::Error::other("the feed is over its limit"));
+            return Err(self.disconnect());
         }
         let released = *self.thread.released.borrow();
         self.output.push_shared(*batch, released, frame);

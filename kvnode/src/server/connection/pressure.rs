@@ -4,14 +4,9 @@ use bytes::BytesMut;
 use resp::{Decoded, ProtocolError};
 use tokio::time::Instant;
 
+use super::super::memory::{Eviction, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, Requests, StallTimer};
 use super::Connection;
-use super::memory::{Eviction, Requests, StallTimer};
 use crate::memory::UNCOUNTED_BYTES;
-
-/// A peer counts as stalled until it has transferred this much.
-const MIN_PROGRESS_BYTES: u64 = 1 << 20;
-/// A router may stall this many times longer, because many clients share its connection.
-const ROUTER_PATIENCE: u32 = 5;
 
 /// What a connection may do until it next wakes up.
 pub(super) struct Allowance {

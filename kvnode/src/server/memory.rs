@@ -11,9 +11,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::memory::{ShardMemory, UNCOUNTED_BYTES};
 
+/// A peer counts as stalled until it has transferred this much.
+pub(super) const MIN_PROGRESS_BYTES: u64 = 1 << 20;
+/// A router may stall this many times longer, because many clients share its connection.
+pub(super) const ROUTER_PATIENCE: u32 = 5;
+
 /// Why a client is disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::server) enum Eviction {
+pub(super) enum Eviction {
     #[error("the client has stalled while it holds memory that other work is waiting for")]
     Stalled,
     #[error("the client keeps sending commands without reading the replies")]
