@@ -80,6 +80,12 @@ fn compress(value: &[u8]) -> Option<Bytes> {
     (n_bytes <= value.len() - value.len() / MIN_SAVING_DIVISOR).then(|| packed.into())
 }
 
+/// Returns how many bytes [`unpack`] allocates.
+pub(super) fn decompressed_bytes(stored: &[u8]) -> u32 {
+    let length = stored.strip_prefix(&[MARKER, LZ4]).and_then(|rest| rest.first_chunk());
+    length.map_or(0, |length| u32::from_be_bytes(*length))
+}
+
 /// Reverses [`pack`].
 #[inline]
 pub(super) fn unpack(stored: Bytes) -> Result<Bytes, Malformed> {

@@ -10,8 +10,11 @@ use super::row_cache::Lookup;
 use super::table_reader::TableReader;
 use crate::memtable::prefix;
 use crate::merge::{Entry, Source};
-use crate::packing::{blob_key, referenced_blob, unpack};
+use crate::packing::{blob_key, decompressed_bytes, referenced_blob, unpack};
 use crate::{ColumnFamily, ReadMode, StoreError};
+
+/// A prefetch does not decompress a larger value, which the row cache would not keep.
+const MAX_PREFETCHED_VALUE_BYTES: u32 = 64 << 10;
 
 /// SSTs that do not overlap, in key order, each with the [`prefix`] of its last key.
 #[derive(Clone)]
@@ -83,6 +86,12 @@ pub(super) fn resolve(
     if let Some(id) = referenced_blob(&stored) {
         let missing = || StoreError::Corrupt(format!("blob {id} is missing"));
         stored = newest(blobs, &blob_key(id, key), mode)?.ok_or_else(missing)?;
+    }
+    // Dozens of threads prefetch at once, and none of them needs the value.
+    if matches!(mode, ReadMode::Hint | ReadMode::Prefetch)
+        && decompressed_bytes(&stored) > MAX_PREFETCHED_VALUE_BYTES
+    {
+        return Err(StoreError::WouldBlock);
     }
     unpack(stored).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
