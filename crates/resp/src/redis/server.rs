@@ -116,6 +116,10 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
             Ok(Reply::Map(chosen.map(|(name, v)| (Reply::text(name), Reply::text(v))).collect()))
         }
         (b"resetstat", 2) => Ok(Reply::Ok),
+        (b"set", _) if command.arg_is(2, "maxmemory") || command.arg_is(2, "maxmemory-policy") => {
+            Err("ERR the configuration is fixed, and ringkv never evicts keys; give them a TTL"
+                .into())
+        }
         (b"set" | b"rewrite", _) => {
             Err("ERR the configuration is fixed; restart with different options to change it"
                 .into())

@@ -74,6 +74,8 @@ fn config_get_matches_patterns() {
     check("CONFIG GET proto-max-bulk-len", &[("proto-max-bulk-len", "99")]);
     check("CONFIG GET nothing", &[]);
     assert!(send("CONFIG SET save x").is_err_and(|text| text.contains("fixed")));
+    let refusal = send("CONFIG SET maxmemory-policy allkeys-lru");
+    assert!(refusal.is_err_and(|text| text.contains("never evicts")));
     assert!(send("CONFIG GET").is_err_and(|text| text.contains("config|get")));
 }
 
