@@ -1,5 +1,7 @@
 //! Shell. Implements Raft storage on the engine's tables and WAL and on `copy.json`.
 
+mod log;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -8,23 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{
-    ConfState, Entry, EntryType, GetEntriesContext, HardState, HealthIssue, Log, RaftError,
-    RaftResult, RaftState, ReplicaId, Snapshot, Storage, StorageError,
+    ConfState, Entry, EntryType, GetEntriesContext, HealthIssue, ReplicaId, Storage as _,
 };
 use engine::format::{self, ENGINE_DIR, StoreMode};
 use engine::{
     Change, CheckpointStaging, ColumnFamily, DiskEngine, Engine as _, OnFailure, Position,
-    RecoveredLog, decode_changes, fatal, is_no_space, require_column_families,
+    RecoveredLog, decode_changes, is_no_space, require_column_families,
 };
 use planted::Bug;
-use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{self, AUDIT_KEY, Digest};
-use super::directory::{self, DirectoryKind, INCOMING_DIR, NEXT_ENGINE_DIR, inspect};
-use super::entries::{LogEntries, barrier, decode_entry, encode_entry, is_membership_change};
+use super::directory::{self, DirectoryKind, INCOMING_DIR, inspect};
+use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
 use super::leader::{Proposal, ReplicatedEngine};
 use super::metadata::{Content, ReplicaMetadata};
@@ -365,127 +365,5 @@ fn to_io(error: StoreError) -> io::Error {
     match error {
         StoreError::Io(error) => error,
         error => io::Error::other(error),
-    }
-}
-
-impl Log for ReplicaStorage {
-    fn snapshot_index(&self) -> u64 {
-        self.in_tables.0.index
-    }
-
-    fn membership_changes(&self) -> Vec<u64> {
-        self.membership_changes.clone()
-    }
-
-    fn stored_commit(&self) -> u64 {
-        self.metadata.committed
-    }
-
-    fn store_vote(&mut self, term: u64, vote: ReplicaId) -> io::Result<()> {
-        (self.metadata.term, self.metadata.vote) = (term, vote);
-        self.metadata.store(&self.dir)
-    }
-
-    fn store_commit(&mut self, index: u64) -> io::Result<()> {
-        self.metadata.committed = index;
-        self.metadata.store(&self.dir)
-    }
-
-    fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
-        let should_sync = self.config.durability == Durability::Always
-            || entries.iter().any(|entry| *entry.data == self.barrier);
-        for entry in entries {
-            self.append_entry(entry.clone(), should_sync)?;
-        }
-        if should_sync { self.sync() } else { Ok(()) }
-    }
-
-    fn sync(&mut self) -> io::Result<()> {
-        self.engine.sync().map_err(to_io)
-    }
-
-    /// The staged files replace the tables and the log at the next start. They record their own
-    /// last applied position, so the snapshot's metadata is not needed.
-    fn install(&mut self, _: &Snapshot) -> io::Result<()> {
-        let staged = self.staged.take().ok_or_else(|| io::Error::other("no snapshot is staged"))?;
-        staged.persist(&self.dir.join(NEXT_ENGINE_DIR))?;
-        sync_dir(&self.dir)?;
-        self.metadata.content = Content::Initialized;
-        self.metadata.store(&self.dir)
-    }
-}
-
-impl Storage for ReplicaStorage {
-    fn initial_state(&self) -> RaftResult<RaftState> {
-        let ReplicaMetadata { term, vote, .. } = self.metadata;
-        let last = self.entries.last_index();
-        let commit = if planted::is(Bug::CommitTailAtStart) { last } else { self.snapshot_index() };
-        let hard_state = HardState { term, vote, commit, ..HardState::default() };
-        Ok(RaftState { hard_state, conf_state: self.in_tables.1.clone() })
-    }
-
-    fn entries(
-        &self,
-        low: u64,
-        high: u64,
-        max_size: impl Into<Option<u64>>,
-        context: GetEntriesContext,
-    ) -> RaftResult<Vec<Entry>> {
-        let (max_bytes, mut n_bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
-        let mut entries = Vec::new();
-        for index in low..high {
-            let entry = match self.entries.recent(index) {
-                Some(entry) => entry.clone(),
-                None => {
-                    let location = self.entries.location(index);
-                    let (term, location) =
-                        location.ok_or(RaftError::Store(StorageError::Compacted))?;
-                    let body = self.engine.read_entry(location).map_err(|error| {
-                        // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on
-                        // any other error.
-                        if !context.can_async() {
-                            fatal(&error);
-                        }
-                        self.engine.read_failures().record(&error);
-                        RaftError::Store(StorageError::Compacted)
-                    })?;
-                    decode_entry(Position { index, term }, body)
-                }
-            };
-            n_bytes += entry.data.len() as u64;
-            if n_bytes > max_bytes && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry);
-        }
-        Ok(entries)
-    }
-
-    fn term(&self, index: u64) -> RaftResult<u64> {
-        let is_compacted = index < self.entries.first_index();
-        let reason = if is_compacted { StorageError::Compacted } else { StorageError::Unavailable };
-        self.entries.term(index).ok_or(RaftError::Store(reason))
-    }
-
-    fn first_index(&self) -> RaftResult<u64> {
-        Ok(self.entries.first_index())
-    }
-
-    fn last_index(&self) -> RaftResult<u64> {
-        Ok(self.entries.last_index())
-    }
-
-    /// Returns only the metadata of the applied state. The files are transferred separately.
-    fn snapshot(&self, index: u64, to: u64) -> RaftResult<Snapshot> {
-        let (position, members) = (self.applied.0, &self.applied.1);
-        if position.index < index {
-            return Err(RaftError::Store(StorageError::SnapshotTemporarilyUnavailable));
-        }
-        self.snapshot_holds.borrow_mut().insert(to, position.index);
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        (metadata.index, metadata.term) = (position.index, position.term);
-        metadata.set_conf_state(members.clone());
-        Ok(snapshot)
     }
 }
