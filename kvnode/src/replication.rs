@@ -6,10 +6,12 @@
 
 mod address_file;
 mod convert;
+mod keepalive;
 mod links;
 mod offline;
 mod peers;
 mod raft_loop;
+mod send_queue;
 mod snapshot;
 mod status;
 mod storage;

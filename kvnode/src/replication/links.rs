@@ -14,11 +14,13 @@ use parking_lot::Mutex;
 use shard_api::{Access, Secret, Token};
 use shell::backoff::Backoff;
 use shell::blocking::{self, Interrupted};
+use shell::memory::{MemoryBudget, Reservation};
 use shell::rng::OsRng;
 use store::StoreError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use super::send_queue::entry_bytes;
 use super::storage::{ReplicaStorage, SnapshotFiles};
 use super::wire::{Frame, MalformedFrame, Report};
 use crate::config::{Config, ReplicaAssignment, ReplicaConfig};
@@ -26,8 +28,10 @@ use crate::encryption::{self, TLS_REQUIRED};
 
 /// Limit on inbound connections, well above what a group needs.
 const MAX_CONNECTIONS: usize = 64;
+/// Connections are not read while more than this waits for the Raft loop.
+const MAX_RECEIVED_BYTES: usize = 4 << 20;
 /// Timeout for a welcome or a report, which detects half-open connections.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout during a snapshot transfer, in which both sides wait for their disks.
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial and the maximum delay between connection attempts.
@@ -35,8 +39,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 
 /// An input to the Raft loop.
 pub(super) enum Event {
-    /// A Raft message from a peer.
-    Raft(Message),
+    /// A Raft message from a peer, and the memory of its entries.
+    Raft(Message, Reservation),
     /// A `MsgSnapshot` whose files have all arrived.
     SnapshotReceived(Message, CheckpointStaging),
     /// Connected to a host's replica, which receives the frames sent on this channel.
@@ -54,11 +58,43 @@ pub(super) enum Event {
     Drained,
 }
 
+/// Opens connections to the replicas of one group.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    pub(super) group: u64,
+    pub(super) access: Access,
+}
+
+impl Dialer {
+    /// Connects to a host's replica and performs the handshake.
+    pub(super) async fn connect(
+        &self,
+        host: &str,
+        address: &str,
+    ) -> Result<(Link, ReplicaId), PeerError> {
+        let connecting = timeout(PEER_TIMEOUT, self.access.tls.connect_stream(address));
+        let stream = connecting.await.map_err(|_| PeerError::Timeout)?;
+        let mut link = Link::from_stream(stream.map_err(LinkError::from)?);
+        let addressee = ReplicaAssignment { group: self.group, host: host.to_owned() };
+        link.send(
+            Frame::Greeting(addressee, self.access.token.as_ref().map(Token::primary)).encode(),
+        );
+        match next_frame(&mut link, PEER_TIMEOUT).await? {
+            Frame::Welcome(replica) => Ok((link, replica)),
+            _ => Err(MalformedFrame.into()),
+        }
+    }
+}
+
 /// State shared by all connections of a replica.
 pub(super) struct Links {
     id: ReplicaId,
     pub(super) assignment: ReplicaAssignment,
-    access: Access,
+    pub(super) dialer: Dialer,
+    /// Replication is charged to this budget but never waits for it, because commits free it.
+    pub(super) memory: MemoryBudget,
+    /// The part of `memory` for messages that the Raft loop has yet to store.
+    pub(super) received: MemoryBudget,
     pub(super) files: SnapshotFiles,
     /// This replica's latest report. Each update is sent on all inbound connections.
     pub(super) report: watch::Sender<Report>,
@@ -104,11 +140,13 @@ impl Links {
         disk: &ReplicaStorage,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
-        let (assignment, access) = (replication.assignment.clone(), config.access.clone());
+        let assignment = replication.assignment.clone();
         Self {
             id: disk.id(),
+            dialer: Dialer { group: assignment.group, access: config.access.clone() },
             assignment,
-            access,
+            memory: config.memory.shared.clone(),
+            received: config.memory.shared.part(MAX_RECEIVED_BYTES),
             files: disk.files(),
             report: watch::Sender::default(),
             snapshot_error: Mutex::default(),
@@ -122,32 +160,13 @@ impl Links {
         let _ = self.events.send(event);
     }
 
-    /// Connects to a host's replica and performs the handshake.
-    pub(super) async fn connect(
-        &self,
-        host: &str,
-        address: &str,
-    ) -> Result<(Link, ReplicaId), PeerError> {
-        let connecting = timeout(PEER_TIMEOUT, self.access.tls.connect_stream(address));
-        let stream = connecting.await.map_err(|_| PeerError::Timeout)?;
-        let mut link = Link::from_stream(stream.map_err(LinkError::from)?);
-        let addressee = ReplicaAssignment { group: self.assignment.group, host: host.to_owned() };
-        link.send(
-            Frame::Greeting(addressee, self.access.token.as_ref().map(Token::primary)).encode(),
-        );
-        match next_frame(&mut link, PEER_TIMEOUT).await? {
-            Frame::Welcome(replica) => Ok((link, replica)),
-            _ => Err(MalformedFrame.into()),
-        }
-    }
-
     /// Maintains the outbound connection to a host's replica, reconnecting with backoff.
     pub(super) async fn maintain_connection(self: Arc<Self>, host: String, address: String) {
         let mut backoff = BACKOFF;
         let mut is_logged = false;
         let mut is_replacing = false;
         loop {
-            let connected = self.connect(&host, &address).await;
+            let connected = self.dialer.connect(&host, &address).await;
             if std::mem::take(&mut is_replacing) && connected.is_err() {
                 self.notify(Event::Disconnected(host.clone()));
             }
@@ -158,6 +177,7 @@ impl Links {
                     self.notify(Event::Connected(host.clone(), replica, link.sender()));
                     is_replacing = self.forward_reports(&host, &mut link).await;
                     if !is_replacing {
+                        link.abort();
                         self.notify(Event::Disconnected(host.clone()));
                     }
                 }
@@ -194,7 +214,7 @@ impl Links {
 
     /// Serves an inbound connection until it ends.
     async fn accept(self: Arc<Self>, stream: Stream, mut slot: OwnedSemaphorePermit) {
-        let (tls, refusal) = (&self.access.tls, |reason| Frame::Refused(reason).encode());
+        let (tls, refusal) = (&self.dialer.access.tls, |reason| Frame::Refused(reason).encode());
         let Some(stream) = encryption::accept_peer(tls, stream, &mut slot, refusal).await else {
             return;
         };
@@ -218,7 +238,7 @@ impl Links {
 
     async fn serve(&self, link: &mut Link) -> Result<(), PeerError> {
         if let Err(reason) =
-            admit(&next_frame(link, PEER_TIMEOUT).await?, &self.assignment, &self.access)
+            admit(&next_frame(link, PEER_TIMEOUT).await?, &self.assignment, &self.dialer.access)
         {
             link.send(Frame::Refused(reason.to_owned()).encode());
             return Ok(());
@@ -238,7 +258,9 @@ impl Links {
             };
             match frame {
                 Frame::Raft(message) if message.msg_type != MessageType::MsgSnapshot => {
-                    self.notify(Event::Raft(message));
+                    let memory = self.received.charge(entry_bytes(&message.entries));
+                    self.notify(Event::Raft(message, memory));
+                    self.received.wait_while_overdrawn().await;
                 }
                 Frame::Offer(n_bytes) => return self.receive_snapshot(link, n_bytes).await,
                 _ => return Err(MalformedFrame.into()),

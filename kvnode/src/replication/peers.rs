@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus::{ConfState, Fitness, Follower, HealthIssue, ReplicaId, VoteGuard};
+use consensus::{ConfState, Fitness, Follower, HealthIssue, Message, ReplicaId, VoteGuard};
 use shard_api::Membership;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::keepalive::Keepalive;
 use super::links::Links;
+use super::send_queue::SendQueue;
 use super::wire::Report;
 
 /// The other replicas, by host. Each has a task that maintains the connection to it.
@@ -23,13 +25,15 @@ struct Peer {
     address: String,
     _connecting: AbortOnDropHandle<()>,
     connected: Option<ConnectedPeer>,
+    /// The replica that answered the latest connection.
+    last_id: Option<ReplicaId>,
 }
 
 pub(super) struct ConnectedPeer {
     pub(super) host: String,
     pub(super) address: String,
     pub(super) id: ReplicaId,
-    pub(super) frames: UnboundedSender<Bytes>,
+    pub(super) queue: SendQueue,
     pub(super) report: Option<Report>,
 }
 
@@ -48,7 +52,7 @@ impl Peers {
                 let _connecting = AbortOnDropHandle::new(tokio::spawn(connecting));
                 self.by_host.insert(
                     host.clone(),
-                    Peer { address: address.clone(), _connecting, connected: None },
+                    Peer { address: address.clone(), _connecting, connected: None, last_id: None },
                 );
             }
         }
@@ -62,11 +66,12 @@ impl Peers {
         frames: UnboundedSender<Bytes>,
     ) {
         if let Some(peer) = self.by_host.get_mut(&host) {
+            peer.last_id = Some(id);
             peer.connected = Some(ConnectedPeer {
                 host,
                 address: peer.address.clone(),
                 id,
-                frames,
+                queue: SendQueue::new(frames, &self.links.memory),
                 report: None,
             });
         }
@@ -90,6 +95,12 @@ impl Peers {
             .values()
             .filter_map(|peer| peer.connected.as_ref())
             .find(|connected| connected.id == id)
+    }
+
+    /// Addresses a keepalive, even if the connection to its receiver has timed out.
+    pub(super) fn address(&self, message: Message) -> Option<Keepalive> {
+        let (host, peer) = self.by_host.iter().find(|(_, it)| it.last_id == Some(message.to))?;
+        Some(Keepalive { host: host.clone(), address: peer.address.clone(), message })
     }
 
     /// The IDs of the desired voters. An unreachable host yields `None`, because its replica may

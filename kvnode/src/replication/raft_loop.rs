@@ -13,19 +13,23 @@ use std::task::Poll;
 
 use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferReason,
+    keepalive_time,
 };
 use engine::OnCommit;
 use shell::clock::since_boot;
+use shell::memory::Reservation;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::keepalive::KeepaliveSender;
 use super::links::{Event, Links};
 use super::peers::Peers;
+use super::send_queue::entry_bytes;
 use super::snapshot::SnapshotSender;
 use super::status::Status;
 use super::storage::{Proposal, ReplicaStorage, ReplicatedEngine};
-use super::wire::{Frame, Report};
+use super::wire::Report;
 use crate::admin::ReplicaApi;
 use crate::config::ReplicaConfig;
 use role::Role;
@@ -59,6 +63,13 @@ pub(super) struct RaftLoop {
     links: Arc<Links>,
     events: UnboundedReceiver<Event>,
     peers: Peers,
+    keepalives: KeepaliveSender,
+    /// The memory of the entries that have been received but not yet stored.
+    received: Reservation,
+    /// The memory of the log's cache, which includes the entry that is being committed.
+    cached: Reservation,
+    /// Whether raft-rs holds entries from the log that no send queue has counted yet.
+    has_unsent_entries: bool,
     api: ReplicaApi,
     status: Status,
     shutdown: ShutdownTokens,
@@ -95,6 +106,10 @@ impl RaftLoop {
             proposals,
             pending: Proposals::default(),
             peers: Peers::new(Arc::clone(&links)),
+            keepalives: KeepaliveSender::start(links.dialer.clone())?,
+            received: links.received.charge(0),
+            cached: links.memory.charge(0),
+            has_unsent_entries: false,
             links,
             events,
             api,
@@ -141,6 +156,7 @@ impl RaftLoop {
                 _ = ticks.tick() => self.tick()?,
             }
             while self.role != Role::Stopped
+                && !self.has_unsent_entries
                 && let Ok(event) = self.events.try_recv()
             {
                 self.handle_event(event)?;
@@ -155,7 +171,10 @@ impl RaftLoop {
 
     fn handle_event(&mut self, event: Event) -> io::Result<()> {
         match event {
-            Event::Raft(message) => self.receive(message)?,
+            Event::Raft(message, memory) => {
+                self.received.merge(memory);
+                self.receive(message)?;
+            }
             Event::SnapshotReceived(message, files) => {
                 // raft-rs handles one snapshot at a time. The sender of any other will retry.
                 if self.replica.log().staged.is_none() {
@@ -210,10 +229,12 @@ impl RaftLoop {
         if message.msg_type == MessageType::MsgTimeoutNow {
             self.status.transfer_term = Some(message.term);
         }
-        match self.replica.receive(message, since_boot()) {
-            Ok(()) => Ok(()),
-            Err(fault) => self.wipe(&fault.to_string()),
-        }
+        // A follower catches up only in reply to its own messages, as far as its queue has room.
+        let room = self.peers.get(message.from).map_or(0, |it| it.queue.room() as u64);
+        self.replica.log().sendable_bytes.set(room);
+        let received = self.replica.receive(message, since_boot());
+        self.has_unsent_entries |= self.replica.log().sendable_bytes.take() < room;
+        received.or_else(|fault| self.wipe(&fault.to_string()))
     }
 
     fn on_report(&mut self, host: &str, report: Report) {
@@ -291,6 +312,7 @@ impl RaftLoop {
                 self.role = Role::Stopped;
                 return pending.write.store(self.replica.log());
             }
+            self.keep_alive(&pending.write.entries);
             self.send(messages);
             if !pending.write.entries.is_empty() {
                 // The replica is catching up from the log, so it no longer needs a snapshot.
@@ -309,12 +331,26 @@ impl RaftLoop {
             self.apply(&committed)?;
         }
         self.replica.log().staged = None;
+        self.received.resize(0);
+        self.has_unsent_entries = false;
         Ok(())
     }
 
+    /// Prevents an election for as long as it may take to send, store or apply these entries.
+    fn keep_alive(&self, entries: &[Entry]) {
+        let duration = keepalive_time(entry_bytes(entries));
+        if !duration.is_zero() {
+            let messages = self.replica.keepalives().into_iter();
+            let keepalives = messages.filter_map(|message| self.peers.address(message));
+            self.keepalives.repeat(keepalives.collect(), duration);
+        }
+    }
+
     fn apply(&mut self, committed: &[Entry]) -> io::Result<()> {
+        self.keep_alive(committed);
         let members = self.replica.members_after(committed);
         self.replica.log().apply(committed, members).map_err(io::Error::other)?;
+        self.cached.resize(self.replica.log().cached_bytes());
         self.api.metrics.entries.inc_by(committed.len() as u64);
         committed.iter().filter_map(|entry| self.pending.release(entry)).for_each(|done| done());
         Ok(())
@@ -336,8 +372,10 @@ impl RaftLoop {
                 (None, MessageType::MsgSnapshot) => {
                     self.links.notify(Event::SnapshotFinished(message.to, false));
                 }
-                // A failed send is detected by the task that reads from the link.
-                (Some(connected), _) => drop(connected.frames.send(Frame::Raft(message).encode())),
+                (Some(connected), _) => {
+                    self.keep_alive(&message.entries);
+                    connected.queue.send(message);
+                }
                 (None, _) => {}
             }
         }

@@ -18,6 +18,8 @@ use crate::admin::ReplicaApi;
 
 /// Maximum number of chunks in flight. Several keep both disks and the network busy.
 const MAX_UNACKED_CHUNKS: usize = 4;
+/// The memory of those chunks, of one MiB each, and of the next one before and after encoding.
+const TRANSFER_BYTES: usize = (MAX_UNACKED_CHUNKS + 2) << 20;
 /// Delay before a retry. It is long because every attempt flushes a memtable.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The longest single pause, so that the receiver does not time out.
@@ -51,13 +53,14 @@ impl SnapshotSender {
     }
 
     async fn send(&self) -> Result<u64, PeerError> {
-        let (mut link, replica) = self.links.connect(&self.host, &self.address).await?;
+        let (mut link, replica) = self.links.dialer.connect(&self.host, &self.address).await?;
         if replica != self.message.to {
             return Err(PeerError::Refused("the host now has a different replica".to_owned()));
         }
         let files = self.links.files.clone();
         link.send(Frame::Offer(files.n_bytes()).encode());
         wait_for_ack(&mut link).await?;
+        let _memory = self.links.memory.charge(TRANSFER_BYTES);
         let mut checkpoint = blocking::run(move || files.checkpoint()).await??;
         let (mut n_sent, mut n_unacked, n_bytes) = (0, 0, checkpoint.n_bytes.max(1));
         loop {

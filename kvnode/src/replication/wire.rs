@@ -10,6 +10,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 use consensus::{HealthIssue, LastEntry, Message, ReplicaId};
 use engine::CheckpointChunk;
+use net::link::LENGTH_BYTES;
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
 
@@ -62,7 +63,7 @@ pub(super) enum Frame {
 impl Frame {
     /// Encodes the frame, including its length prefix.
     pub(super) fn encode(&self) -> Bytes {
-        let mut bytes = vec![0; 4];
+        let mut bytes = vec![0; LENGTH_BYTES];
         match self {
             Self::Greeting(greeting, token) => {
                 let token = token.as_ref().map_or(&[][..], Secret::reveal);
@@ -102,6 +103,16 @@ impl Frame {
         }
         net::link::set_frame_len(&mut bytes);
         bytes.into()
+    }
+
+    /// Encodes a [`Frame::Raft`] in two parts. The second shares the memory of the last entry.
+    pub(super) fn encode_in_parts(message: &Message) -> (Bytes, Bytes) {
+        let mut start = vec![0; LENGTH_BYTES];
+        start.put_u8(RAFT);
+        let rest = consensus::encode_message_start(message, &mut start);
+        let length = u32::try_from(start.len() - LENGTH_BYTES + rest.len());
+        start.as_mut_slice().put_u32(length.unwrap_or(u32::MAX));
+        (start.into(), rest)
     }
 
     /// Decodes a frame whose length prefix has been removed.

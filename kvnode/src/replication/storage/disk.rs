@@ -2,7 +2,7 @@
 
 mod log;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -57,6 +57,9 @@ pub(crate) struct ReplicaStorage {
     applied: (Position, ConfState),
     /// The snapshot index of each replica that is catching up. Later entries are retained for it.
     snapshot_holds: RefCell<BTreeMap<ReplicaId, u64>>,
+    /// How many more bytes raft-rs may take from the log to send them. The last message may exceed
+    /// it. raft-rs itself limits only the number of messages, whatever their size.
+    pub(crate) sendable_bytes: Cell<u64>,
     /// A received snapshot that raft-rs has yet to accept or reject.
     pub(crate) staged: Option<CheckpointStaging>,
     /// The result of the latest audit: a checksum of one range, to compare with other replicas.
@@ -164,6 +167,7 @@ impl ReplicaStorage {
             in_tables,
             membership_changes,
             snapshot_holds: RefCell::default(),
+            sendable_bytes: Cell::new(0),
             staged: None,
             digest: None,
             next_audit: OsRng.next_u64(),
@@ -196,6 +200,11 @@ impl ReplicaStorage {
     pub(crate) fn last_entry(&self) -> (u64, u64) {
         let index = self.entries.last_index();
         (self.entries.term(index).unwrap_or_default(), index)
+    }
+
+    /// The size of the entries that are cached in memory, in bytes.
+    pub(crate) const fn cached_bytes(&self) -> usize {
+        self.entries.cached_bytes()
     }
 
     /// Whether the replica has yet to receive its first snapshot.
@@ -280,6 +289,7 @@ impl ReplicaStorage {
                     [Change::Put(ColumnFamily::Meta, key, part)] if key == AUDIT_KEY => {
                         self.compute_digest(entry.index, part, &mut changes)?;
                     }
+                    _ if changes.is_empty() => changes = decoded,
                     _ => changes.extend(decoded),
                 }
             }
@@ -287,6 +297,7 @@ impl ReplicaStorage {
         changes.extend(members.as_ref().map(members_change));
         let position = Position { index: last.index, term: last.term };
         self.engine.apply(&changes, position)?;
+        self.entries.release_applied(position.index);
         self.applied.0 = position;
         self.applied.1 = members.unwrap_or_else(|| std::mem::take(&mut self.applied.1));
         Ok(())

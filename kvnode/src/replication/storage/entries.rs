@@ -96,7 +96,22 @@ impl LogEntries {
         self.locations.push_back((entry.term, location));
         self.n_recent_bytes += n_bytes(&entry);
         self.recent.push_back(entry);
+        // The newest entry stays even if it is too large, or applying it would read a second copy.
+        self.evict_before(self.last_index());
+    }
+
+    /// Shrinks the cache to its limit, now that the entries up to `index` have been applied.
+    pub(super) fn release_applied(&mut self, index: u64) {
+        self.evict_before(index + 1);
+    }
+
+    pub(super) const fn cached_bytes(&self) -> usize {
+        self.n_recent_bytes
+    }
+
+    fn evict_before(&mut self, index: u64) {
         while self.n_recent_bytes > MAX_RECENT_BYTES
+            && self.recent.front().is_some_and(|oldest| oldest.index < index)
             && let Some(oldest) = self.recent.pop_front()
         {
             self.n_recent_bytes -= n_bytes(&oldest);
@@ -219,6 +234,20 @@ mod tests {
         assert!(entries.recent(3).is_none() && entries.recent(4).is_some());
         entries.push(Entry { index: 4, term: 9, ..Entry::default() }, at(3));
         assert_eq!(terms(&entries), [(3, Some(3)), (4, Some(9))]);
+    }
+
+    #[test]
+    fn a_large_entry_is_cached_only_while_it_is_the_newest_and_unapplied() {
+        let mut entries = LogEntries::after(Position::default());
+        for index in 1..=2 {
+            let data = vec![0; MAX_RECENT_BYTES].into();
+            entries.push(Entry { index, data, ..Entry::default() }, at(0));
+        }
+        assert!(entries.recent(1).is_none());
+        entries.release_applied(1);
+        assert!(entries.recent(2).is_some());
+        entries.release_applied(2);
+        assert_eq!(entries.cached_bytes(), 0);
     }
 
     #[test]

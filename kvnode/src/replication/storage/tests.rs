@@ -375,6 +375,7 @@ fn unreadable_entries_are_reported_as_compacted() {
         std::fs::write(wal_file, "").unwrap();
     }
     let last = disk.last_index().unwrap();
+    disk.sendable_bytes.set(1);
     let read = disk.entries(last, last + 1, None, consensus::GetEntriesContext::empty(true));
     assert_eq!(read, Err(consensus::StorageError::Compacted.into()));
     assert_eq!(disk.maintain().unwrap().1, Some(HealthIssue::Unreadable));

@@ -79,32 +79,38 @@ impl Storage for ReplicaStorage {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> RaftResult<Vec<Entry>> {
-        let (max_bytes, mut n_bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
+        let is_for_sending = context.can_async();
+        if is_for_sending && self.sendable_bytes.get() == 0 {
+            // raft-rs asks again after the follower's next response.
+            return Err(RaftError::Store(StorageError::LogTemporarilyUnavailable));
+        }
+        let max_bytes = max_size.into().unwrap_or(u64::MAX);
+        let mut n_bytes = 0;
         let mut entries = Vec::new();
         for index in low..high {
-            let entry = match self.entries.recent(index) {
-                Some(entry) => entry.clone(),
-                None => {
-                    let location = self.entries.location(index);
-                    let (term, location) =
-                        location.ok_or(RaftError::Store(StorageError::Compacted))?;
-                    let body = self.engine.read_entry(location).map_err(|error| {
-                        // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on
-                        // any other error.
-                        if !context.can_async() {
-                            fatal(&error);
-                        }
-                        self.engine.read_failures().record(&error);
-                        RaftError::Store(StorageError::Compacted)
-                    })?;
-                    decode_entry(Position { index, term }, body)
-                }
-            };
-            n_bytes += entry.data.len() as u64;
-            if n_bytes > max_bytes && !entries.is_empty() {
+            let location = self.entries.location(index);
+            let (term, location) = location.ok_or(RaftError::Store(StorageError::Compacted))?;
+            if n_bytes + location.n_bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            entries.push(entry);
+            n_bytes += location.n_bytes;
+            if let Some(entry) = self.entries.recent(index) {
+                entries.push(entry.clone());
+                continue;
+            }
+            let body = self.engine.read_entry(location).map_err(|error| {
+                // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on an I/O
+                // error.
+                if !is_for_sending {
+                    fatal(&error);
+                }
+                self.engine.read_failures().record(&error);
+                RaftError::Store(StorageError::Compacted)
+            })?;
+            entries.push(decode_entry(Position { index, term }, body));
+        }
+        if is_for_sending {
+            self.sendable_bytes.update(|left| left.saturating_sub(n_bytes));
         }
         Ok(entries)
     }
