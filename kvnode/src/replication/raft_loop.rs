@@ -260,8 +260,10 @@ impl RaftLoop {
         if self.n_ticks.is_multiple_of(REPORT_TICKS) {
             self.maintain_storage()?;
         }
-        if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
-            let audit = self.replica.log().next_audit_entry();
+        if self.n_ticks.is_multiple_of(AUDIT_TICKS)
+            && self.replica.is_leader()
+            && let Some(audit) = self.replica.log().next_audit_entry()
+        {
             self.replica.propose(audit);
         }
         self.run_leader_duties();

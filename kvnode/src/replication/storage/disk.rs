@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus::{
     ConfState, Entry, EntryType, GetEntriesContext, HealthIssue, ReplicaId, Storage as _,
 };
@@ -22,7 +23,7 @@ use shell::rng::{OsRng, Rng as _};
 use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::audit::{self, AUDIT_KEY, Digest};
+use super::audit::{AUDIT_KEY, Auditor, Digest};
 use super::directory::{self, DirectoryKind, INCOMING_DIR, inspect};
 use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
@@ -67,8 +68,7 @@ pub(crate) struct ReplicaStorage {
     /// The last log index at startup. Audits up to it are skipped: after a crash, the tables may
     /// already hold changes from entries after the audit, which would cause false mismatches.
     replay_end: u64,
-    /// The upper 64 bits of the point at which the next audit starts.
-    next_audit: u64,
+    auditor: Auditor,
     /// The encoded barrier entry, which changes no data and forces a log sync.
     barrier: Vec<u8>,
 }
@@ -170,7 +170,7 @@ impl ReplicaStorage {
             sendable_bytes: Cell::new(0),
             staged: None,
             digest: None,
-            next_audit: OsRng.next_u64(),
+            auditor: Auditor::starting_at(OsRng.next_u64()),
             barrier: barrier(),
         })
     }
@@ -232,8 +232,9 @@ impl ReplicaStorage {
     }
 
     /// Returns an audit entry, which makes every replica checksum the next part of the ring.
-    pub(crate) fn next_audit_entry(&mut self) -> Vec<u8> {
-        audit::entry(&mut self.next_audit, self.engine.n_bytes())
+    /// There is none while the budget for background reads is used up.
+    pub(crate) fn next_audit_entry(&mut self) -> Option<Vec<u8>> {
+        self.auditor.next_entry(self.engine.n_bytes())
     }
 
     /// Reclaims space if the volume is full. Returns the free bytes and any problem with the disk.
@@ -307,14 +308,13 @@ impl ReplicaStorage {
     fn compute_digest(
         &mut self,
         index: u64,
-        part: &[u8],
+        part: &Bytes,
         before: &mut Vec<Change>,
     ) -> Result<(), StoreError> {
         if index > self.replay_end {
             // The position advances only with the last entry, atomically with the configuration.
             self.engine.apply(&std::mem::take(before), self.applied.0)?;
-            // The engine has already recorded any read failure.
-            let checksum = audit::checksum(&*self.engine, part).ok();
+            let checksum = self.auditor.checksum(&*self.engine, part);
             self.digest = checksum.map(|checksum| Digest { index, checksum });
         }
         Ok(())

@@ -412,7 +412,7 @@ fn audits_detect_a_differing_record() {
     for (keys, differ) in [([1, 1], false), ([2, 3], true)] {
         let mut is_found = false;
         // The first part starts at a random point. The second covers all of this small store.
-        for audit in [leader.next_audit_entry(), leader.next_audit_entry()] {
+        for audit in [(); 2].map(|()| leader.next_audit_entry().unwrap()) {
             for (disk, key) in [&mut leader, &mut follower].into_iter().zip(keys) {
                 let entry =
                     |index, data: Vec<u8>| Entry { index, data: data.into(), ..Entry::default() };
