@@ -11,6 +11,7 @@ mod metrics;
 mod monitoring;
 mod platform;
 mod process;
+mod rebuild;
 mod supervisor;
 mod volume;
 

@@ -15,6 +15,7 @@ mod send_queue;
 mod snapshot;
 mod status;
 mod storage;
+mod survey;
 mod wire;
 
 use std::convert::Infallible;
@@ -41,6 +42,7 @@ pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
 use raft_loop::{RaftLoop, ShutdownTokens};
 use storage::ReplicaStorage;
+pub(crate) use survey::{Condition, Survey};
 #[cfg(feature = "testing")]
 pub(crate) use wire::fuzz as fuzz_frame;
 
@@ -55,7 +57,11 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
         &replication.assignment,
         config.store,
         &exit_on_failure(&dir),
-    )?;
+    )
+    .map_err(|error| match error {
+        OpenError::Corrupt { .. } => RunError::DamagedReplica(error),
+        _ => RunError::Open(error),
+    })?;
     let listener = app::listen(replication.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
     let api = ReplicaApi::new(address_file::load(&dir));
@@ -77,6 +83,8 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     app::spawn_thread("replica", runtime, async move {
         match raft_loop.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
+            // Tell the host, because the next process would not know about the damage.
+            Ok(()) if raft_loop.should_be_rebuilt => std::process::exit(exit::DAMAGED.into()),
             Ok(()) => reexec(),
             Err(error) => fatal(&error.downcast().unwrap_or_else(StoreError::Io)),
         }

@@ -41,6 +41,9 @@ pub enum RunError {
     /// The data directory could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
+    /// A file of a replica is corrupt or missing. Its host rebuilds it if that is safe.
+    #[error(transparent)]
+    DamagedReplica(OpenError),
     /// The data directory is locked, belongs to another shard or is inconsistent.
     #[error("{0:#}")]
     Refused(anyhow::Error),
@@ -64,6 +67,7 @@ impl RunError {
         match self {
             Self::AddressInUse { .. } | Self::Listen { .. } => exit::UNAVAILABLE,
             Self::Open(_) | Self::Refused(_) => exit::STORAGE,
+            Self::DamagedReplica(_) => exit::DAMAGED,
             Self::Start(_) | Self::Ended { .. } => exit::FAILURE,
         }
     }

@@ -1,18 +1,23 @@
 //! Shell. Supervises a replica's process: restarts it, sends it its membership and polls its state.
 
+mod healing;
+
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use shard_api::{
     Access, HostedReplica, Hosts, MAX_UNRESPONSIVE, Membership, ReplicaPorts, ReplicaState,
     ShardClient, Watchdog,
 };
 use shell::backoff::Backoff;
+use shell::clock::since_boot;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::sync::{Notify, watch};
@@ -22,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use super::api::HostApi;
 use super::membership::membership;
 use super::platform;
+use super::rebuild::RebuildPolicy;
 use super::volume::replica_dir;
 use crate::config::Config;
 
@@ -42,16 +48,32 @@ pub(super) struct Process {
     pub(super) hosts: watch::Receiver<Hosts>,
     /// Makes the replica transfer leadership and exit. The replica applies its own time limit.
     pub(super) stop: CancellationToken,
+    pub(super) rebuilds: Mutex<RebuildPolicy>,
 }
 
 impl Process {
     /// Keeps the process running until `stop` is cancelled. Dropping the future kills the process.
     pub(super) async fn supervise(self) {
-        let mut backoff = BACKOFF;
         let mut ports = None;
-        while !self.stop.is_cancelled() {
+        loop {
+            let end = self.stop.child_token();
+            let mut running = pin!(self.keep_running(&mut ports, &end));
+            let fault = tokio::select! {
+                () = &mut running => return,
+                fault = Box::pin(self.wait_for_fault()) => fault,
+            };
+            end.cancel();
+            running.await;
+            Box::pin(self.discard(fault)).await;
+        }
+    }
+
+    /// Restarts the process until `end` is cancelled, and returns once it has exited.
+    async fn keep_running(&self, ports: &mut Option<ReplicaPorts>, end: &CancellationToken) {
+        let mut backoff = BACKOFF;
+        while !end.is_cancelled() {
             let started = Instant::now();
-            let reason = self.run_once(&mut ports).await;
+            let reason = self.run_once(ports, end).await;
             // Either an I/O error or an exit status.
             let reason = reason.map_or_else(|it| it.to_string(), |it| it.to_string());
             self.set_state(None);
@@ -59,20 +81,24 @@ impl Process {
                 backoff.reset();
             }
             let delay = backoff.next_delay();
-            if !self.stop.is_cancelled() {
+            if !end.is_cancelled() {
                 tracing::warn!(
                     shard = self.shard,
                     reason,
                     backoff = ?delay,
                     "replica is down; restarting it"
                 );
-                self.stop.run_until_cancelled(sleep(delay)).await;
+                end.run_until_cancelled(sleep(delay)).await;
             }
         }
     }
 
     /// Allocates `ports` if there are none, and clears them if the replica could not listen.
-    async fn run_once(&self, ports: &mut Option<ReplicaPorts>) -> io::Result<ExitStatus> {
+    async fn run_once(
+        &self,
+        ports: &mut Option<ReplicaPorts>,
+        end: &CancellationToken,
+    ) -> io::Result<ExitStatus> {
         let current = match *ports {
             Some(current) => current,
             None => *ports.insert(platform::allocate_ports(&self.config, &self.shard).await?),
@@ -80,11 +106,13 @@ impl Process {
         self.edit(|replica| replica.ports = current);
         let unresponsive = Notify::new();
         let status = tokio::select! {
-            status = self.run(current, &unresponsive) => status?,
+            status = self.run(current, &unresponsive, end) => status?,
             never = self.poll(current.http, &unresponsive) => match never {},
         };
         if status.code() == Some(shell::exit::UNAVAILABLE.into()) {
             *ports = None;
+        } else if status.code() == Some(shell::exit::DAMAGED.into()) {
+            self.rebuilds.lock().record_damage(since_boot());
         }
         Ok(status)
     }
@@ -124,14 +152,25 @@ impl Process {
 
     /// Returns only once the process has exited, so that a second one never starts on its store.
     /// Even a killed process does not exit while it is in uninterruptible disk sleep.
-    async fn run(&self, ports: ReplicaPorts, unresponsive: &Notify) -> io::Result<ExitStatus> {
+    async fn run(
+        &self,
+        ports: ReplicaPorts,
+        unresponsive: &Notify,
+        end: &CancellationToken,
+    ) -> io::Result<ExitStatus> {
         let mut child = self.command(ports)?.spawn()?;
         let (mut stdin, shard) = (child.stdin.take(), &self.shard);
         let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
         loop {
             tokio::select! {
                 // Stop the replica by closing stdin: a signal could be lost while it re-executes.
-                () = self.stop.cancelled(), if stdin.is_some() => stdin = None,
+                () = end.cancelled(), if stdin.is_some() => {
+                    stdin = None;
+                    // A replica that is about to be rebuilt may be blocked on its disk.
+                    if !self.stop.is_cancelled() {
+                        child.start_kill()?;
+                    }
+                }
                 () = unresponsive.notified() => {
                     let timeout = MAX_UNRESPONSIVE;
                     tracing::error!(shard, ?timeout, "replica is unresponsive; killing it");

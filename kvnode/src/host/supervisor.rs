@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::routing::{any, get};
 use futures_util::future::join_all;
 use net::TcpListener;
+use parking_lot::Mutex;
 use shard_api::{
     DesiredMembership, HostCommand, HostOperation, HostWatch, HostedReplica, Hosts, ReplicaPorts,
 };
@@ -221,6 +222,7 @@ impl Supervisor<'_> {
             api: self.api.clone(),
             hosts: self.hosts.clone(),
             stop: self.stop.clone(),
+            rebuilds: Mutex::default(),
         };
         self.running
             .insert(shard.into(), AbortOnDropHandle::new(tokio::spawn(process.supervise())));

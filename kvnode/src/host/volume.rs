@@ -117,11 +117,23 @@ impl Volume {
         fs::remove_file(self.file()).and_then(synced).map_err(io_error_at(&self.file()))
     }
 
+    /// The free space of the volume, without the reserves of its replicas.
+    pub(super) fn free_bytes(&self) -> Result<u64, RunError> {
+        let dir = &self.0.data_dir;
+        let space = rustix::fs::statvfs(dir).map_err(|it| io_error_at(dir)(it.into()))?;
+        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+    }
+
+    /// The free space that the volume would have without the shard's replica.
+    pub(super) fn free_bytes_without(&self, shard: &str) -> Result<u64, RunError> {
+        let used = directory_size(&replica_dir(&self.0, shard).join(STORE_DIR));
+        Ok(self.free_bytes()?.saturating_add(used))
+    }
+
     /// Fails unless there is space for two more stores of the size of the host's own store.
     pub(super) fn check_space(&self) -> Result<(), RunError> {
         let dir = self.0.data_dir.join(STORE_DIR);
-        let space = rustix::fs::statvfs(&dir).map_err(|it| io_error_at(&dir)(it.into()))?;
-        let free = space.f_bavail.saturating_mul(space.f_frsize) >> 20;
+        let free = self.free_bytes()? >> 20;
         let remedy = if self.0.replica_logs.is_some() { "add space" } else { "raise storage.size" };
         match (2 * directory_size(&dir)) >> 20 {
             needed if needed <= free => Ok(()),

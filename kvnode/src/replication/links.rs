@@ -99,7 +99,7 @@ pub(super) struct Links {
     /// This replica's latest report. Each update is sent on all inbound connections.
     pub(super) report: watch::Sender<Report>,
     /// Why the latest snapshot offer was refused, if it was.
-    pub(super) snapshot_error: Mutex<Option<String>>,
+    pub(super) snapshot_error: Mutex<Option<io::Error>>,
     /// Notified on each inbound connection, so that a returning peer is redialled at once.
     peer_connected: Notify,
     events: mpsc::UnboundedSender<Event>,
@@ -271,7 +271,8 @@ impl Links {
     async fn receive_snapshot(&self, link: &mut Link, n_bytes: u64) -> Result<(), PeerError> {
         let files = self.files.clone();
         let staging = blocking::run(move || files.stage(n_bytes)).await?;
-        *self.snapshot_error.lock() = staging.as_ref().err().map(ToString::to_string);
+        let copy = |error: &io::Error| io::Error::new(error.kind(), error.to_string());
+        *self.snapshot_error.lock() = staging.as_ref().err().map(copy);
         let mut staging = staging?;
         let message = loop {
             link.send(Frame::Ack.encode());

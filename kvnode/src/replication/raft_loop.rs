@@ -15,7 +15,7 @@ use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferReason,
     keepalive_time,
 };
-use engine::OnCommit;
+use engine::{OnCommit, is_no_space};
 use shell::clock::since_boot;
 use shell::memory::Reservation;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -78,6 +78,8 @@ pub(super) struct RaftLoop {
     is_format_raised: bool,
     /// Set after a power loss, until the replica has caught up with a leader.
     may_have_lost_entries: bool,
+    /// Set when a leader steps down because it is damaged, and two other voters are healthy.
+    pub(super) should_be_rebuilt: bool,
 }
 
 impl RaftLoop {
@@ -119,6 +121,7 @@ impl RaftLoop {
             reads_hang: false,
             is_format_raised: false,
             may_have_lost_entries,
+            should_be_rebuilt: false,
         };
         raft_loop.apply(&committed)?;
         // Publish the state before serving it, so the replica is never mistaken for an empty one.
@@ -163,7 +166,7 @@ impl RaftLoop {
             }
             self.replica.tick(since_boot());
             self.write().await?;
-            self.advance_role()?;
+            self.advance_role();
         }
         let is_clean_shutdown = self.shutdown.stop.is_cancelled() && !self.may_have_lost_entries;
         if is_clean_shutdown { self.replica.log().close() } else { Ok(()) }
@@ -281,7 +284,16 @@ impl RaftLoop {
         let health_issue =
             self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping).or(health_issue);
         let (digest, last) = (disk.digest, disk.last_entry());
-        self.links.report.send_replace(Report { health_issue, free_bytes, digest, last });
+        let is_complete = self.replica.has_caught_up() && !self.may_have_lost_entries;
+        self.links.report.send_replace(Report {
+            health_issue,
+            free_bytes,
+            digest,
+            last,
+            voters: self.replica.voters().try_into().ok().filter(|_| is_complete),
+            stored_bytes: self.links.files.n_bytes(),
+            lacks_space: self.links.snapshot_error.lock().as_ref().is_some_and(is_no_space),
+        });
         let voters = followers.iter().filter(|it| it.is_voter);
         let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));
         *self.engine.peer_free_bytes.lock() = free.collect();
@@ -386,7 +398,8 @@ impl RaftLoop {
     fn publish(&mut self) {
         let is_serving = matches!(self.role, Role::Leading { .. } | Role::Draining { .. });
         let error = self.health_issue().map(|issue| issue.to_string());
-        let error = error.or_else(|| self.links.snapshot_error.lock().clone());
+        let error =
+            error.or_else(|| self.links.snapshot_error.lock().as_ref().map(ToString::to_string));
         let power_loss = self.may_have_lost_entries.then(|| POWER_LOSS_MESSAGE.to_owned());
         let (error, now) = (error.or(power_loss), since_boot());
         self.status.publish(&self.api, &mut self.replica, &self.peers, is_serving, error, now);

@@ -41,6 +41,14 @@ pub(super) struct Report {
     pub(super) digest: Option<Digest>,
     #[serde(default)]
     pub(super) last: LastEntry,
+    /// The sorted voters, if there are exactly three and the replica has caught up with a leader.
+    pub(super) voters: Option<[ReplicaId; 3]>,
+    /// The approximate size of a snapshot of the replica.
+    #[serde(default)]
+    pub(super) stored_bytes: u64,
+    /// Whether the replica needs a snapshot that does not fit next to its data.
+    #[serde(default)]
+    pub(super) lacks_space: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -164,6 +172,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_report_of_an_earlier_release_names_no_voters() {
+        let report = r#"{"trouble":null,"free_bytes":3,"digest":null,"last":[1,2]}"#;
+        let expected = Report { free_bytes: 3, last: (1, 2), ..Report::default() };
+        assert_eq!(serde_json::from_str::<Report>(report).unwrap(), expected);
+    }
+
+    #[test]
     fn frames_round_trip() {
         let greeting = ReplicaAssignment { group: 7, host: "kv-0".to_owned() };
         let digest = Some(Digest { index: 9, checksum: 1 });
@@ -181,6 +196,9 @@ mod tests {
                 free_bytes: 3,
                 digest,
                 last: (1, 2),
+                voters: Some([1, 2, u64::MAX]),
+                stored_bytes: 4,
+                lacks_space: true,
             }),
             Frame::Welcome(u64::MAX),
             Frame::Refused("why".to_owned()),

@@ -1,6 +1,5 @@
 //! Shell. The transitions of a replica between following, leading and transferring leadership.
 
-use std::io;
 use std::time::Duration;
 
 use consensus::{
@@ -19,7 +18,7 @@ pub(super) enum Role {
     Following,
     Leading { term: u64 },
     Draining { term: u64, reason: TransferReason, until: Duration },
-    Transferring { next: ReplicaId, reason: TransferReason, should_wipe: bool, until: Duration },
+    Transferring { next: ReplicaId, reason: TransferReason, until: Duration },
     Stopped,
 }
 
@@ -69,13 +68,13 @@ impl RaftLoop {
         // Revoke the lease before the target can start its election.
         self.engine.lease.renew(None, None);
         self.replica.transfer_leadership(next);
-        let should_wipe = reason == TransferReason::Unhealthy(HealthIssue::Unreadable)
+        self.should_be_rebuilt = reason == TransferReason::Unhealthy(HealthIssue::Unreadable)
             && may_discard_data(&others);
-        self.role = Role::Transferring { next, reason, should_wipe, until: now + TRANSFER_TIMEOUT };
+        self.role = Role::Transferring { next, reason, until: now + TRANSFER_TIMEOUT };
     }
 
     /// Renews the lease and makes any role transition that is due.
-    pub(super) fn advance_role(&mut self) -> io::Result<()> {
+    pub(super) fn advance_role(&mut self) {
         let (now, is_leader) = (since_boot(), self.replica.is_leader());
         // Stay until the transfer completes, as the new leader may need this replica's vote and
         // acknowledgements: during a replacement the group has four voters and a quorum of three.
@@ -110,9 +109,6 @@ impl RaftLoop {
             {
                 self.transfer_leadership(reason);
             }
-            Role::Transferring { should_wipe: true, .. } if is_transfer_complete() => {
-                self.wipe(&HealthIssue::Unreadable.to_string())?;
-            }
             Role::Transferring { until, .. } if is_transfer_complete() || now >= until => {
                 self.role = Role::Stopped;
             }
@@ -122,6 +118,5 @@ impl RaftLoop {
             let until = self.replica.lease_expiry().filter(|_| self.uses_leases);
             self.engine.lease.renew(until, self.replica.confirmed_at());
         }
-        Ok(())
     }
 }

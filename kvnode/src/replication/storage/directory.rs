@@ -15,6 +15,8 @@ use crate::config::ReplicaAssignment;
 pub(super) const INCOMING_DIR: &str = "incoming";
 /// Holds a complete snapshot, which replaces the engine's directory at the next start.
 pub(super) const NEXT_ENGINE_DIR: &str = "engine.next";
+/// Marks a store that is being deleted.
+const REMOVED_EXTENSION: &str = "gone";
 
 /// What a store directory holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,10 +58,16 @@ pub(crate) fn discard(dir: &Path, group: u64) -> io::Result<Option<PathBuf>> {
 }
 
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
-    let gone = dir.with_extension("gone");
-    if_exists(fs::remove_dir_all(&gone))?;
-    fs::rename(dir, &gone)?;
-    fs::remove_dir_all(gone)
+    finish_removal(dir)?;
+    fs::rename(dir, dir.with_extension(REMOVED_EXTENSION))?;
+    // Otherwise a power loss could bring the replica back with only some of its files.
+    dir.parent().map_or(Ok(()), sync_dir)?;
+    finish_removal(dir)
+}
+
+/// Frees the space of a store whose removal may have been interrupted.
+pub(super) fn finish_removal(dir: &Path) -> io::Result<()> {
+    if_exists(fs::remove_dir_all(dir.with_extension(REMOVED_EXTENSION))).map(drop)
 }
 
 /// Installs a complete snapshot, if there is one, and removes incomplete ones.

@@ -123,7 +123,7 @@ impl ReplicaStorage {
                 // Start afresh with a new ID: the old one may have acknowledged entries now lost.
                 directory::remove(dir).map_err(io_error)?;
             }
-            DirectoryKind::Nothing => {}
+            DirectoryKind::Nothing => directory::finish_removal(dir).map_err(io_error)?,
         }
         format::prepare(dir, StoreMode::Replicated)?;
         ReplicaMetadata::new(id, assignment.clone(), Content::Empty)

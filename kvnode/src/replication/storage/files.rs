@@ -41,8 +41,10 @@ impl SnapshotFiles {
         let free = self.engine.free_bytes().map_err(io::Error::other)?;
         let left = free.saturating_sub(self.reserve_bytes);
         if left < n_bytes {
-            let text =
-                format!("snapshot needs {n_bytes} bytes, {left} are free; enlarge the volume");
+            let text = format!(
+                "snapshot needs {n_bytes} bytes, {left} are free; delete keys or \
+                 enlarge the volume"
+            );
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
         CheckpointStaging::new(self.incoming.join(OsRng.next_u64().to_string()))

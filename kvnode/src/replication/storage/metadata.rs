@@ -41,7 +41,7 @@ pub(super) enum Content {
 }
 
 impl ReplicaAssignment {
-    pub(super) fn new_replica_id(&self) -> ReplicaId {
+    pub(crate) fn new_replica_id(&self) -> ReplicaId {
         consensus::replica_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
     }
 }
