@@ -38,6 +38,8 @@ const MAX_ROUND_TIME: Duration = Duration::from_millis(400);
 /// A step ends after this many records, or after this many bytes of records.
 const MAX_STEP_RECORDS: usize = 1_024;
 const MAX_STEP_BYTES: usize = 1 << 20;
+/// Longer values are stored apart from their headers, so a count does not read them.
+const MAX_READ_VALUE_BYTES: usize = 4 << 10;
 
 /// The inputs and outputs of the counting task.
 pub(crate) struct Counting {
@@ -125,6 +127,8 @@ struct Counter {
     store: Store,
     slices: Slices,
     budget: Budget,
+    /// When the store's budget for background reads allows the next step.
+    paused_until: Instant,
     /// The store's total writes at the start of the last round.
     n_writes: u64,
     /// Whether the last report holds until the next write or change of ownership.
@@ -134,7 +138,7 @@ struct Counter {
 impl Counter {
     fn new(store: Store) -> Self {
         let (slices, budget) = (Slices::default(), Budget::default());
-        Self { store, slices, budget, n_writes: 0, is_settled: true }
+        Self { store, slices, budget, paused_until: Instant::now(), n_writes: 0, is_settled: true }
     }
 
     fn has_work(&self) -> bool {
@@ -154,15 +158,24 @@ impl Counter {
             Pace::of(round.elapsed, round.n_commands.max(n_writes), self.slices.is_complete());
         self.budget.refill(round.elapsed);
 
+        // The first count is not charged: it is finite, and the statistics are wrong without it.
+        let is_first_count = !self.slices.is_complete();
         let available = self.budget.available(pace);
         let (started, cpu_before) = (Instant::now(), thread_time());
         let spent = || thread_time().saturating_sub(cpu_before);
         while spent() < available
             && started.elapsed() < MAX_ROUND_TIME
+            && Instant::now() >= self.paused_until
             && !should_stop()
             && let Some(mut recount) = self.slices.next_recount()
         {
-            let step = scan(&self.store, &mut recount, round.now_ms).unwrap_or_else(|error| {
+            let mut n_bytes = 0;
+            let step = scan(&self.store, &mut recount, round.now_ms, &mut n_bytes);
+            if !is_first_count {
+                self.paused_until =
+                    Instant::now() + self.store.charge_background_read(n_bytes as u64);
+            }
+            let step = step.unwrap_or_else(|error| {
                 // The store has already reported the error.
                 let error = error.or_fatal();
                 tracing::debug!(%error, "cannot count keys");
@@ -180,13 +193,22 @@ impl Counter {
 }
 
 /// Runs one step of a count. A record that expires later is counted again when it is swept.
-fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, StoreError> {
-    let (after, mut n_bytes) = (recount.after.take(), 0);
+/// Adds the bytes that it has read to `n_read_bytes`.
+fn scan(
+    store: &Store,
+    recount: &mut Recount,
+    now_ms: u64,
+    n_read_bytes: &mut usize,
+) -> Result<Step, StoreError> {
+    let after = recount.after.take();
+    let mut n_bytes = 0;
     let describe = |pages: PageRange| describe_collection(store, pages);
     let entries = recount.ranges.iter().flat_map(|range| store.scan_headers(range, after.as_ref()));
     for (n_records, entry) in (1..).zip(entries) {
         let (key, header) = entry?;
-        n_bytes += key.key().len() + header.as_ref().map_or(0, |header| header.value_bytes);
+        let value_bytes = header.as_ref().map_or(0, |header| header.value_bytes);
+        n_bytes += key.key().len() + value_bytes;
+        *n_read_bytes += key.key().len() + value_bytes.min(MAX_READ_VALUE_BYTES);
         match header {
             Ok(header) if header.is_live(now_ms) => {
                 if let Some((range, number)) = key.as_page() {

@@ -23,7 +23,6 @@ mod metrics_port;
 mod ownership;
 mod replication;
 mod run_error;
-mod scrub;
 mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;

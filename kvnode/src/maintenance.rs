@@ -1,5 +1,5 @@
 //! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
-//! collecting garbage, scrubbing, reserving versions and reclaiming disk space.
+//! collecting garbage, reserving versions and reclaiming disk space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use crate::counting::Counting;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::garbage::Collector;
 use crate::metrics::Metrics;
-use crate::scrub;
 
 /// Maximum number of records per sweep. The data thread removes them all between two commands.
 const SWEEP_RECORDS: usize = 256;
@@ -66,7 +65,6 @@ pub(crate) fn start(
     };
     tokio::spawn(collector.run());
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
-    tokio::spawn(scrub::run(store.clone(), drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
 }

@@ -12,6 +12,7 @@ mod compaction;
 mod flusher;
 mod pace;
 mod replica;
+mod scrubber;
 mod snapshot;
 mod space;
 mod sweeper;
@@ -28,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use shell::clock::since_boot;
 use shell::durable_file::sync_dir;
 use shell::file_lock::FileLock;
 use shell::memory::MemoryBudget;
@@ -35,9 +37,10 @@ use tokio::time::Instant;
 
 use super::memtable::{Key, Memtable, POSITION_KEY};
 use super::merge::without_tombstones;
+use super::read::budget::ReadBudget;
 use super::read::failures::ReadFailures;
 use super::reserve::Reserve;
-use super::tables::{Tables, Verified, Verifier};
+use super::tables::Tables;
 use super::wal::Wal;
 use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
@@ -81,6 +84,7 @@ pub(super) struct Shared {
     /// How long writes must at least take to fill a memtable, in microseconds.
     min_fill_us: AtomicU64,
     read_failures: ReadFailures,
+    read_budget: ReadBudget,
 }
 
 struct Memtables {
@@ -124,6 +128,7 @@ impl DiskEngine {
         let io_error = |error| OpenError::from_io(&dir, error);
         self.spawn_thread("flusher", Shared::run_flusher, on_failure).map_err(io_error)?;
         self.spawn_thread("compactor", Shared::run_compactor, on_failure).map_err(io_error)?;
+        self.spawn_thread("scrubber", Shared::run_scrubber, on_failure).map_err(io_error)?;
         Ok(self)
     }
 
@@ -176,6 +181,7 @@ impl DiskEngine {
             changed: Condvar::new(),
             min_fill_us: AtomicU64::new(0),
             read_failures: ReadFailures::default(),
+            read_budget: ReadBudget::default(),
         });
         Ok(Self { shared, threads: Vec::new(), _lock: lock })
     }
@@ -303,9 +309,8 @@ impl Engine for DiskEngine {
         Ok(self.shared.reserve.free_bytes()? + self.shared.snapshots.pinned_bytes())
     }
 
-    fn verify(&self, verifier: &mut Verifier, max_bytes: u64) -> Result<Verified, StoreError> {
-        let verified = self.shared.tables.verify(verifier, max_bytes);
-        verified.inspect_err(|error| self.shared.read_failures.record(error))
+    fn charge_background_read(&self, n_bytes: u64) -> Duration {
+        self.shared.read_budget.charge(n_bytes, since_boot())
     }
 
     fn read_failures(&self) -> ReadFailures {

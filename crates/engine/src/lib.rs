@@ -34,6 +34,7 @@ mod tests;
 
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use shell::memory::MemoryBudget;
@@ -51,7 +52,6 @@ pub use position::Position;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
 pub use summary::{PREFIX_BYTES, Summary};
-pub use tables::{Verified, Verifier};
 pub use tree_files::require_column_families;
 pub use wal::FrameLocation;
 pub use wal::frame::{decode_changes, encode_changes};
@@ -245,10 +245,10 @@ pub trait Engine: Send + Sync {
         Ok(u64::MAX)
     }
 
-    /// Continues a pass over the checksums of all SSTs and manifests, by reading up to `max_bytes`
-    /// of one SST. Blocks. Fails at a damaged file; the next call continues after that file.
-    fn verify(&self, _: &mut Verifier, _max_bytes: u64) -> Result<Verified, StoreError> {
-        Ok(Verified { n_bytes: 0, is_pass_complete: true })
+    /// Counts bytes that no client has asked for against the budget that all background readers
+    /// share. Returns how long the caller must pause before it reads more.
+    fn charge_background_read(&self, _n_bytes: u64) -> Duration {
+        Duration::ZERO
     }
 
     /// Returns the engine's record of failed reads.

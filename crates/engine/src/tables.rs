@@ -36,7 +36,7 @@ use crate::StoreError;
 pub(super) use rewrite::ReclaimPass;
 use rewrite::RewriteOutcome;
 pub(super) use sweep::Swept;
-pub use verify::{Verified, Verifier};
+pub(super) use verify::Verifier;
 
 /// The key in [`ColumnFamily::Meta`] that exists once a blob has been written. From then on, the
 /// blob tree must exist too.

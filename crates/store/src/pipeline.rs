@@ -129,6 +129,11 @@ impl Pipeline {
         &self.write_counts
     }
 
+    /// See [`Engine::charge_background_read`].
+    pub fn charge_background_read(&self, n_bytes: u64) -> Duration {
+        self.engine.charge_background_read(n_bytes)
+    }
+
     /// Returns the engine's record of failed reads.
     pub fn read_failures(&self) -> ReadFailures {
         self.engine.read_failures()

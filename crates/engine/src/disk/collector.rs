@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use shell::clock::since_boot;
 use tokio::time::Instant;
 
 use super::{MAX_IMMUTABLE, Shared};
@@ -15,6 +16,8 @@ use crate::tables::ReclaimPass;
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
+/// About what an estimate reads: a block or two for each of its samples.
+const ESTIMATE_BYTES: u64 = 1 << 20;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
 const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
@@ -96,6 +99,7 @@ impl Collector {
             shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, key))
         })?;
         let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
+        let pause = pause.max(shared.read_budget.charge(ESTIMATE_BYTES, since_boot()));
         self.next_estimate = Instant::now() + pause;
         let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
         if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {

@@ -24,9 +24,9 @@ const DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits() as i32;
 #[cfg(not(target_os = "linux"))]
 const DIRECT: i32 = 0;
 
-/// The progress of [`Engine::verify`](crate::Engine::verify). It keeps no file from being deleted.
+/// The progress of [`Tables::verify`]. It keeps no file from being deleted.
 #[derive(Default)]
-pub struct Verifier {
+pub(crate) struct Verifier {
     /// Selects the file at which a pass starts.
     start: u64,
     is_in_pass: bool,
@@ -37,20 +37,20 @@ pub struct Verifier {
     partial: Option<(u64, Box<ChecksummedWriter<io::Sink>>)>,
 }
 
-/// What one call of [`Engine::verify`](crate::Engine::verify) has done.
+/// What one call of [`Tables::verify`] has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub(crate) struct Verified {
     /// The number of bytes that it has read from an SST.
-    pub n_bytes: u64,
+    pub(crate) n_bytes: u64,
     /// Whether every file that existed at the start of the pass has been read or deleted. The next
     /// call then starts another pass.
-    pub is_pass_complete: bool,
+    pub(crate) is_pass_complete: bool,
 }
 
 impl Verifier {
     /// Starts at a random file, so that a process that restarts often still covers all of them.
     #[must_use]
-    pub fn starting_at(random: u64) -> Self {
+    pub(crate) fn starting_at(random: u64) -> Self {
         Self { start: random, ..Self::default() }
     }
 
@@ -95,7 +95,8 @@ fn read_from_disk(path: &Path, offset: u64, buffer: &mut [u8]) -> io::Result<usi
 }
 
 impl Tables {
-    /// Implements [`Engine::verify`](crate::Engine::verify).
+    /// Continues a pass over all checksums, by reading about `max_bytes` of one SST at most. Fails
+    /// at a damaged file; the next call continues after that file.
     pub(in super::super) fn verify(
         &self,
         verifier: &mut Verifier,

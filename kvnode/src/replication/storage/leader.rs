@@ -4,11 +4,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{
     Change, ColumnFamily, DiskEngine, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
-    Scan, Snapshot, Summary, Verified, Verifier, encode_changes,
+    Scan, Snapshot, Summary, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -139,8 +140,8 @@ impl Engine for ReplicatedEngine {
         Ok(per_voter[(per_voter.len() - 1) / 2])
     }
 
-    fn verify(&self, verifier: &mut Verifier, max_bytes: u64) -> Result<Verified, StoreError> {
-        self.disk.verify(verifier, max_bytes)
+    fn charge_background_read(&self, n_bytes: u64) -> Duration {
+        self.disk.charge_background_read(n_bytes)
     }
 
     fn read_failures(&self) -> ReadFailures {
