@@ -1,6 +1,8 @@
 //! Replicated shards: unreachable hosts, failing disks, and changes of the replication factor.
 //! `ringkv-torture` covers kills, pauses and partitions in bulk.
 
+mod healing;
+
 use std::fs;
 use std::io;
 use std::net::TcpListener;

@@ -59,7 +59,7 @@ async fn run(dialer: Dialer, mut schedule: watch::Receiver<Schedule>) {
         let _senders: JoinSet<()> =
             keepalives.iter().map(|it| keep_sending(dialer.clone(), it.clone())).collect();
         let is_current = |it: &Schedule| it.keepalives == keepalives && Instant::now() < it.until;
-        while is_current(&schedule.borrow()) {
+        while schedule.has_changed().is_ok() && is_current(&schedule.borrow()) {
             sleep(INTERVAL).await;
         }
     }

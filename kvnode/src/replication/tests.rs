@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::thread::Scope;
 
+use consensus::{Message, MessageType};
 use engine::{Change, ColumnFamily, Engine as _, OnFailure};
 use handoff::ClusterId;
 use net::Tls;
@@ -14,6 +15,7 @@ use testkit::until;
 use tls::Mode;
 use tokio_util::sync::CancellationToken;
 
+use super::keepalive::{Keepalive, KeepaliveSender};
 use super::storage::ReplicatedEngine;
 use super::wire::Frame;
 use super::*;
@@ -161,4 +163,64 @@ fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
         });
         assert_eq!(refusal, Ok(Frame::Refused(TLS_REQUIRED.to_owned())));
     });
+}
+
+#[test]
+fn a_survey_confirms_redundancy_only_while_both_other_voters_are_healthy() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, b, c] = ["a", "b", "c"].map(|host| TestReplica::new(host, dir.path(), Tls::default()));
+    let stop = CancellationToken::new();
+    let stop_c = stop.child_token();
+    let runtime = app::runtime().unwrap();
+    let survey =
+        |it: &TestReplica| Survey::new(it.replication.assignment.clone(), it.config.access.clone());
+    a.bootstrap();
+    std::thread::scope(|scope| {
+        let _stop = stop.clone().drop_guard();
+        [&a, &b].iter().for_each(|replica| replica.start(scope, &stop));
+        c.start(scope, &stop_c);
+        set_members(&[&a, &b, &c]);
+        until("all vote", || [&a, &b, &c].iter().all(|it| it.state().voters.len() == 3));
+        let addresses = a.api.membership.borrow().addresses.clone();
+        let confirm = || runtime.block_on(survey(&c).confirm_redundancy(&addresses));
+        stop_c.cancel();
+        until("a and b are complete without c", || confirm().is_some());
+
+        // A damaged leader would restart, and forget the damage.
+        let is_damaged = |it: &TestReplica| {
+            runtime.block_on(survey(it).condition(&it.address())) == Condition::Damaged
+        };
+        until("a damaged follower is no witness", || {
+            let follower = if a.state().is_leader { &b } else { &a };
+            if let Some(engine) = follower.engine() {
+                engine.read_failures().record(&StoreError::Corrupt("a flipped bit".to_owned()));
+            }
+            is_damaged(follower) && confirm().is_none()
+        });
+    });
+}
+
+#[tokio::test]
+async fn keepalives_are_repeated_on_their_own_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let peer = TestReplica::new("b", dir.path(), Tls::default());
+    let TestReplica { config, replication, .. } = &peer;
+    let assignment = &replication.assignment;
+    let disk =
+        ReplicaStorage::open_or_create(&config.data_dir, assignment, config.store, &on_failure());
+    let (events, mut received) = mpsc::unbounded_channel();
+    let links = Arc::new(Links::new(config, replication, &disk.unwrap(), events));
+    let sender = KeepaliveSender::start(links.dialer.clone()).unwrap();
+    tokio::spawn(
+        links.listen(StreamListener::from_std(peer.listener.try_clone().unwrap()).unwrap()),
+    );
+    for term in [1, 2] {
+        let message = Message { msg_type: MessageType::MsgHeartbeat, term, ..Message::default() };
+        let keepalive = Keepalive { host: "b".to_owned(), address: peer.address(), message };
+        sender.repeat(vec![keepalive], Duration::from_secs(600));
+        for _ in 0..2 {
+            while !matches!(received.recv().await.unwrap(), Event::Raft(it, _) if it.term == term) {
+            }
+        }
+    }
 }

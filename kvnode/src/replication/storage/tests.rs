@@ -1,5 +1,7 @@
 //! Tests of a replica's storage, driven directly or by raft-rs in a single-voter group.
 
+mod sending;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -361,23 +363,6 @@ fn corruption_does_not_spread_through_a_snapshot() {
     std::fs::write(table, bytes).unwrap();
     let error = stage(&disk, &mut join(other.path())).unwrap_err();
     assert!(matches!(error, StoreError::Unreadable { .. }), "{error}");
-    assert_eq!(disk.maintain().unwrap().1, Some(HealthIssue::Unreadable));
-}
-
-#[test]
-fn unreadable_entries_are_reported_as_compacted() {
-    let dir = tempfile::tempdir().unwrap();
-    create_group(dir.path());
-    Group::start(dir.path()).commit(&put(1));
-    let disk = open(dir.path());
-    let files = std::fs::read_dir(dir.path().join("engine")).unwrap().map(|it| it.unwrap().path());
-    for wal_file in files.filter(|path| path.extension().is_some_and(|it| it == "jnl")) {
-        std::fs::write(wal_file, "").unwrap();
-    }
-    let last = disk.last_index().unwrap();
-    disk.sendable_bytes.set(1);
-    let read = disk.entries(last, last + 1, None, consensus::GetEntriesContext::empty(true));
-    assert_eq!(read, Err(consensus::StorageError::Compacted.into()));
     assert_eq!(disk.maintain().unwrap().1, Some(HealthIssue::Unreadable));
 }
 
