@@ -16,6 +16,7 @@ mod mutations;
 mod operator_faults;
 mod release;
 mod simulation;
+mod soak;
 mod suite;
 mod tidy;
 mod torture;
@@ -64,6 +65,8 @@ enum Task {
     Crash(Forwarded),
     /// Test real clusters under faults and scaling, for example with --minutes 30
     Torture(Forwarded),
+    /// Load a cluster that has the smallest recommended memory, for 30 minutes by default
+    Soak(Forwarded),
     #[command(alias = "foreign")]
     Compatibility(compatibility::Arguments),
     Console(console::Arguments),
@@ -112,6 +115,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Task::Model(Forwarded { arguments }) => model::run(&arguments, options),
         Task::Crash(Forwarded { arguments }) => crash::run(&arguments, options),
         Task::Torture(Forwarded { arguments }) => torture::run(&arguments, options),
+        Task::Soak(Forwarded { arguments }) => soak::run(&arguments, options),
         Task::Compatibility(arguments) => compatibility::run(&arguments, options),
         Task::Console(arguments) => console::run(arguments, options),
         Task::Mutations(arguments) => mutations::run(&arguments),

@@ -92,9 +92,13 @@ impl LocalCluster {
     /// # Errors
     /// Fails if the binary cannot be run.
     pub fn launch(&mut self) -> anyhow::Result<()> {
+        self.launch_with(Command::new(binary()?))
+    }
+
+    /// Like [`Self::launch`], with a command that runs `ringkv`.
+    pub(crate) fn launch_with(&mut self, mut command: Command) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
-        let mut command = Command::new(binary()?);
         command
             .args(["local", "--nodes", &self.options.shards.to_string(), "--data"])
             .arg(&self.data)

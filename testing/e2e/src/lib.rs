@@ -5,6 +5,7 @@
 //! to compute the expected owner of each key, and the product's types for the shards' admin API.
 
 pub mod canonical;
+mod cgroup;
 pub mod cli;
 pub mod clients;
 pub mod cluster;
@@ -26,6 +27,7 @@ pub mod redis_server;
 pub mod resp;
 pub mod sequence;
 pub mod shard;
+pub mod soak;
 pub mod status;
 pub mod torture;
 pub mod transcript;

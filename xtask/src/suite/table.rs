@@ -3,7 +3,7 @@
 use super::stage::{Level, Stage};
 use crate::{
     cargo_tests, compatibility, console, crash, instructions, kubernetes, lints, model, mutations,
-    operator_faults, simulation, torture,
+    operator_faults, simulation, soak, torture,
 };
 
 const WHEN_NEEDED: &[Level] = &[];
@@ -52,6 +52,9 @@ pub(super) const STAGES: &[Stage] = &[
     Stage::new("torture", ALL, torture::stage)
         .about("linearizability under faults and rescaling")
         .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("soak", FULL, soak::stage)
+        .about("large values and slow readers under the smallest recommended memory limits")
+        .needs(&[OPTIMIZED]),
     Stage::new("compatibility", ALL, compatibility::stage)
         .about("comparison with redis-server; with --full, third-party suites and applications")
         .prepare(compatibility::prepare)

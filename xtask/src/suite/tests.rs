@@ -64,8 +64,9 @@ fn the_workflows_run_every_stage() {
     for (level, workflow) in workflows {
         let jobs = workflow.lines().filter_map(|line| line.trim().strip_prefix("- stages: "));
         let only = jobs.collect::<Vec<_>>().join(",");
-        // The Kubernetes scenarios have a workflow of their own.
-        assert_eq!(names(&format!("--only {only},kubernetes")), names(level));
+        // The Kubernetes scenarios have a workflow of their own, and the runners lack cgroup v1.
+        let expected = names(&format!("{level} --skip soak"));
+        assert_eq!(names(&format!("--only {only},kubernetes")), expected);
     }
 }
 

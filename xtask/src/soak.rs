@@ -1,0 +1,33 @@
+//! Shell. `cargo xtask soak` loads clusters that have the smallest recommended memory. It passes
+//! its flags to `ringkv-soak`.
+
+use std::process::Command;
+
+use stages::{Build, Options, Report, release};
+
+/// The arguments of the test suite's runs.
+const CASES: [&str; 2] = ["--minutes 3", "--minutes 3 --replicated"];
+
+/// Runs one load on a release build.
+pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {
+    let mut report = Report::default();
+    release::build(&mut report, options)?;
+    report.run("soak", soak(Build::Release).args(arguments))?;
+    report.finish();
+    Ok(())
+}
+
+/// Runs short loads as part of the test suite, using the existing build.
+pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    report.run_all(CASES.map(|case| {
+        let mut command = soak(options.build());
+        command.args(case.split(' '));
+        (case, command)
+    }))
+}
+
+fn soak(build: Build) -> Command {
+    let mut command = Command::new(build.program("ringkv-soak"));
+    command.env("RINGKV_BIN", build.program("ringkv"));
+    command
+}
