@@ -140,12 +140,12 @@ function totals({ status, history, router }) {
 }
 
 /** @param {Rebalance} rebalance */
-function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, duration_ms }) {
+function progress({ from, to, pairs, keys_moved, bytes_moved, bytes_total, duration_ms }) {
   /** @type {(moved: number, total: number) => number} */
   const done = (moved, total) => Math.min(100, Math.floor((100 * moved) / Math.max(total, 1)));
   /** @param {Rebalance["pairs"][number]} pair */
   const rank = (pair) =>
-    Number(pairs.length > MAX_LISTED_PAIRS && pair.keys_moved >= pair.keys_total);
+    Number(pairs.length > MAX_LISTED_PAIRS && pair.bytes_moved >= pair.bytes_total);
   // A list that is cut off starts with the unfinished pairs.
   const sorted = pairs.toSorted((a, b) => rank(a) - rank(b));
   const items = sorted.slice(0, MAX_LISTED_PAIRS).map((pair) => {
@@ -155,14 +155,14 @@ function progress({ from, to, pairs, keys_moved, keys_total, bytes_moved, durati
   const more = pairs.length - items.length;
   const title =
     from === to ? "Moving ranges" : `Scaling from ${from} to ${format.plural(to, "shard")}`;
-  const value = done(keys_moved, keys_total);
-  const hasPace = duration_ms >= MIN_ESTIMATE_MS && keys_moved > 0 && keys_moved < keys_total;
-  const leftMs = (duration_ms * (keys_total - keys_moved)) / keys_moved;
+  const value = done(bytes_moved, bytes_total);
+  const hasPace = duration_ms >= MIN_ESTIMATE_MS && bytes_moved > 0 && bytes_moved < bytes_total;
+  const leftMs = (duration_ms * (bytes_total - bytes_moved)) / bytes_moved;
   return [
     h("strong", {}, title),
     note(
-      `${value}%: ${format.count(keys_moved)} of about ${format.plural(keys_total, "key")}, `,
-      `${format.bytes(bytes_moved)} in ${format.duration(duration_ms)}`,
+      `${value}%: ${format.bytes(bytes_moved)} of about ${format.bytes(bytes_total)}, `,
+      `${format.plural(keys_moved, "key")} in ${format.duration(duration_ms)}`,
       hasPace && `, about ${format.duration(leftMs)} left`,
     ),
     h("progress", { max: 100, value, "aria-label": "Data moved" }),

@@ -71,10 +71,16 @@ export interface SyncState {
 export interface Rebalance {
   from: number;
   to: number;
-  pairs: { source: string; target: string; keys_moved: number; keys_total: number }[];
+  pairs: {
+    source: string;
+    target: string;
+    keys_moved: number;
+    bytes_moved: number;
+    bytes_total: number;
+  }[];
   keys_moved: number;
-  keys_total: number;
   bytes_moved: number;
+  bytes_total: number;
   duration_ms: number;
 }
 

@@ -241,7 +241,9 @@ mod tests {
         };
         let (source, target) = ("kv-0".into(), "kv-1".into());
         let (keys_moved, keys_total, bytes_moved) = (10, 40, 10);
-        let pairs = vec![PairProgress { source, target, keys_moved, keys_total, bytes_moved }];
+        let bytes_total = 40;
+        let pairs =
+            vec![PairProgress { source, target, keys_moved, keys_total, bytes_moved, bytes_total }];
         let rebalance = Rebalance {
             from: 1,
             to: 2,
@@ -249,6 +251,7 @@ mod tests {
             keys_moved,
             keys_total,
             bytes_moved,
+            bytes_total,
             ..Rebalance::default()
         };
         let status = Status {
@@ -274,8 +277,8 @@ kv-0   127.0.0.1:7001   member    yes  1,200  1.2 MiB     50.00 %       2,400
 kv-1                -  joining     no      0      0 B     50.00 %           0
 
 epoch 7, 2 shards, 1,200 keys (estimated during the rebalance)
-rebalance 1 -> 2 shards: 10/40 keys  10 B  handoffs 0/0
-  kv-0 -> kv-1  10/40 keys  10 B  done
+rebalance 1 -> 2 shards: 10/40 keys  10 B of 40 B  handoffs 0/0
+  kv-0 -> kv-1  10/40 keys  10 B of 40 B  done
 kv-0: a file cannot be read
 waiting: kv-1 is unreachable
 lost: the volume of kv-2 is missing, with 25.00 % of the keys; \

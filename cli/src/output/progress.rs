@@ -29,27 +29,27 @@ pub(crate) struct Progress {
     pub(crate) title: String,
     /// The keys moved so far, and the estimated total, which is never smaller.
     pub(crate) keys: (u64, u64),
+    /// The same in bytes. They measure the progress, because one collection may be most of it.
+    pub(crate) bytes: (u64, u64),
     pub(crate) is_finished: bool,
-    bytes: u64,
     state: String,
     rate: Rate,
 }
 
-/// Exponentially weighted moving averages of keys and bytes per second.
+/// An exponentially weighted moving average of bytes per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rate {
-    last: Option<(Duration, u64, u64)>,
+    last: Option<(Duration, u64)>,
     /// Total weight of the samples, from 0 to 1. Dividing by it removes the startup bias.
     weight: f64,
     seconds: f64,
-    keys: f64,
     bytes: f64,
 }
 
 impl Rate {
-    fn observe(&mut self, now: Duration, keys: u64, bytes: u64) {
-        let Some((then, keys_before, bytes_before)) = self.last else {
-            self.last = Some((now, keys, bytes));
+    fn observe(&mut self, now: Duration, bytes: u64) {
+        let Some((then, bytes_before)) = self.last else {
+            self.last = Some((now, bytes));
             return;
         };
         let step = now.saturating_sub(then);
@@ -59,36 +59,26 @@ impl Rate {
         let seconds = step.as_secs_f64();
         let alpha = 1.0 - (-seconds / RATE_WINDOW_S).exp();
         let toward = |average: f64, value: f64| average + alpha * (value - average);
-        let per_second = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
         self.weight = toward(self.weight, 1.0);
-        self.keys = toward(self.keys, per_second(keys, keys_before));
-        self.bytes = toward(self.bytes, per_second(bytes, bytes_before));
+        self.bytes = toward(self.bytes, bytes.saturating_sub(bytes_before) as f64 / seconds);
         self.seconds += seconds;
-        self.last = Some((now, keys, bytes));
+        self.last = Some((now, bytes));
     }
 
-    /// Returns keys and bytes per second, or `None` if it is too early to estimate them.
-    fn per_second(&self) -> Option<(f64, f64)> {
-        (self.seconds >= RATE_KNOWN_AFTER_S)
-            .then(|| (self.keys / self.weight, self.bytes / self.weight))
-    }
-
-    /// Estimates the time to move `keys` more keys. Returns `None` if the transfer has stalled.
-    fn time_left(&self, keys: u64) -> Option<Duration> {
-        let (keys_per_second, _) = self.per_second()?;
-        if keys_per_second < 0.01 {
-            return None;
-        }
-        Duration::try_from_secs_f64(keys as f64 / keys_per_second).ok()
+    /// Returns bytes per second, or `None` if it is too early to estimate them.
+    fn per_second(&self) -> Option<f64> {
+        (self.seconds >= RATE_KNOWN_AFTER_S).then(|| self.bytes / self.weight)
     }
 
     fn speed(&self) -> Option<String> {
-        let (_, bytes_per_second) = self.per_second()?;
-        Some(format!("{}/s", humanize::bytes(bytes_per_second as u64)))
+        Some(format!("{}/s", humanize::bytes(self.per_second()? as u64)))
     }
 
-    fn eta(&self, keys_left: u64) -> Option<String> {
-        Some(format!("ETA {}", humanize::duration(self.time_left(keys_left)?)))
+    /// Estimates the time to move the rest. Returns `None` if the transfer has stalled.
+    fn eta(&self, bytes_left: u64) -> Option<String> {
+        let per_second = self.per_second().filter(|rate| *rate >= 1.0)?;
+        let left = Duration::try_from_secs_f64(bytes_left as f64 / per_second).ok()?;
+        Some(format!("ETA {}", humanize::duration(left)))
     }
 }
 
@@ -102,17 +92,19 @@ impl Progress {
     /// Like [`Self::text`], but with the most important fields first, in case it is truncated.
     pub(crate) fn bar_text(&self) -> String {
         let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.speed_and_eta());
-        join_fields([keys, eta, speed, bytes, state])
+        join_fields([bytes, eta, speed, keys, state])
     }
 
     fn amounts(&self) -> [Option<String>; 3] {
         let (moved, total) = self.keys;
         let keys = format!("{}/{} keys", humanize::count(moved), humanize::count(total));
-        [Some(keys), Some(humanize::bytes(self.bytes)), Some(self.state.clone())]
+        let (moved, total) = self.bytes;
+        let bytes = format!("{} of {}", humanize::bytes(moved), humanize::bytes(total));
+        [Some(keys), Some(bytes), Some(self.state.clone())]
     }
 
     fn speed_and_eta(&self) -> [Option<String>; 2] {
-        let (moved, total) = self.keys;
+        let (moved, total) = self.bytes;
         let rate = Some(self.rate).filter(|_| !self.is_finished);
         [rate.and_then(|rate| rate.speed()), rate.and_then(|rate| rate.eta(total - moved))]
     }
@@ -134,11 +126,11 @@ impl Tracker {
     /// same rebalance.
     pub(crate) fn observe(&mut self, now: Duration, rebalance: &Rebalance) {
         self.latest = rebalance.clone();
-        self.rate.observe(now, rebalance.keys_moved, rebalance.bytes_moved);
+        self.rate.observe(now, rebalance.bytes_moved);
         for pair in &rebalance.pairs {
             let key = (pair.source.clone(), pair.target.clone());
             let rate = self.pair_rates.entry(key).or_default();
-            rate.observe(now, pair.keys_moved, pair.bytes_moved);
+            rate.observe(now, pair.bytes_moved);
         }
     }
 
@@ -154,14 +146,16 @@ impl Tracker {
 
     /// The overall progress, with a short title.
     pub(crate) fn overall(&self) -> Progress {
-        let Rebalance { from, to, handoffs, keys_moved, keys_total, .. } = &self.latest;
+        let Rebalance {
+            from, to, handoffs, keys_moved, keys_total, bytes_moved, bytes_total, ..
+        } = &self.latest;
         let n_finished = handoffs.iter().filter(|handoff| handoff.state.is_finished()).count();
         let n_handoffs = handoffs.len() + self.latest.handoffs_waiting;
         Progress {
             title: if from == to { "rebalance".into() } else { format!("{from} -> {to} shards") },
             keys: (*keys_moved, *keys_total.max(keys_moved)),
             is_finished: false,
-            bytes: self.latest.bytes_moved,
+            bytes: (*bytes_moved, *bytes_total.max(bytes_moved)),
             state: format!("handoffs {n_finished}/{n_handoffs}"),
             rate: self.rate,
         }
@@ -176,7 +170,7 @@ impl Tracker {
                 title: format!("{} -> {}", pair.source, pair.target),
                 keys: (pair.keys_moved, pair.keys_total.max(pair.keys_moved)),
                 is_finished: state.is_finished(),
-                bytes: pair.bytes_moved,
+                bytes: (pair.bytes_moved, pair.bytes_total.max(pair.bytes_moved)),
                 state: name_of(&state),
                 rate: self.pair_rates.get(&shards).copied().unwrap_or_default(),
             }

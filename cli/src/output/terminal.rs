@@ -179,7 +179,7 @@ fn draw(bars: &MultiProgress, active: &mut ActiveRebalance) {
             Entry::Vacant(entry) if needs_bar => entry.insert(bars.add(new_bar(TEMPLATE))),
             Entry::Vacant(_) => continue,
         };
-        let (moved, total) = progress.keys;
+        let (moved, total) = progress.bytes;
         bar.set_length(total.max(1));
         bar.set_position(moved);
         bar.set_message(progress.bar_text());

@@ -128,9 +128,11 @@ impl RunningRebalance {
         let Some((_, progress)) = self.handoffs.get_mut(&status.id) else { return };
         progress.state = progress.state.max(state_of(status.phase));
         match status.role {
+            // A source that has restarted has no estimate at first.
+            Role::Source if status.keys_total == 0 => {}
             Role::Source => {
-                progress.keys_total = progress.keys_total.max(status.keys_total);
-                progress.bytes_total = progress.bytes_total.max(status.bytes_total);
+                progress.keys_total = status.keys_total;
+                progress.bytes_total = status.bytes_total;
             }
             Role::Target => {
                 progress.keys_moved = progress.keys_moved.max(status.keys_moved);
@@ -168,6 +170,7 @@ impl RunningRebalance {
             pair.keys_moved += one.keys_moved;
             pair.keys_total += one.keys_total;
             pair.bytes_moved += one.bytes_moved;
+            pair.bytes_total += one.bytes_total;
             summary.keys_moved += one.keys_moved;
             summary.keys_total += one.keys_total;
             summary.bytes_moved += one.bytes_moved;

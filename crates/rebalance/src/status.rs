@@ -298,6 +298,9 @@ pub struct PairProgress {
     pub keys_total: u64,
     /// Bytes moved.
     pub bytes_moved: u64,
+    /// Bytes to move; an estimate until all handoffs are done.
+    #[serde(default)]
+    pub bytes_total: u64,
 }
 
 /// A lost volume and the ranges that were lost with it.

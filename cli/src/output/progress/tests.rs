@@ -27,6 +27,7 @@ fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
         keys_moved: handoff.keys_moved,
         keys_total: handoff.keys_total,
         bytes_moved: handoff.bytes_moved,
+        bytes_total: handoff.bytes_total,
     });
     let pairs: Vec<PairProgress> = pairs.collect();
     Rebalance {
@@ -35,6 +36,7 @@ fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
         keys_moved: pairs.iter().map(|pair| pair.keys_moved).sum(),
         keys_total: pairs.iter().map(|pair| pair.keys_total).sum(),
         bytes_moved: pairs.iter().map(|pair| pair.bytes_moved).sum(),
+        bytes_total: pairs.iter().map(|pair| pair.bytes_total).sum(),
         pairs,
         duration_ms: 2_400,
         handoffs,
@@ -56,20 +58,36 @@ fn observed(samples: &[(u64, u64)]) -> Tracker {
 fn rate_and_time_left_follow_the_observations() {
     let tracker = observed(&[(1_000, 100)]);
     assert_eq!(tracker.title(), "rebalance 3 -> 4 shards");
-    let text = "100/1,000 keys  100.0 KiB  handoffs 0/1  100.0 KiB/s  ETA 9.0 s";
+    let text = "100/1,000 keys  100.0 KiB of 1000.0 KiB  handoffs 0/1  100.0 KiB/s  ETA 9.0 s";
     assert_eq!(tracker.overall().text(), text);
     let pair = tracker.pairs().next().expect("one pair");
     assert_eq!(pair.title, "kv-0 -> kv-3");
-    assert_eq!(pair.text(), "100/1,000 keys  100.0 KiB  copying  100.0 KiB/s  ETA 9.0 s");
-    assert_eq!(pair.bar_text(), "100/1,000 keys  ETA 9.0 s  100.0 KiB/s  100.0 KiB  copying");
+    assert_eq!(
+        pair.text(),
+        "100/1,000 keys  100.0 KiB of 1000.0 KiB  copying  100.0 KiB/s  ETA 9.0 s"
+    );
+    assert_eq!(
+        pair.bar_text(),
+        "100.0 KiB of 1000.0 KiB  ETA 9.0 s  100.0 KiB/s  100/1,000 keys  copying"
+    );
+}
+
+#[test]
+fn a_single_collection_has_a_time_left() {
+    let one_key = rebalance(&[("kv-0", HandoffState::Copying, 1, 1)]);
+    let moved = |bytes_moved| Rebalance { bytes_moved, bytes_total: 4 << 20, ..one_key.clone() };
+    let mut tracker = Tracker::new(Duration::ZERO, &moved(0));
+    tracker.observe(Duration::from_secs(1), &moved(1 << 20));
+    let text = tracker.overall().bar_text();
+    assert!(text.starts_with("1.0 MiB of 4.0 MiB  ETA 3.0 s"), "{text}");
 }
 
 #[test]
 fn no_rate_is_shown_until_enough_time_has_passed() {
-    assert_eq!(observed(&[]).overall().text(), "0/1,000 keys  0 B  handoffs 0/1");
+    assert_eq!(observed(&[]).overall().text(), "0/1,000 keys  0 B of 1000.0 KiB  handoffs 0/1");
     for too_close in [1, 100] {
         let text = observed(&[(too_close, 100)]).overall().text();
-        assert_eq!(text, "100/1,000 keys  100.0 KiB  handoffs 0/1");
+        assert_eq!(text, "100/1,000 keys  100.0 KiB of 1000.0 KiB  handoffs 0/1");
     }
     let samples = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map(|tenth| (tenth * 100, 100));
     let text = observed(&samples).overall().text();
