@@ -116,6 +116,7 @@ pub(crate) async fn run(
     }
     let store_dir = replica.is_none().then(|| config.data_dir.join(STORE_DIR));
     let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
+    let scan_pauses = config.scan_pauses.handoffs;
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
     let (handoffs, handoff_token) = drain::channel();
@@ -127,14 +128,11 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(
-            client_metrics,
-            config.scan_pauses.handoffs,
-            rate_limit,
-            known_peers,
-        ),
+        throttle: Throttle::new(client_metrics, scan_pauses, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
+        memory: config.memory.clone(),
+        captured: config.memory.shared.part(config.memory.outgoing.capacity() / 2),
         drain: handoff_token,
         tasks: TaskTracker::new(),
         drivers: Mutex::new(BTreeMap::new()),

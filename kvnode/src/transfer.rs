@@ -22,11 +22,13 @@ use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::{Access, Peers};
 use shell::drain::DrainToken;
+use shell::memory::MemoryBudget;
 use store::{HybridClock, Store};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::executor::{ControlSender, Identity};
+use crate::memory::ShardMemory;
 use crate::ownership::{DriverCommand, Drivers, Ownership, Progress, TrimJob};
 use wire::Hello;
 
@@ -85,6 +87,9 @@ pub(crate) struct Context {
     pub(crate) throttle: Throttle,
     pub(crate) metrics: HandoffMetrics,
     pub(crate) limits: HandoffLimits,
+    pub(crate) memory: ShardMemory,
+    /// The part of the budget for the captured writes of all handoffs.
+    pub(crate) captured: MemoryBudget,
     pub(crate) drain: DrainToken,
     /// Tasks that must finish before the ownership actor stops.
     pub(crate) tasks: TaskTracker,

@@ -141,6 +141,21 @@ impl Link {
         }
     }
 
+    /// Returns the length of the next frame, without allocating for it. Cancel safe.
+    pub async fn next_len(&mut self) -> Result<usize, LinkError> {
+        loop {
+            if let Some(length) = frame_len(&self.buffer, self.max_frame_bytes)? {
+                return Ok(length);
+            }
+            self.read().await?;
+        }
+    }
+
+    /// How many bytes of the next frame have arrived.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Reads no further than the next frame's length prefix. Each frame thus starts in its own
     /// buffer, and records are never copied between buffers.
     async fn read(&mut self) -> Result<(), LinkError> {

@@ -39,8 +39,6 @@ use engine::format::{self, StoreMode};
 use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 
-use records::LazyRecord;
-
 pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
 pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range};
 
@@ -51,7 +49,7 @@ pub use meta::MetaKey;
 pub use op::{Op, Written};
 pub use pages::{OWNER_EXPIRY_MS, OWNER_PAGE};
 pub use pipeline::{BlockingLimit, Pipeline};
-pub use records::ScannedHeader;
+pub use records::{LazyRecord, ScannedHeader};
 pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
 pub use write_counts::{Slice, WriteCounts, Writes};
@@ -164,7 +162,14 @@ impl Store {
         self.scan_lazy(range, after).map(|entry| entry.map(|(key, record)| (key, record.header())))
     }
 
-    fn scan_lazy(
+    /// Reads the value of a scanned record, and returns the encoded record.
+    pub fn load(&self, key: &RecordKey, record: LazyRecord) -> Result<Bytes, StoreError> {
+        let records = &self.0.pipeline.records;
+        records.load(key, record).map_err(|error| records.name_key(key, error))
+    }
+
+    /// Like [`Self::scan`], but leaves it to the caller which values to [load](Self::load).
+    pub fn scan_lazy(
         &self,
         range: RingRange,
         after: Option<&RecordKey>,

@@ -21,14 +21,14 @@ use super::{OWNER_EXPIRY_MS, OWNER_PAGE, Op, StoreError};
 pub type ScannedHeader = Result<RecordHeader, StoreError>;
 
 /// A scanned record whose value has not been read.
-pub(super) struct LazyRecord {
+pub struct LazyRecord {
     record: LazyValue,
     separate_header: Option<Bytes>,
 }
 
 impl LazyRecord {
     /// Returns the newest header. During a write to the key, its length may be the previous one.
-    pub(super) fn header(&self) -> ScannedHeader {
+    pub fn header(&self) -> ScannedHeader {
         newest_header(&self.record.summary()?, self.separate_header.as_deref())
     }
 }

@@ -5,11 +5,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use handoff::Version;
 use parking_lot::Mutex;
+use shell::memory::{MemoryBudget, Reservation};
 use store::{BatchNo, RecordKey};
 use tokio::sync::Notify;
 
 /// Memory charged per entry, in addition to its key and record.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// A queue accepts this much whatever the others hold, so a slow target delays only its own ranges.
+const MIN_LIMIT_BYTES: usize = 1 << 20;
 
 /// A captured write: the complete new record, which may be a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,37 +29,46 @@ pub(crate) struct CapturedWrite {
 ///
 /// `limit_bytes` is a soft limit. Above it, the data thread holds further writes to the captured
 /// ranges, so the queue exceeds the limit only by one command, plus the tombstones of records that
-/// reads find expired.
+/// reads find expired. The limit is lower while the budget that all queues share is overdrawn.
 #[derive(Debug)]
 pub(crate) struct CaptureQueue {
     limit_bytes: usize,
+    memory: MemoryBudget,
     inner: Mutex<Inner>,
     pushed: Notify,
     drained: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inner {
     entries: VecDeque<CapturedWrite>,
-    bytes: usize,
+    reservation: Reservation,
 }
 
 impl CaptureQueue {
-    pub(crate) fn new(limit_bytes: usize) -> Self {
-        Self { limit_bytes, inner: Mutex::default(), pushed: Notify::new(), drained: Notify::new() }
+    pub(crate) fn new(limit_bytes: usize, memory: &MemoryBudget) -> Self {
+        let inner = Mutex::new(Inner { entries: VecDeque::new(), reservation: memory.charge(0) });
+        Self {
+            limit_bytes,
+            memory: memory.clone(),
+            inner,
+            pushed: Notify::new(),
+            drained: Notify::new(),
+        }
     }
 
     /// Appends a write. Batch numbers must not decrease. Consecutive writes to one key in one batch
     /// are collapsed into the last.
     pub(crate) fn push(&self, entry: CapturedWrite) {
         let mut inner = self.inner.lock();
+        let mut n_bytes = inner.reservation.bytes() + cost(&entry);
         let is_same = |last: &CapturedWrite| last.batch == entry.batch && last.key == entry.key;
         if inner.entries.back().is_some_and(is_same)
             && let Some(replaced) = inner.entries.pop_back()
         {
-            inner.bytes -= cost(&replaced);
+            n_bytes -= cost(&replaced);
         }
-        inner.bytes += cost(&entry);
+        inner.reservation.resize(n_bytes);
         inner.entries.push_back(entry);
         drop(inner);
         self.pushed.notify_one();
@@ -66,7 +78,7 @@ impl CaptureQueue {
     /// Returns at least one write if any is durable.
     pub(crate) fn drain_durable(&self, durable: BatchNo, max_bytes: usize) -> Vec<CapturedWrite> {
         let mut inner = self.inner.lock();
-        let was_over = inner.bytes >= self.limit_bytes;
+        let n_before = inner.reservation.bytes();
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes || taken.is_empty() {
             if inner.entries.front().is_none_or(|entry| entry.batch > durable) {
@@ -76,10 +88,9 @@ impl CaptureQueue {
             bytes += cost(&entry);
             taken.push(entry);
         }
-        inner.bytes = inner.bytes.saturating_sub(bytes);
-        let is_over = inner.bytes >= self.limit_bytes;
+        inner.reservation.resize(n_before.saturating_sub(bytes));
         drop(inner);
-        if was_over && !is_over {
+        if n_before >= self.limit_bytes.min(MIN_LIMIT_BYTES) && !self.over_limit() {
             self.drained.notify_waiters();
         }
         taken
@@ -87,11 +98,12 @@ impl CaptureQueue {
 
     /// Whether the queue is full, so that writers must wait.
     pub(crate) fn over_limit(&self) -> bool {
-        self.inner.lock().bytes >= self.limit_bytes
+        let n_bytes = self.len_bytes();
+        n_bytes >= self.limit_bytes || (n_bytes >= MIN_LIMIT_BYTES && self.memory.is_overdrawn())
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
-        self.inner.lock().bytes
+        self.inner.lock().reservation.bytes()
     }
 
     /// Completes once a write has been pushed since the last call. Supports a single waiter.

@@ -111,7 +111,8 @@ impl Fixture {
     }
 
     fn open_capture(&mut self, ranges: RangeSet, limit_bytes: usize) -> Arc<CaptureQueue> {
-        let queue = Arc::new(CaptureQueue::new(limit_bytes));
+        let queue =
+            Arc::new(CaptureQueue::new(limit_bytes, &shell::memory::MemoryBudget::unlimited()));
         let (id, copy) = (HandoffId(1), Arc::clone(&queue));
         self.control(|opened| ControlRequest::OpenCapture { id, ranges, queue: copy, opened });
         queue

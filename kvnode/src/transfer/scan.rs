@@ -8,7 +8,8 @@ use handoff::{Cursor, Version};
 use planted::Bug;
 use ring::{Point, RangeSet, RingRange};
 use shell::clock::{Clock as _, SystemClock, thread_time};
-use store::{Record, RecordHeader, RecordKey, Store, StoreError};
+use shell::memory::{MemoryBudget, Reservation};
+use store::{LazyRecord, Record, RecordHeader, RecordKey, Store, StoreError};
 use tokio::sync::mpsc;
 
 use super::wire::RECORD_OVERHEAD_BYTES;
@@ -21,11 +22,12 @@ const READ_AHEAD: usize = 1;
 /// open iterator pins old memtables and tables.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Chunk {
     pub(crate) records: Vec<(RecordKey, Bytes)>,
-    pub(crate) n_bytes: usize,
-    /// The highest version in `records`.
+    pub(crate) reservation: Reservation,
+    n_bytes: usize,
+    /// The highest version of the records examined.
     max_version: Version,
     /// Every record up to this point has been examined.
     pub(crate) scanned_up_to: Option<Point>,
@@ -34,24 +36,40 @@ pub(crate) struct Chunk {
     pub(crate) read_time: Duration,
 }
 
-/// Starts a scan at `from`, which runs until it completes or the receiver is dropped. Versions up
-/// to `durable_version` are known to be on disk. A chunk with newer ones is synced first, so that
-/// the target never holds a write that the source could lose.
+/// What a stream's scan covers.
+pub(crate) struct Request {
+    pub(crate) ranges: RangeSet,
+    /// What the target has already.
+    pub(crate) from: Cursor,
+    /// Versions up to this one are on disk. Newer ones are captured, so the scan skips them: it
+    /// would never reach the end of a queue that grows faster than the scan may send.
+    pub(crate) base: Version,
+    pub(crate) chunk_bytes: usize,
+}
+
+/// Starts a scan, which runs until it completes or the receiver is dropped. Each chunk is reserved
+/// from `memory` before its values are read.
 pub(crate) fn start(
     store: Store,
-    ranges: RangeSet,
-    from: Cursor,
-    durable_version: Version,
-    chunk_bytes: usize,
+    request: Request,
+    memory: MemoryBudget,
 ) -> mpsc::Receiver<anyhow::Result<Chunk>> {
     let (chunks, receiver) = mpsc::channel(READ_AHEAD);
-    let clock = SystemClock::new();
-    let mut scan =
-        Scan { store, ranges, from, durable_version, chunk_bytes, clock, after: None, view: None };
+    let mut scan = Scan {
+        store,
+        durable_version: request.base,
+        request,
+        clock: SystemClock::new(),
+        after: None,
+        view: None,
+        deferred: None,
+    };
     tokio::spawn(async move {
-        loop {
+        while let Ok(permit) = chunks.reserve().await {
+            let deferred_bytes = scan.deferred.as_ref().map_or(0, |it| it.n_bytes);
+            let reservation = memory.reserve(scan.request.chunk_bytes.max(deferred_bytes)).await;
             let read = store_work::run(move || {
-                let chunk = scan.next_durable()?;
+                let chunk = scan.next_durable(reservation)?;
                 Ok((scan, chunk))
             });
             let chunk = match read.await {
@@ -60,12 +78,13 @@ pub(crate) fn start(
                     chunk
                 }
                 Err(error) => {
-                    let _ = chunks.send(Err(error)).await;
+                    permit.send(Err(error));
                     return;
                 }
             };
             let is_last = chunk.is_last;
-            if chunks.send(Ok(chunk)).await.is_err() || is_last {
+            permit.send(Ok(chunk));
+            if is_last {
                 return;
             }
         }
@@ -75,14 +94,21 @@ pub(crate) fn start(
 
 struct Scan {
     store: Store,
-    ranges: RangeSet,
-    from: Cursor,
+    request: Request,
     durable_version: Version,
-    chunk_bytes: usize,
     clock: SystemClock,
     after: Option<RecordKey>,
     /// The open iterator, if the previous chunk ended within a range.
     view: Option<View>,
+    /// The record that did not fit into the previous chunk.
+    deferred: Option<Unread>,
+}
+
+/// A record that must be sent.
+struct Unread {
+    key: RecordKey,
+    record: LazyRecord,
+    n_bytes: usize,
 }
 
 /// An iterator over a range. It may miss later writes, which are either captured or have a version
@@ -90,13 +116,15 @@ struct Scan {
 struct View {
     range: RingRange,
     opened_at: Duration,
-    records: Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>,
+    records: Box<dyn Iterator<Item = Result<(RecordKey, LazyRecord), StoreError>> + Send>,
 }
 
 impl Scan {
-    fn next_durable(&mut self) -> Result<Chunk, StoreError> {
+    /// Syncs if the scan has met a newer write. If a crash undid that write, the target would lack
+    /// the record that it replaced, although its cursor has passed it.
+    fn next_durable(&mut self, reservation: Reservation) -> Result<Chunk, StoreError> {
         let before = thread_time();
-        let mut chunk = self.next()?;
+        let mut chunk = self.next(reservation)?;
         chunk.read_time = thread_time().saturating_sub(before);
         if chunk.max_version > self.durable_version {
             self.store.sync()?;
@@ -105,10 +133,21 @@ impl Scan {
         Ok(chunk)
     }
 
-    fn next(&mut self) -> Result<Chunk, StoreError> {
-        let mut chunk = Chunk::default();
+    fn next(&mut self, reservation: Reservation) -> Result<Chunk, StoreError> {
+        let mut chunk = Chunk {
+            records: Vec::new(),
+            reservation,
+            n_bytes: 0,
+            max_version: 0,
+            scanned_up_to: None,
+            is_last: false,
+            read_time: Duration::ZERO,
+        };
+        if let Some(unread) = self.deferred.take() {
+            self.read_into(&mut chunk, unread)?;
+        }
         let mut n_seen = 0;
-        let ranges = self.ranges.clone();
+        let ranges = self.request.ranges.clone();
         for range in ranges.iter() {
             if self.after.as_ref().is_some_and(|after| after.point() > range.last()) {
                 continue;
@@ -116,27 +155,12 @@ impl Scan {
             let mut view = self.view_of(range);
             while let Some(entry) = view.records.next() {
                 let (key, record) = entry?;
-                let head = RecordHeader::decode(&record)?;
-                let record = if planted::is(Bug::TtlLostInTransfer) {
-                    Record { expiry_ms: None, ..Record::decode(record)? }.encode()
-                } else {
-                    record
-                };
-                let is_missing = self.from.lacks(key.point(), head.version);
-                if is_missing {
-                    chunk.n_bytes += key.as_bytes().len() + record.len() + RECORD_OVERHEAD_BYTES;
-                    chunk.max_version = chunk.max_version.max(head.version);
-                }
+                self.examine(&mut chunk, &key, record)?;
                 n_seen += 1;
-                let is_full = chunk.n_bytes >= self.chunk_bytes || n_seen >= MAX_CHUNK_RECORDS;
-                let last = is_full.then(|| key.clone());
-                if is_missing {
-                    chunk.records.push((key, record));
-                }
-                if let Some(last) = last {
+                if self.deferred.is_some() || n_seen >= MAX_CHUNK_RECORDS {
                     // Another key may have the same point.
-                    chunk.scanned_up_to = last.point().previous();
-                    self.after = Some(last);
+                    chunk.scanned_up_to = key.point().previous();
+                    self.after = Some(key);
                     self.view = Some(view);
                     return Ok(chunk);
                 }
@@ -146,6 +170,41 @@ impl Scan {
         chunk.is_last = true;
         chunk.scanned_up_to = ranges.last_point();
         Ok(chunk)
+    }
+
+    /// Skips a record, adds it to the chunk, or defers it to the next one.
+    fn examine(
+        &mut self,
+        chunk: &mut Chunk,
+        key: &RecordKey,
+        record: LazyRecord,
+    ) -> Result<(), StoreError> {
+        let mut n_bytes = key.as_bytes().len() + RECORD_OVERHEAD_BYTES;
+        // If the header is damaged, reading the record fails with an error that names its key.
+        if let Ok(RecordHeader { version, value_bytes, .. }) = record.header() {
+            chunk.max_version = chunk.max_version.max(version);
+            if version > self.request.base || !self.request.from.lacks(key.point(), version) {
+                return Ok(());
+            }
+            n_bytes += value_bytes;
+        }
+        let unread = Unread { key: key.clone(), record, n_bytes };
+        if chunk.n_bytes + n_bytes > chunk.reservation.bytes() {
+            self.deferred = Some(unread);
+            return Ok(());
+        }
+        self.read_into(chunk, unread)
+    }
+
+    fn read_into(&self, chunk: &mut Chunk, unread: Unread) -> Result<(), StoreError> {
+        let mut record = self.store.load(&unread.key, unread.record)?;
+        if planted::is(Bug::TtlLostInTransfer) {
+            record = Record { expiry_ms: None, ..Record::decode(record)? }.encode();
+        }
+        chunk.max_version = chunk.max_version.max(RecordHeader::decode(&record)?.version);
+        chunk.n_bytes += unread.n_bytes;
+        chunk.records.push((unread.key, record));
+        Ok(())
     }
 
     /// Returns an iterator over the rest of the range, reusing the previous one if it is recent.
@@ -158,7 +217,7 @@ impl Scan {
                 view
             }
             _ => {
-                let records = Box::new(self.store.scan(range, self.after.as_ref()));
+                let records = Box::new(self.store.scan_lazy(range, self.after.as_ref()));
                 View { range, opened_at: now, records }
             }
         }

@@ -1,6 +1,7 @@
 //! Shell. Drives the target side of one handoff. The same task applies the records and decides
 //! whether to take over the ranges, so nothing can be applied after that decision.
 
+mod intake;
 mod receive;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use handoff::{HandoffId, HandoffTerms, TargetEvent, TargetEventData, TargetState};
 use net::link::LinkError;
 use parking_lot::Mutex;
+use shell::memory::Reservation;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -20,6 +22,7 @@ use super::{Context, IncomingConnection};
 use crate::encryption::TLS_REQUIRED;
 use crate::ownership::{DriverCommand, Message, Progress};
 use crate::store_work;
+use intake::Intake;
 use receive::{Confirmation, Connection, synced};
 
 /// How long a target that is shutting down waits for the END of a stream in progress.
@@ -82,7 +85,8 @@ impl Driver {
                 }
                 event = next_event(self.connection.as_mut()) => match event {
                     Event::Synced(synced) => self.confirm(synced).await,
-                    Event::Frame(frame) => self.handle_frame(frame).await,
+                    Event::Frame(Ok((frame, _reservation))) => self.handle_frame(frame).await,
+                    Event::Frame(Err(error)) => Err(error.into()),
                 },
                 () = sleep_until(confirm_at.unwrap_or(now)), if confirm_at.is_some() => {
                     self.start_sync().await
@@ -109,7 +113,13 @@ impl Driver {
     /// Replaces the current connection. Nothing more is applied from the old one.
     async fn accept_connection(&mut self, incoming: IncomingConnection) -> anyhow::Result<()> {
         let IncomingConnection { link, is_plaintext, hello } = incoming;
-        self.connection = Some(Connection::new(link, is_plaintext, &self.terms.ranges));
+        let Received { cursor, moved } = self.received;
+        let intake = Intake::new(
+            self.context.memory.incoming.clone(),
+            self.context.limits.silence_limit,
+            ToSource::Confirm { cursor, received_bytes: 0, moved }.encode(),
+        );
+        self.connection = Some(Connection::new(link, intake, is_plaintext, &self.terms.ranges));
         ensure!(terms_of(&hello) == self.terms, "the hello frame's terms differ from the record");
         self.reload().await?;
         self.decide(event_of(hello.status), TargetEventData::default()).await
@@ -177,16 +187,16 @@ impl Driver {
 /// An event on the source's connection.
 enum Event {
     Synced(anyhow::Result<Confirmation>),
-    Frame(Result<Bytes, LinkError>),
+    Frame(Result<(Bytes, Option<Reservation>), LinkError>),
 }
 
 async fn next_event(connection: Option<&mut Connection>) -> Event {
-    let Some(Connection { link, syncing, .. }) = connection else {
+    let Some(Connection { link, intake, syncing, .. }) = connection else {
         return std::future::pending().await;
     };
     tokio::select! {
         biased;
         synced = synced(syncing) => Event::Synced(synced),
-        frame = link.next() => Event::Frame(frame),
+        frame = intake.next(link) => Event::Frame(frame),
     }
 }

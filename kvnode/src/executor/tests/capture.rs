@@ -2,7 +2,7 @@ use super::*;
 
 /// Creates a queue with one write per listed batch. Versions start at 1.
 fn queue(batches: &[BatchNo], limit_bytes: usize) -> CaptureQueue {
-    let queue = CaptureQueue::new(limit_bytes);
+    let queue = CaptureQueue::new(limit_bytes, &shell::memory::MemoryBudget::unlimited());
     for (batch, version) in batches.iter().copied().zip(1..) {
         queue.push(CapturedWrite {
             batch,
@@ -34,7 +34,7 @@ fn drain_returns_durable_writes_in_order_and_at_least_one() {
 
 #[test]
 fn consecutive_writes_to_a_key_in_one_batch_are_collapsed() {
-    let queue = CaptureQueue::new(1 << 20);
+    let queue = CaptureQueue::new(1 << 20, &shell::memory::MemoryBudget::unlimited());
     for version in 1..=1_000 {
         let (key, record) = (RecordKey::new(b"key"), "record".into());
         queue.push(CapturedWrite { batch: 1 + version / 1_000, version, key, record });

@@ -23,18 +23,35 @@ fn store_with_an_unsynced_record() -> (Arc<FaultyEngine>, Store) {
     (engine, store)
 }
 
-async fn first_chunk(store: &Store, durable: Version) -> Chunk {
-    let ranges = RingRange::FULL.into();
-    let mut chunks = start(store.clone(), ranges, Cursor::default(), durable, 1 << 20);
+fn request(base: Version, chunk_bytes: usize) -> Request {
+    Request { ranges: RingRange::FULL.into(), from: Cursor::default(), base, chunk_bytes }
+}
+
+async fn first_chunk(store: &Store, base: Version) -> Chunk {
+    let mut chunks = start(store.clone(), request(base, 1 << 20), MemoryBudget::unlimited());
     chunks.recv().await.unwrap().unwrap()
 }
 
-/// Otherwise the target could resurrect a write that the source lost.
 #[tokio::test]
-async fn chunk_is_synced_before_it_is_sent() {
+async fn a_captured_write_is_skipped_once_it_is_durable() {
     let (engine, store) = store_with_an_unsynced_record();
     let chunk = first_chunk(&store, VERSION - 1).await;
-    assert_eq!((chunk.records.len(), engine.n_unsynced()), (1, 0));
+    assert_eq!((chunk.records.len(), chunk.is_last, engine.n_unsynced()), (0, true, 0));
+}
+
+#[tokio::test]
+async fn a_value_is_read_only_when_there_is_memory_for_it() {
+    let (_engine, store) = store_with_an_unsynced_record();
+    let memory = MemoryBudget::new(100);
+    let other_work = memory.charge(99);
+    let mut chunks = start(store, request(VERSION, 1), memory.clone());
+    assert!(chunks.recv().await.unwrap().unwrap().records.is_empty());
+    while memory.n_waiting() == 0 {
+        tokio::task::yield_now().await;
+    }
+    drop(other_work);
+    let chunk = chunks.recv().await.unwrap().unwrap();
+    assert_eq!((chunk.records.len(), memory.used()), (1, chunk.n_bytes));
 }
 
 #[tokio::test]
@@ -84,8 +101,8 @@ async fn small_chunks_cover_every_record_exactly_once() {
     keys.push(RecordKey::new(b"key"));
     keys.sort();
     for chunk_bytes in [1, 200] {
-        let ranges = RingRange::FULL.into();
-        let mut chunks = start(store.clone(), ranges, Cursor::default(), VERSION, chunk_bytes);
+        let mut chunks =
+            start(store.clone(), request(VERSION, chunk_bytes), MemoryBudget::new(200));
         let (mut sent, mut n_chunks) = (Vec::new(), 0);
         while let Some(chunk) = chunks.recv().await {
             n_chunks += 1;

@@ -32,7 +32,7 @@ pub(super) struct Base {
 impl Capture {
     /// Requests a capture, which takes effect before any later request to the data thread.
     pub(super) fn open(context: &Context, id: HandoffId, ranges: &RangeSet) -> Self {
-        let queue = Arc::new(CaptureQueue::new(context.limits.capture_bytes));
+        let queue = Arc::new(CaptureQueue::new(context.limits.capture_bytes, &context.captured));
         let (opened, is_opened) = oneshot::channel();
         let request = ControlRequest::OpenCapture {
             id,
@@ -120,8 +120,22 @@ mod tests {
     use crate::executor::CapturedWrite;
 
     #[test]
+    fn a_long_queue_holds_its_writers_while_the_shared_budget_is_overdrawn() {
+        let memory = shell::memory::MemoryBudget::new(3 << 20);
+        let queues = [10, 2 << 20, 2 << 20].map(|length| {
+            let queue = CaptureQueue::new(usize::MAX, &memory);
+            let record = Bytes::from(vec![0; length]);
+            queue.push(CapturedWrite { batch: 1, version: 1, key: RecordKey::new(b"k"), record });
+            queue
+        });
+        assert_eq!(queues.each_ref().map(CaptureQueue::over_limit), [false, true, true]);
+        assert!(next_frame(&queues[2], 1, 1).is_some());
+        assert_eq!(queues.each_ref().map(CaptureQueue::over_limit), [false; 3]);
+    }
+
+    #[test]
     fn a_frame_has_the_last_durable_write_to_each_record() {
-        let queue = CaptureQueue::new(usize::MAX);
+        let queue = CaptureQueue::new(usize::MAX, &shell::memory::MemoryBudget::unlimited());
         let entry = |number: u8| (RecordKey::new(&[number % 2]), Bytes::from(vec![number; 100]));
         for number in 1..=100 {
             let ((key, record), version) = (entry(number), number.into());

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use handoff::{Cursor, Moved, SourceEffect, SourceEvent, SourceState, StreamStatus, Version};
 use net::link::{Link, LinkError};
 use ring::Point;
+use shell::memory::{MemoryBudget, Reservation};
 use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -29,6 +30,8 @@ const TICK: Duration = Duration::from_millis(20);
 const CAPTURE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Batch size at which captured writes are sent early.
 const CAPTURE_BATCH_BYTES: usize = 1 << 20;
+/// The memory of a scan that resumes while its ranges are frozen. A larger record is sent alone.
+const FROZEN_SCAN_BYTES: usize = 1 << 20;
 
 struct Session {
     link: Link,
@@ -58,10 +61,12 @@ impl Session {
         self.link.send(frame.encode());
     }
 
-    fn send_records(&self, records: Vec<(RecordKey, Bytes)>) -> u64 {
+    /// Keeps the reservation until the frame has been written. Returns the frame's size.
+    fn send_records(&self, records: Vec<(RecordKey, Bytes)>, mut reservation: Reservation) -> u64 {
         let frame = ToTarget::Chunk(records).encode();
         let n_bytes = frame.len() as u64;
-        self.link.send(frame);
+        reservation.resize(frame.len());
+        self.link.send(Bytes::from_owner(reservation.attach(frame)));
         n_bytes
     }
 
@@ -134,13 +139,27 @@ impl Driver {
             session.send(&ToTarget::Token(token.primary()));
         }
         session.send(&self.hello());
+        let outcome = self.exchange_frames(&mut session, address).await;
+        if outcome.is_err() {
+            // Frames for a target that has stopped reading would stay in memory.
+            session.link.abort();
+        }
+        outcome
+    }
+
+    async fn exchange_frames(
+        &mut self,
+        session: &mut Session,
+        address: Option<String>,
+    ) -> anyhow::Result<()> {
+        let context = Arc::clone(&self.context);
         let mut durable = context.store.durable_watch();
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.should_exit() {
-            self.send_captured(&mut session);
-            if self.may_freeze(&session) {
-                self.freeze(&mut session).await?;
+            self.send_captured(session);
+            if self.may_freeze(session) {
+                self.freeze(session).await?;
             }
             let queue = self.capture.as_ref().map(capture::Capture::queue);
             let n_captured_bytes = queue.as_ref().map_or(0, |queue| queue.len_bytes());
@@ -154,16 +173,16 @@ impl Driver {
                 biased;
                 Some(command) = self.commands.recv() => {
                     let outcome = self.handle_command(command).await?;
-                    self.send_effects(&mut session, outcome.effects);
+                    self.send_effects(session, outcome.effects);
                 }
                 frame = session.link.next() => {
                     session.last_frame_at = Instant::now();
                     let frame = ToSource::decode(frame?).map_err(LinkError::from)?;
-                    self.handle_frame(&mut session, frame).await?;
+                    self.handle_frame(session, frame).await?;
                 }
                 chunk = next_chunk(session.stream.as_mut(), throttle),
                     if is_scanning && session.window.has_room_for_scan() => {
-                    self.send_chunk(&mut session, chunk)?;
+                    self.send_chunk(session, chunk)?;
                 }
                 () = next_captured(queue.as_deref(), &mut durable), if can_send_captured => {}
                 _ = ticks.tick() => {
@@ -172,7 +191,7 @@ impl Driver {
                     if should_send_captured && n_captured_bytes > 0 {
                         context.store.request_sync();
                     }
-                    self.tick(&mut session).await?;
+                    self.tick(session).await?;
                 }
                 () = context.drain.signaled(), if !context.drain.is_draining() => {}
             }
@@ -245,9 +264,19 @@ impl Driver {
             _ => return Ok(()),
         };
         store_work::durable(&self.context.store, base.batch).await;
-        let (store, ranges) = (context.store.clone(), self.terms.ranges.clone());
+        let request = scan::Request {
+            ranges: self.terms.ranges.clone(),
+            from,
+            base: base.version,
+            chunk_bytes: context.limits.chunk_bytes,
+        };
+        // A frozen scan must not wait for other work: the requests that wait for it hold memory.
+        let memory = match self.state {
+            SourceState::Frozen => MemoryBudget::new(FROZEN_SCAN_BYTES),
+            _ => context.memory.outgoing.clone(),
+        };
         session.stream = Some(Stream {
-            chunks: scan::start(store, ranges, from, base.version, context.limits.chunk_bytes),
+            chunks: scan::start(context.store.clone(), request, memory),
             next: None,
             from,
             watermark: base.version,
@@ -276,7 +305,9 @@ impl Driver {
     fn send_drained(&self, session: &mut Session, queue: &CaptureQueue, up_to: BatchNo) -> bool {
         let frame = capture::next_frame(queue, up_to, self.context.limits.chunk_bytes);
         let Some((records, last)) = frame else { return false };
-        let n_bytes = session.send_records(records);
+        let n_bytes = session.send_records(records, self.context.captured.charge(0));
+        // The target counts these bytes as moved, like the scan's.
+        self.progress.lock().total.bytes += n_bytes;
         session.window.sent_captured(n_bytes);
         session.captured_sent_at = Instant::now();
         self.context.throttle.charge_captured(n_bytes);
@@ -295,7 +326,7 @@ impl Driver {
     ) -> anyhow::Result<()> {
         let chunk = chunk.context("the scan ended early")??;
         if !chunk.records.is_empty() {
-            let n_bytes = session.send_records(chunk.records);
+            let n_bytes = session.send_records(chunk.records, chunk.reservation);
             session.window.sent_scanned(n_bytes);
             if self.state == SourceState::Copying {
                 self.context.throttle.charge_scan(n_bytes, chunk.read_time);

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Driver;
+use super::intake::Intake;
 use crate::store_work;
 use crate::transfer::wire::{End, Received, ToSource, ToTarget};
 
@@ -30,6 +31,7 @@ const SCAN_CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// A connection from the source, with the data received on it.
 pub(super) struct Connection {
     pub(super) link: Link,
+    pub(super) intake: Intake,
     pub(super) is_plaintext: bool,
     /// The source's latest watermark: the point and version up to which it has sent every record.
     pub(super) source_cursor: Cursor,
@@ -61,10 +63,11 @@ pub(super) struct Confirmation {
 }
 
 impl Connection {
-    pub(super) fn new(link: Link, is_plaintext: bool, ranges: &RangeSet) -> Self {
+    pub(super) fn new(link: Link, intake: Intake, is_plaintext: bool, ranges: &RangeSet) -> Self {
         let now = Instant::now();
         Self {
             link,
+            intake,
             is_plaintext,
             source_cursor: Cursor { point: None, watermark: 0 },
             last_point: ranges.last_point(),
@@ -93,7 +96,8 @@ impl Connection {
     fn send_confirmation(&mut self, confirmation: Confirmation) {
         self.confirmed_at = Instant::now();
         let Confirmation { received: Received { cursor, moved }, received_bytes } = confirmation;
-        self.link.send(ToSource::Confirm { cursor, received_bytes, moved }.encode());
+        self.intake.keepalive = ToSource::Confirm { cursor, received_bytes, moved }.encode();
+        self.link.send(self.intake.keepalive.clone());
     }
 }
 
@@ -112,11 +116,7 @@ pub(super) async fn synced(syncing: &mut Option<Syncing>) -> anyhow::Result<Conf
 }
 
 impl Driver {
-    pub(super) async fn handle_frame(
-        &mut self,
-        frame: Result<Bytes, LinkError>,
-    ) -> anyhow::Result<()> {
-        let frame = frame?;
+    pub(super) async fn handle_frame(&mut self, frame: Bytes) -> anyhow::Result<()> {
         let n_bytes = (LENGTH_BYTES + frame.len()) as u64;
         let Some(connection) = &mut self.connection else { return Ok(()) };
         connection.last_frame_at = Instant::now();
