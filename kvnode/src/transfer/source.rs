@@ -3,6 +3,7 @@
 //! pure state machine in the `handoff` crate chooses each transition.
 
 mod capture;
+mod estimate;
 mod session;
 mod window;
 
@@ -10,22 +11,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use handoff::{
-    HandoffId, HandoffTerms, Moved, SourceEffect, SourceEvent, SourceEventData, SourceState,
-};
+use handoff::{HandoffId, HandoffTerms, SourceEffect, SourceEvent, SourceEventData, SourceState};
 use net::Tls;
 use net::link::Link;
 use parking_lot::Mutex;
-use shard_api::{Count, Peers, SAMPLED_RECORDS};
+use shard_api::Peers;
 use shell::backoff::Backoff;
 use store::BatchNo;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::Context;
 use super::wire::{Hello, SourceStatus, ToTarget};
 use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutcome};
-use crate::store_work;
 use capture::Capture;
 
 /// The delays between connection attempts.
@@ -83,9 +82,12 @@ impl Driver {
     pub(crate) async fn run(mut self) {
         let (id, peer) = (self.id, self.terms.peer.name.clone());
         tracing::info!(%id, peer, state = ?self.state, "handoff source state");
-        if self.state.is_open() {
-            self.spawn_size_estimate();
-        }
+        let _estimate = self.state.is_open().then(|| {
+            let context = Arc::clone(&self.context);
+            let progress = Arc::clone(&self.progress);
+            let estimate = estimate::run(context, self.terms.ranges.clone(), progress);
+            AbortOnDropHandle::new(tokio::spawn(estimate))
+        });
         while !self.should_exit() {
             let Err(error) = self.run_session().await else { continue };
             let text = error.to_string();
@@ -231,23 +233,6 @@ impl Driver {
             epoch: self.terms.epoch,
             status,
         }))
-    }
-
-    /// Estimates in the background how much data there is to move.
-    fn spawn_size_estimate(&self) {
-        let (store, ranges) = (self.context.store.clone(), self.terms.ranges.clone());
-        let now_ms = self.context.clock.expiry_now();
-        let progress = Arc::clone(&self.progress);
-        let estimate = store_work::run(move || {
-            let counted = store.count_chunk(&ranges, now_ms, SAMPLED_RECORDS)?;
-            Ok(counted.extrapolated(&ranges))
-        });
-        tokio::spawn(async move {
-            match estimate.await {
-                Ok(Count { keys, bytes, .. }) => progress.lock().total = Moved { keys, bytes },
-                Err(error) => tracing::warn!(%error, "cannot estimate the handoff's size"),
-            }
-        });
     }
 }
 
