@@ -21,6 +21,7 @@ mod transaction;
 use std::sync::Arc;
 
 use barrier::Gate;
+use commands::Growth;
 use handoff::{ClusterId, Shard};
 use resp::redis::ScriptCache;
 use ring::{DatabaseSet, RangeSet};
@@ -154,8 +155,8 @@ impl Executor {
         Transaction::new(&mut self.data, &self.captures, now_ms, max_time, OnCold::Wait)
     }
 
-    fn check_capacity(&mut self, grows: bool) -> Result<(), NotRun> {
-        if grows && self.data.writer.store().is_disk_full() {
+    fn check_capacity(&mut self, growth: Growth) -> Result<(), NotRun> {
+        if !self.data.has_space_for(growth) {
             return Err(DISK_FULL.into());
         }
         self.check_memory()?;

@@ -9,6 +9,7 @@ pub mod collection;
 mod connection;
 mod counter;
 mod dump;
+mod effects;
 mod expiry;
 mod hash;
 mod hyperloglog;
@@ -40,6 +41,7 @@ use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 pub use dump::Elements;
+pub use effects::Growth;
 pub use hash::hash_fields;
 pub use keys::destination;
 
@@ -455,23 +457,4 @@ fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
 /// The error for a command that a module was asked to run, but does not implement.
 fn not_a_command(id: Id) -> CommandError {
     format!("ERR {id:?} is not a command on keys").into()
-}
-
-/// Whether a command can increase the stored data. If so, it must be rejected on a full disk.
-#[inline]
-#[rustfmt::skip]
-pub fn may_grow_data(id: Id) -> bool {
-    !matches!(
-        id,
-        Id::Del | Id::Unlink | Id::GetDel | Id::HDel | Id::RingkvRemove
-            | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
-            | Id::LPop | Id::RPop | Id::LMPop | Id::BLPop | Id::BRPop | Id::BLMPop
-            | Id::LRem | Id::LTrim | Id::SPop | Id::SRem | Id::XAck | Id::XDel | Id::XTrim
-            | Id::ZPopMin | Id::ZPopMax | Id::ZMPop | Id::BZPopMin | Id::BZPopMax | Id::BZMPop
-            | Id::ZRem | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore
-            // Without these, consumers could not drain a queue that has filled the disk.
-            | Id::LMove | Id::RPopLPush | Id::BLMove | Id::BRPopLPush
-            // The commands that a script calls are checked individually.
-            | Id::Eval | Id::EvalSha
-    )
 }

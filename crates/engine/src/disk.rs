@@ -313,6 +313,10 @@ impl Engine for DiskEngine {
         self.shared.read_budget.charge(n_bytes, since_boot())
     }
 
+    fn available_bytes(&self) -> Result<u64, StoreError> {
+        Ok(self.shared.reserve.available_bytes()? + self.shared.snapshots.pinned_bytes())
+    }
+
     fn read_failures(&self) -> ReadFailures {
         self.shared.read_failures.clone()
     }

@@ -251,6 +251,11 @@ pub trait Engine: Send + Sync {
         Duration::ZERO
     }
 
+    /// Like [`Self::free_bytes`], but counts what is left of a reserve that is in use.
+    fn available_bytes(&self) -> Result<u64, StoreError> {
+        self.free_bytes()
+    }
+
     /// Returns the engine's record of failed reads.
     fn read_failures(&self) -> ReadFailures {
         ReadFailures::default()

@@ -45,7 +45,7 @@ impl Step {
         matches!(self, Self::Try | Self::Lock | Self::Delete | Self::Unlock)
     }
 
-    /// Whether the step adds data, and so is refused on a full disk. The others only clean up.
+    /// Whether the step adds data, and so needs disk space. The others only clean up.
     pub const fn adds_data(&self) -> bool {
         matches!(self, Self::Try | Self::Open | Self::Lock | Self::Commit(_))
     }

@@ -13,6 +13,10 @@ use super::StoreError;
 const MAX_CHECK_AGE: Duration = Duration::from_millis(250);
 /// Free space is checked again once the bytes written exceed `reserve_bytes / RECHECK_DIVISOR`.
 const RECHECK_DIVISOR: u64 = 8;
+/// Writes other than deletions may use `reserve_bytes / SHARED_DIVISOR` of the reserve.
+const SHARED_DIVISOR: u64 = 4;
+/// The space that is kept for deletions however small the reserve is.
+const MIN_KEPT_BYTES: u64 = 8 << 20;
 
 /// A cached check of the volume's free space.
 pub(super) struct DiskWatch {
@@ -36,6 +40,12 @@ impl DiskWatch {
     /// Returns the free space minus the reserve and the engine's headroom, or `None` if negative.
     pub(super) fn left_bytes(&self, engine: &dyn Engine) -> Result<Option<u64>, StoreError> {
         Ok(engine.free_bytes()?.checked_sub(self.reserve_bytes + engine.headroom_bytes()))
+    }
+
+    pub(super) fn is_exhausted(&self, engine: &dyn Engine) -> bool {
+        let kept_bytes = self.reserve_bytes - self.reserve_bytes / SHARED_DIVISOR;
+        self.is_full(engine)
+            && !engine.available_bytes().is_ok_and(|it| it > kept_bytes.max(MIN_KEPT_BYTES))
     }
 
     #[inline]

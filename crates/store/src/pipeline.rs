@@ -156,6 +156,12 @@ impl Pipeline {
         self.engine.charge_memtables_to(budget);
     }
 
+    /// Whether the rest of the reserve must be kept for deletions. On a full disk, this takes a
+    /// system call.
+    pub fn is_disk_exhausted(&self) -> bool {
+        self.disk.is_exhausted(&*self.engine)
+    }
+
     /// Starts reclaiming space in the background if the volume is full. Call about once per second.
     pub fn manage_space(&self) -> Result<(), StoreError> {
         self.engine.manage_space(self.is_disk_full())

@@ -14,11 +14,11 @@ pub(super) mod transact;
 
 use std::borrow::Cow;
 
-use commands::{CommandError, Session};
+use commands::{CommandError, Growth, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{Reply, ServerInfo, SlowLog, Unlisted, execute_server_command};
+use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use shard_api::router_protocol::{RangeRefusal, parse_in};
 use store::RecordKey;
 
@@ -133,7 +133,7 @@ impl Executor {
         self.check_admission(session)?;
         collect_keys(command, spec, self.range_table.key_hash(invocation.database), keys)?;
         let keys = keys.as_slice();
-        self.check_keys(session, invocation.database, spec, keys)?;
+        self.check_keys(session, invocation.database, command, spec, keys)?;
         let limits = self.limits;
         let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
         let Finished { result, depends_on } = self.transact(
@@ -157,6 +157,7 @@ impl Executor {
         &mut self,
         session: &Session,
         database: u8,
+        command: &Command,
         spec: &CommandSpec,
         keys: &[RecordKey],
     ) -> Result<(), NotRun> {
@@ -166,7 +167,12 @@ impl Executor {
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
-        self.check_capacity(is_write && commands::may_grow_data(spec.id))
+        self.check_capacity(match database {
+            _ if !is_write => Growth::None,
+            // A worker that starts must be able to load its scripts.
+            SCRIPT_DATABASE => Growth::of(spec.id, command).min(Growth::Incidental),
+            _ => Growth::of(spec.id, command),
+        })
     }
 
     /// Decides what happens to a command that did not run. If its range is unavailable, a router

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commands::collection::Work;
-use commands::{CommandError, Context, Entry, Keyspace, Value};
+use commands::{CommandError, Context, Entry, Growth, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::Command;
@@ -67,6 +67,17 @@ pub(super) struct ShardData {
     pub(super) colocated: DatabaseSet,
     /// The generator behind commands such as SPOP.
     pub(super) random: SplitMix64,
+}
+
+impl ShardData {
+    #[inline]
+    pub(super) fn has_space_for(&self, growth: Growth) -> bool {
+        match growth {
+            Growth::None => true,
+            Growth::Incidental => !self.writer.store().is_disk_exhausted(),
+            Growth::Data => !self.writer.store().is_disk_full(),
+        }
+    }
 }
 
 /// One command's reads and writes.
@@ -257,9 +268,11 @@ impl<'a> Transaction<'a> {
         &mut self.data.broker
     }
 
-    /// Whether writes that grow the data must be rejected.
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.data.writer.store().is_disk_full()
+    /// Whether the disk allows a script's next write. As in Redis, a script that has begun by
+    /// removing something, such as a job from its queue, may go on to record that.
+    pub(super) fn has_space_for(&self, growth: Growth) -> bool {
+        let has_written = self.staged.as_ref().is_some_and(|staged| !staged.writes.is_empty());
+        self.data.has_space_for(if has_written { growth.min(Growth::Incidental) } else { growth })
     }
 
     /// Counts a lookup of a client's key.

@@ -38,7 +38,7 @@ impl Executor {
         self.check_admission(session)?;
         let mut keys = Vec::new();
         collect_keys(&command, spec, self.range_table.key_hash(invocation.database), &mut keys)?;
-        self.check_keys(session, invocation.database, spec, &keys)?;
+        self.check_keys(session, invocation.database, &command, spec, &keys)?;
         let limits = self.limits;
         let Finished { result, depends_on } = self.transact(
             Effects::Staged,

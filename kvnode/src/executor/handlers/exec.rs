@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use commands::{CommandError, Keyspace as _, Session};
+use commands::{CommandError, Growth, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
@@ -62,7 +62,8 @@ impl Executor {
         for (key, _) in &versions {
             guards.check(key, false)?;
         }
-        let (mut queued, mut grows) = (Vec::with_capacity(commands.len()), false);
+        let mut queued = Vec::with_capacity(commands.len());
+        let mut growth = Growth::None;
         for command in &commands {
             let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
             let spec = spec.filter(|spec| may_be_queued(spec)).ok_or(MALFORMED)?;
@@ -74,10 +75,12 @@ impl Executor {
                     guards.check(key, is_write)?;
                 }
             }
-            grows |= is_write && commands::may_grow_data(spec.id);
+            if is_write {
+                growth = growth.max(Growth::of(spec.id, command));
+            }
             queued.push((command, spec, keys));
         }
-        self.check_capacity(grows)?;
+        self.check_capacity(growth)?;
         self.run_unless_changed(session, invocation, &versions, &queued)
     }
 

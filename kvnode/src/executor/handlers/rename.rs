@@ -6,7 +6,7 @@
 //! expiry index.
 
 use commands::collection::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
-use commands::{CommandError, Entry, Keyspace as _, Session};
+use commands::{CommandError, Entry, Growth, Keyspace as _, Session};
 use renaming::{CurrentRecord, Effect, Intents, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
@@ -46,7 +46,11 @@ impl Executor {
         let guards = Guards { blocked_ranges: None, ..self.guards(session, database) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
-        self.check_capacity(request.step.adds_data())?;
+        self.check_capacity(if request.step.adds_data() {
+            Growth::Incidental
+        } else {
+            Growth::None
+        })?;
 
         let (now_ms, max_bytes) =
             (self.now_ms(), self.limits.max_value_bytes.min(MAX_COPIED_BYTES));
@@ -98,7 +102,7 @@ impl Executor {
         if is_local {
             self.guards(session, database).check(target, true)?;
         }
-        self.check_capacity(true)?;
+        self.check_capacity(Growth::Incidental)?;
         self.traffic.record(database, std::slice::from_ref(source));
         let now_ms = self.now_ms();
         let mut transaction = self.transaction(now_ms);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use commands::{CommandError, Keyspace as _};
+use commands::{CommandError, Growth, Keyspace as _};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
 use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply};
@@ -140,7 +140,7 @@ impl Run<'_, '_> {
             self.transaction.check_limits()?;
             return reply;
         }
-        if is_write && commands::may_grow_data(spec.id) && self.transaction.is_disk_full() {
+        if is_write && !self.transaction.has_space_for(Growth::of(spec.id, command)) {
             return Err(CommandError::limit(DISK_FULL).into());
         }
         let keys = self.keys_of(command, spec)?;

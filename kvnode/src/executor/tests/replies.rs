@@ -87,3 +87,37 @@ fn commands_wait_while_the_commit_backlog_is_full() {
     fixture.sync();
     assert_eq!(fixture.call("GET k"), "\"v\"");
 }
+
+#[test]
+fn consumers_may_use_a_part_of_the_reserve() {
+    let reserve_bytes = StoreConfig::small(Durability::Always).disk_reserve_bytes;
+    let finish = "EVAL redis.call('LPOP',KEYS[1])redis.call('SADD','{q}done',1) 1";
+    for (free_bytes, is_allowed) in [(reserve_bytes - 1, true), (reserve_bytes / 2, false)] {
+        let mut fixture = Fixture::new();
+        for line in ["XADD s 1 f v", "XGROUP CREATE s g 0", "RPUSH q job", "SADD a m"] {
+            fixture.call(line);
+        }
+        fixture.sync();
+        fixture.engine.faults().free_bytes = Some(free_bytes);
+        let mut fixture = Fixture::on(Arc::clone(&fixture.engine), START_MS);
+        for line in [
+            "XREADGROUP GROUP g one STREAMS s >",
+            "XAUTOCLAIM s g two 0 0",
+            "XCLAIM s g one 0 1",
+            "SMOVE a {a}b m",
+            "RENAME {a}b a",
+            "RINGKV.RENAME a b 1 TRY",
+            "RINGKV.RENAME b c 2 LOCK",
+            "RINGKV.IN 16 SET digest script",
+            &format!("{finish} q"),
+        ] {
+            let reply = fixture.call_as_router(line);
+            assert_eq!(!reply.starts_with("ERR"), is_allowed, "{line}: {reply}");
+        }
+        for line in ["XADD s 2 f v", &format!("{finish} {{q}}empty")] {
+            assert!(fixture.call(line).starts_with("ERR disk full"), "{line}");
+        }
+        assert_eq!(fixture.call("XGROUP DELCONSUMER s g two"), "0");
+        assert_eq!(fixture.call("XGROUP DESTROY s g"), "1");
+    }
+}

@@ -144,6 +144,15 @@ impl Engine for ReplicatedEngine {
         self.disk.charge_background_read(n_bytes)
     }
 
+    /// Followers do not report what is left of their reserves. They store the same data as the
+    /// leader, so its own reserve stands for theirs once it is in use too.
+    fn available_bytes(&self) -> Result<u64, StoreError> {
+        match self.free_bytes()? {
+            0 if self.disk.free_bytes()? == 0 => self.disk.available_bytes(),
+            on_quorum => Ok(on_quorum),
+        }
+    }
+
     fn read_failures(&self) -> ReadFailures {
         self.disk.read_failures()
     }

@@ -1,0 +1,42 @@
+//! Pure. Classifies write commands by their effects.
+
+use resp::Command;
+use resp::commands::Id;
+
+/// What a write can add to the stored data. This decides whether it may run on a full disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Growth {
+    /// Nothing, so it may always run.
+    None,
+    /// Only what it takes to consume or move existing data. It may use a part of the reserve.
+    Incidental,
+    /// New data.
+    Data,
+}
+
+impl Growth {
+    /// Classifies a write command.
+    #[inline]
+    #[rustfmt::skip]
+    pub fn of(id: Id, command: &Command) -> Self {
+        match id {
+            Id::Del | Id::Unlink | Id::GetDel | Id::HDel | Id::RingkvRemove
+            | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
+            | Id::LPop | Id::RPop | Id::LMPop | Id::BLPop | Id::BRPop | Id::BLMPop
+            | Id::LRem | Id::LTrim | Id::SPop | Id::SRem | Id::XAck | Id::XDel | Id::XTrim
+            | Id::ZPopMin | Id::ZPopMax | Id::ZMPop | Id::BZPopMin | Id::BZPopMax | Id::BZMPop
+            | Id::ZRem | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore
+            // Without these, consumers could not drain a queue that has filled the disk.
+            | Id::LMove | Id::RPopLPush | Id::BLMove | Id::BRPopLPush
+            // The commands that a script calls are checked individually.
+            | Id::Eval | Id::EvalSha => Self::None,
+            Id::XGroup if command.arg_is(1, "DESTROY") || command.arg_is(1, "DELCONSUMER") => {
+                Self::None
+            }
+            // Many consumers create their group at every start, and expect BUSYGROUP.
+            Id::XGroup | Id::XReadGroup | Id::XClaim | Id::XAutoClaim
+            | Id::SMove | Id::Rename | Id::RenameNx | Id::Move => Self::Incidental,
+            _ => Self::Data,
+        }
+    }
+}
