@@ -1,6 +1,7 @@
 //! Pure. The stream commands. A stream, with its consumer groups, is one collection; [`layout`]
 //! describes its keys.
 
+mod batch;
 mod claim;
 mod entries;
 mod group;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::batch::Batch;
 use super::group::Group;
 use super::id::StreamId;
 use super::layout::{Delivery, Progress};
@@ -91,9 +92,10 @@ impl Claim {
         stream: &mut Stream,
         group: &Group,
         id: StreamId,
+        fields: Option<Bytes>,
         previous: Option<&Delivery>,
     ) -> Result<(), CommandError> {
-        let Some(fields) = stream.entry(ctx, id)? else {
+        let Some(fields) = fields else {
             if group.acknowledge(ctx, stream, id)? {
                 self.deleted.push(id.reply());
             }
@@ -128,7 +130,8 @@ pub(super) fn claim(ctx: &mut Context<'_>) -> CommandResult {
     }
     for id in ids {
         let previous = group.delivery(ctx, &stream, id)?;
-        claim.attempt(ctx, &mut stream, &group, id, previous.as_ref())?;
+        let fields = stream.entry(ctx, id)?;
+        claim.attempt(ctx, &mut stream, &group, id, fields, previous.as_ref())?;
     }
     stream.save(ctx)?;
     Ok(Reply::Array(claim.claimed))
@@ -150,16 +153,20 @@ pub(super) fn auto_claim(ctx: &mut Context<'_>) -> CommandResult {
         }
     }
     let (mut stream, group) = Group::open(ctx)?;
+    let mut batch = Batch::for_consumer(ctx, ctx.arg(2), &claim.consumer);
     // The first entry that is not examined becomes the cursor.
-    let n_attempts = count * ATTEMPTS_PER_ENTRY;
+    let n_attempts = (count * ATTEMPTS_PER_ENTRY).min(batch.max_entries());
     let pending = group.deliveries(ctx, &stream, None, &(first..=StreamId::MAX), n_attempts + 1)?;
     let mut cursor = StreamId::MIN;
     for (n_examined, (id, previous)) in (0..).zip(pending) {
-        if n_examined == n_attempts || (claim.claimed.len() + claim.deleted.len()) as u64 == count {
+        let n_found = (claim.claimed.len() + claim.deleted.len()) as u64;
+        let is_done = n_examined == n_attempts || n_found == count || batch.is_full();
+        let fields = if is_done { None } else { stream.entry(ctx, id)? };
+        if is_done || !batch.admit(fields.as_ref())? {
             cursor = id;
             break;
         }
-        claim.attempt(ctx, &mut stream, &group, id, Some(&previous))?;
+        claim.attempt(ctx, &mut stream, &group, id, fields, Some(&previous))?;
     }
     stream.save(ctx)?;
     Ok(Reply::Array(vec![cursor.reply(), Reply::Array(claim.claimed), Reply::Array(claim.deleted)]))

@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 
 use btree::Corrupt;
+use bytes::Bytes;
 
 use super::id::StreamId;
 use super::layout::{Delivery, Prefix, Progress, encode_time};
 use super::{
-    ALL_IDS, MAX_NAME_BYTES, Stream, UNLIMITED, quoted, subcommand, subcommand_syntax_error,
+    ALL_IDS, MAX_NAME_BYTES, Stream, integer, quoted, subcommand, subcommand_syntax_error,
 };
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, Reply};
@@ -255,11 +256,18 @@ fn create_consumer(ctx: &mut Context<'_>, stream: &mut Stream, _: &Options) -> C
 fn delete_consumer(ctx: &mut Context<'_>, stream: &mut Stream, _: &Options) -> CommandResult {
     let group = Group::of_subcommand(ctx, stream)?;
     let consumer = group.consumer(ctx.arg(4));
-    let owned = stream.read(ctx, &consumer.pending(), &ALL_IDS, UNLIMITED, Direction::Forward)?;
-    for (id, _) in &owned {
-        stream.tree.remove(ctx, &group.prefix.pending().id(*id))?;
+    let owned = consumer.pending();
+    let n_owned = stream.count(ctx, &owned)?;
+    let first = stream.read(ctx, &owned, &ALL_IDS, 1, Direction::Forward)?.pop();
+    let last = stream.read(ctx, &owned, &ALL_IDS, 1, Direction::Backward)?.pop();
+    if let Some(((first, _), (last, _))) = first.zip(last) {
+        let ranks = stream.ranks_of(ctx, &group.prefix.pending(), &(first..=last))?;
+        let name = ctx.arg(4);
+        stream.tree.retain(ctx, ranks, |_, stored| {
+            !Delivery::decode(&Bytes::copy_from_slice(stored)).is_ok_and(|it| it.consumer == name)
+        })?;
     }
     let ranks = stream.ranks_under(ctx, &consumer)?;
     stream.tree.remove_range(ctx, ranks)?;
-    Ok(Reply::count(owned.len()))
+    Ok(integer(n_owned))
 }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
 
 use btree::Corrupt;
 use bytes::Bytes;
 use resp::redis::parse_timeout_ms;
 
+use super::batch::Batch;
 use super::group::{Group, no_key_or_group};
 use super::id::StreamId;
 use super::lag::Extent;
-use super::layout::{Delivery, Prefix};
+use super::layout::{Delivery, Prefix, id_of};
 use super::{Stream, UNLIMITED, entry_reply};
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
@@ -97,15 +99,16 @@ impl<'a> Request<'a> {
         ctx: &mut Context<'_>,
         stream: &mut Stream,
         after: StreamId,
+        batch: &mut Batch,
     ) -> Result<Option<Vec<Reply>>, CommandError> {
         let entries = match &self.reader {
-            None => entries_after(ctx, stream, after, self.count)?,
+            None => entries_after(ctx, stream, after, self.count, batch)?,
             Some((group, consumer)) => {
                 let group = Group::find(ctx, stream, group)?.ok_or(Corrupt)?;
                 if let Some(first) = after.next() {
-                    return self.redeliver(ctx, stream, &group, consumer, first).map(Some);
+                    return self.redeliver(ctx, stream, &group, consumer, first, batch).map(Some);
                 }
-                self.deliver(ctx, stream, &group, consumer)?
+                self.deliver(ctx, stream, &group, consumer, batch)?
             }
         };
         let replies = entries.iter().map(|(id, fields)| entry_reply(ctx, *id, fields));
@@ -120,8 +123,9 @@ impl<'a> Request<'a> {
         stream: &mut Stream,
         group: &Group,
         consumer: &Bytes,
+        batch: &mut Batch,
     ) -> Result<Vec<(StreamId, Bytes)>, CommandError> {
-        let entries = entries_after(ctx, stream, group.progress.last_id, self.count)?;
+        let entries = entries_after(ctx, stream, group.progress.last_id, self.count, batch)?;
         if entries.is_empty() {
             return Ok(entries);
         }
@@ -147,11 +151,18 @@ impl<'a> Request<'a> {
         group: &Group,
         consumer: &[u8],
         first: StreamId,
+        batch: &mut Batch,
     ) -> Result<Vec<Reply>, CommandError> {
         group.touch(ctx, stream, consumer)?;
         let (ids, mut replies) = (first..=StreamId::MAX, Vec::new());
-        for (id, mut delivery) in group.deliveries(ctx, stream, Some(consumer), &ids, self.count)? {
-            let Some(fields) = stream.entry(ctx, id)? else {
+        let count = self.count.min(batch.max_entries());
+        for (id, mut delivery) in group.deliveries(ctx, stream, Some(consumer), &ids, count)? {
+            let fields = stream.entry(ctx, id)?;
+            // An empty list would tell the consumer that nothing is pending in this stream.
+            if !batch.admit(fields.as_ref())? && !replies.is_empty() {
+                break;
+            }
+            let Some(fields) = fields else {
                 replies.push(Reply::Array(vec![id.reply(), Reply::NullArray]));
                 continue;
             };
@@ -169,16 +180,31 @@ fn entries_after(
     stream: &Stream,
     after: StreamId,
     count: u64,
+    batch: &mut Batch,
 ) -> Result<Vec<(StreamId, Bytes)>, CommandError> {
     // A reader that has caught up, and so is about to wait, need not search the tree.
-    let Some(first) = after.next().filter(|_| after < stream.metadata.last_id) else {
+    let Some(first) = after.next().filter(|_| after < stream.metadata.last_id && !batch.is_full())
+    else {
         return Ok(Vec::new());
     };
-    stream.read(ctx, &Prefix::entries(), &(first..=StreamId::MAX), count, Direction::Forward)
+    let mut ranks = stream.ranks_of(ctx, &Prefix::entries(), &(first..=StreamId::MAX))?;
+    ranks.end = ranks.end.min(ranks.start.saturating_add(count));
+    let mut entries = Vec::new();
+    stream.tree.visit(ctx, ranks, Direction::Forward, |key, fields| {
+        if batch.admit(Some(&fields))? {
+            entries.push((id_of(&key)?, fields));
+        }
+        Ok(if batch.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(entries)
 }
 
 pub(super) fn read(ctx: &mut Context<'_>, is_for_group: bool) -> CommandResult {
     let request = Request::parse(ctx, is_for_group)?;
+    let mut batch = match &request.reader {
+        Some((group, consumer)) => Batch::for_consumer(ctx, group, consumer),
+        None => Batch::new(ctx),
+    };
     // A key that is named twice is opened once, so that the second read sees the first.
     let (mut streams, mut found) = (BTreeMap::new(), Vec::new());
     for (index, key) in ctx.keys.iter().enumerate() {
@@ -187,7 +213,7 @@ pub(super) fn read(ctx: &mut Context<'_>, is_for_group: bool) -> CommandResult {
             Entry::Vacant(entry) => entry.insert(Stream::open(ctx, key)?),
         };
         let after = request.resolve(ctx, stream, index)?;
-        if let Some(entries) = request.read(ctx, stream, after)? {
+        if let Some(entries) = request.read(ctx, stream, after, &mut batch)? {
             let name = ctx.command.arg_bytes(request.keys_at + index);
             found.push((Reply::value(name), Reply::Array(entries)));
         }

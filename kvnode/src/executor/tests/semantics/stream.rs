@@ -79,3 +79,38 @@ fn searches_among_pending_entries_are_limited() {
     "#;
     check(&mut fixture, script);
 }
+
+#[test]
+fn a_backlog_that_exceeds_a_reply_is_read_in_parts() {
+    let mut fixture = stream_of(100);
+    fixture.call("XGROUP CREATE s g 0");
+    fixture.limits().max_reply_bytes = 10_000;
+    for read in [
+        "XREAD STREAMS s 0-LAST",
+        "XREAD COUNT 100 STREAMS s 0-LAST",
+        "XREADGROUP GROUP g a STREAMS s >",
+        "XREADGROUP GROUP g a STREAMS s 0-LAST",
+        "XAUTOCLAIM s g b 0 (0-LAST",
+    ] {
+        let mut n_read = 0;
+        while n_read < 100 {
+            let reply = fixture.call(&read.replace("LAST", &n_read.to_string()));
+            let n_entries = reply.matches(r#"["f", "v"]"#).count();
+            assert!((1..100).contains(&n_entries), "{read}: {reply}");
+            assert!(reply.contains(&format!(r#"[["0-{}""#, n_read + 1)), "{read}: {reply}");
+            n_read += n_entries;
+        }
+        assert_eq!(n_read, 100, "{read}");
+    }
+}
+
+#[test]
+fn deleting_a_consumer_keeps_the_pending_entries_of_others() {
+    let mut fixture = stream_of(300);
+    fixture.call("XGROUP CREATE s g 0");
+    for consumer in ["a", "b", "a"] {
+        fixture.call(&format!("XREADGROUP GROUP g {consumer} COUNT 100 STREAMS s >"));
+    }
+    assert_eq!(fixture.call("XGROUP DELCONSUMER s g a"), "200");
+    assert_eq!(fixture.call("XPENDING s g"), r#"[100, "0-101", "0-200", [["b", "100"]]]"#);
+}
