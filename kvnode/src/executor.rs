@@ -57,6 +57,7 @@ use range_table::{Claims, Stats};
 use rename_index::Renames;
 use traffic::Traffic;
 use transaction::missing_keys::MissingKeys;
+use transaction::watched_streams::WatchedStreams;
 use transaction::{Capture, OnCold, ShardData, Transaction};
 
 const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -116,6 +117,7 @@ impl Executor {
                 clock,
                 provisional_ttls: ProvisionalTtls::default(),
                 missing: MissingKeys::new(),
+                watched_streams: WatchedStreams::default(),
                 stats,
                 broker: Broker::default(),
                 waiters: Waiters::default(),

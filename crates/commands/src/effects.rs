@@ -40,3 +40,28 @@ impl Growth {
         }
     }
 }
+
+/// What a command changes in the keys that it writes, from the least visible to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Change {
+    /// The consumers and deliveries of an existing stream. This gives no reader more to read.
+    Deliveries,
+    /// The consumer groups of an existing stream. As in Redis, WATCH ignores this too.
+    Groups,
+    /// Anything, including whether the key exists.
+    Content,
+}
+
+impl Change {
+    /// Classifies a command.
+    #[inline]
+    pub fn of(id: Id, command: &Command) -> Self {
+        match id {
+            Id::XAck | Id::XAutoClaim | Id::XClaim | Id::XReadGroup => Self::Deliveries,
+            Id::XGroup if !(5..command.len()).any(|at| command.arg_is(at, "MKSTREAM")) => {
+                Self::Groups
+            }
+            _ => Self::Content,
+        }
+    }
+}

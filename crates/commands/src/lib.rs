@@ -41,7 +41,7 @@ use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 pub use dump::Elements;
-pub use effects::Growth;
+pub use effects::{Change, Growth};
 pub use hash::hash_fields;
 pub use keys::destination;
 

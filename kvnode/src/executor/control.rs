@@ -75,6 +75,7 @@ impl Executor {
             self.owned.send_replace(ranges.ranges());
             self.data.stats.has_moved = true;
             self.data.missing.retain(|point| ranges.get(point).is_some());
+            self.data.watched_streams.clear();
             self.load_renames();
         }
         self.publish_view();

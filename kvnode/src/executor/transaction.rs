@@ -9,6 +9,7 @@
 pub(super) mod missing_keys;
 pub(super) mod reads;
 mod time_limit;
+pub(super) mod watched_streams;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commands::collection::Work;
-use commands::{CommandError, Context, Entry, Growth, Keyspace, Value};
+use commands::{Change, CommandError, Context, Entry, Growth, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::Command;
@@ -38,6 +39,7 @@ use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
 use missing_keys::MissingKeys;
 use reads::RecordRead;
 use time_limit::TimeLimit;
+use watched_streams::WatchedStreams;
 
 /// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
@@ -58,6 +60,7 @@ pub(super) struct ShardData {
     pub(super) clock: HybridClock,
     pub(super) provisional_ttls: ProvisionalTtls,
     pub(super) missing: MissingKeys,
+    pub(super) watched_streams: WatchedStreams,
     pub(super) stats: Stats,
     pub(super) broker: Broker,
     pub(super) waiters: Waiters,
@@ -86,6 +89,8 @@ pub(super) struct Transaction<'a> {
     captures: &'a [Capture],
     /// Whether lookups count as keyspace hits and misses. As in Redis, lookups by writes do not.
     counts_hits: bool,
+    /// What the current writes change.
+    change: Change,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
@@ -113,8 +118,11 @@ pub(super) enum OnCold {
 }
 
 /// Uncommitted writes: the latest one for each key.
+#[derive(Default)]
 struct Staged {
     writes: BTreeMap<RecordKey, (Version, Op)>,
+    /// What has changed in each stream whose first write was not to its content.
+    minor_changes: BTreeMap<RecordKey, Change>,
     n_bytes: usize,
     max_bytes: usize,
 }
@@ -133,6 +141,7 @@ impl<'a> Transaction<'a> {
             data,
             captures,
             counts_hits: false,
+            change: Change::Content,
             now_ms,
             depends_on: 0,
             sets_relative_ttl: false,
@@ -150,7 +159,7 @@ impl<'a> Transaction<'a> {
     pub(super) fn stage(&mut self, max_bytes: usize) {
         self.time_limit.start();
         if !planted::is(Bug::LimitKeepsWrites) || self.on_cold == OnCold::Fail {
-            self.staged = Some(Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes });
+            self.staged = Some(Staged { max_bytes, ..Staged::default() });
         }
     }
 
@@ -164,7 +173,9 @@ impl<'a> Transaction<'a> {
         limits: ExecutorLimits,
     ) -> Result<Reply, CommandError> {
         self.counts_hits = spec.kind == Kind::Read && !keys.first().is_some_and(is_marker);
+        self.change = Change::of(spec.id, command);
         let result = self.run_uncounted(command, spec, keys, limits);
+        self.change = Change::Content;
         self.counts_hits = false;
         result
     }
@@ -218,6 +229,7 @@ impl<'a> Transaction<'a> {
         self.data.stats.lookups = self.lookups_before;
         if let Some(staged) = &mut self.staged {
             staged.writes.clear();
+            staged.minor_changes.clear();
             staged.n_bytes = 0;
         }
     }
@@ -231,7 +243,7 @@ impl<'a> Transaction<'a> {
 
     /// Drops all writes from now on, until the transaction ends.
     fn discard_writes(&mut self) {
-        let discarded = || Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes: usize::MAX };
+        let discarded = || Staged { max_bytes: usize::MAX, ..Staged::default() };
         self.staged.get_or_insert_with(discarded);
     }
 
@@ -249,12 +261,13 @@ impl<'a> Transaction<'a> {
 
     /// Applies the staged writes, all in the open batch.
     pub(super) fn commit(&mut self) {
-        let staged = self.staged.take().map(|staged| staged.writes).unwrap_or_default();
-        let mut writes: Vec<_> = staged.into_values().collect();
+        let staged = self.staged.take().unwrap_or_default();
+        let mut writes: Vec<_> = staged.writes.into_values().collect();
         // Handoffs expect captured writes in the order of their versions.
         writes.sort_unstable_by_key(|(version, _)| *version);
         for (version, op) in writes {
-            self.apply(version, op);
+            let change = staged.minor_changes.get(op.key()).copied().unwrap_or(Change::Content);
+            self.apply(version, op, change);
         }
     }
 
@@ -323,17 +336,22 @@ impl<'a> Transaction<'a> {
     }
 
     fn stage_or_apply(&mut self, version: Version, mut op: Op) {
-        let Some(staged) = &mut self.staged else { return self.apply(version, op) };
+        let Some(staged) = &mut self.staged else { return self.apply(version, op, self.change) };
         if let Some((_, earlier)) = staged.writes.get(op.key()) {
             staged.n_bytes -= earlier.n_bytes();
             op = earlier.followed_by(op);
+            if let Some(change) = staged.minor_changes.get_mut(op.key()) {
+                *change = self.change.max(*change);
+            }
+        } else if self.change != Change::Content && op.key().as_page().is_none() {
+            staged.minor_changes.insert(op.key().clone(), self.change);
         }
         staged.n_bytes += op.n_bytes();
         staged.writes.insert(op.key().clone(), (version, op));
     }
 
     /// Passes a write to the writer, the handoffs that capture it and the clients that wait for it.
-    fn apply(&mut self, version: Version, op: Op) {
+    fn apply(&mut self, version: Version, op: Op, change: Change) {
         self.wait_for_disk();
         let writer = &mut self.data.writer;
         if planted::is(Bug::NonAtomicWrites) {
@@ -356,7 +374,12 @@ impl<'a> Transaction<'a> {
         {
             self.data.missing.removed(key.point());
         }
-        self.data.waiters.on_write(key);
+        if change == Change::Content {
+            self.data.watched_streams.changed(key);
+        }
+        if change != Change::Deliveries {
+            self.data.waiters.on_write(key);
+        }
         writer.write(op);
         self.depends_on = batch;
     }
@@ -411,6 +434,10 @@ impl Keyspace for Transaction<'_> {
 
     fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {
         Ok(match self.header(key)? {
+            Some(header) if header.kind == store::Kind::Stream => {
+                i64::try_from(self.data.watched_streams.watch(key, header.version))
+                    .unwrap_or(i64::MAX)
+            }
             Some(header) => i64::try_from(header.version).unwrap_or(i64::MAX),
             None => self.data.missing.token(key.point()),
         })

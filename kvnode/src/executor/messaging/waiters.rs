@@ -1,7 +1,7 @@
 //! Pure. The blocked clients that wait for a shard's keys, and which of them a write wakes.
 //!
-//! A write wakes the oldest of the waiters that compete for an element. That waiter's pop is
-//! another write, which wakes the next waiter if the key still exists. Wake-ups are only hints:
+//! A write wakes the oldest of the waiters that compete for an element. Once that waiter is done,
+//! the wake-up passes to its next competitor if the key still exists. Wake-ups are only hints:
 //! routers also poll, so a lost one costs time but no element.
 
 use std::collections::BTreeMap;
@@ -32,8 +32,8 @@ pub(crate) struct Waiters {
     all: BTreeMap<WaiterId, Waiter>,
     /// The waiters that have not been woken.
     queues: BTreeMap<RecordKey, BTreeMap<Awaited, Queue>>,
-    /// A key for each write that may wake a waiter.
-    written: Vec<RecordKey>,
+    /// A key for each write that may wake a waiter. A wake-up that is passed on names its queue.
+    written: Vec<(RecordKey, Option<Awaited>)>,
     n_arrivals: u64,
     next_expiry_at: Duration,
 }
@@ -43,7 +43,7 @@ impl Waiters {
     #[inline]
     pub(crate) fn on_write(&mut self, key: &RecordKey) {
         if !self.queues.is_empty() && self.queues.contains_key(key) {
-            self.written.push(key.clone());
+            self.written.push((key.clone(), None));
         }
     }
 
@@ -73,10 +73,11 @@ impl Waiters {
     /// Removes a waiter. If it was woken, it may have left the element, so the wake-up passes on.
     pub(crate) fn remove(&mut self, id: WaiterId) {
         self.dequeue(id);
-        if let Some(key) = self.all.remove(&id).and_then(|waiter| waiter.woken_by)
-            && !self.written.contains(&key)
+        if let Some(Waiter { woken_by: Some(key), awaited, .. }) = self.all.remove(&id)
+            && awaited != Awaited::StreamEntry
+            && !self.written.iter().any(|(written, only)| *written == key && only.is_none())
         {
-            self.on_write(&key);
+            self.written.push((key, Some(awaited)));
         }
     }
 
@@ -97,9 +98,13 @@ impl Waiters {
         mut exists: impl FnMut(&RecordKey) -> bool,
     ) -> Vec<WaiterId> {
         let mut woken = Vec::new();
-        for key in std::mem::take(&mut self.written) {
+        for (key, only) in std::mem::take(&mut self.written) {
             let Some(queues) = self.queues.get(&key).filter(|_| exists(&key)) else { continue };
-            let chosen = queues.iter().flat_map(|(awaited, queue)| {
+            let queues = match &only {
+                Some(awaited) => queues.range::<Awaited, _>(awaited..=awaited),
+                None => queues.range::<Awaited, _>(..),
+            };
+            let chosen = queues.flat_map(|(awaited, queue)| {
                 queue.values().take(if *awaited == Awaited::StreamEntry { usize::MAX } else { 1 })
             });
             for id in chosen.copied().collect::<Vec<_>>() {

@@ -56,3 +56,20 @@ fn a_client_that_waits_for_one_key_ignores_a_value_of_another_type() {
     assert_eq!(shard.attempt("RETRY", "BLPOP queue 0"), "WAITING");
     assert!(shard.attempt("RETRY", "BLPOP queue {queue}other 0").contains("WRONGTYPE"));
 }
+
+#[test]
+fn the_consumers_of_one_group_do_not_wake_another_group() {
+    let mut shard = Fixture::new();
+    for line in ["XADD s 1 f v", "XGROUP CREATE s behind 0", "XGROUP CREATE s idle $"] {
+        shard.call(line);
+    }
+    assert_eq!(shard.attempt("FIRST", "XREADGROUP GROUP idle c BLOCK 0 STREAMS s >"), "WAITING");
+    for (line, wakes) in [
+        ("XREADGROUP GROUP behind c STREAMS s >", false),
+        ("EVAL redis.call('XACK','s','behind',1) 1 s", false),
+        ("XGROUP SETID s idle 0", true),
+    ] {
+        shard.call(line);
+        assert_eq!(shard.executor.data.waiters.has_writes(), wakes, "{line}");
+    }
+}

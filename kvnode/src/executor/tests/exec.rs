@@ -231,3 +231,28 @@ fn staged_writes_are_captured_in_version_order() {
     assert_eq!(captured.len(), 15);
     assert!(captured.is_sorted_by_key(|write| write.version));
 }
+
+#[test]
+fn watch_ignores_only_the_consumers_of_a_stream() {
+    let mut fixture = Fixture::new();
+    fixture.call("XADD s 1 f v");
+    let claim = "redis.call('XCLAIM','s','g','c',0,1,'FORCE')";
+    let add = "redis.call('XADD','s','*','f','v')";
+    for (line, aborts) in [
+        ("XGROUP CREATE s g 0", false),
+        ("XREADGROUP GROUP g c STREAMS s >", false),
+        ("XACK s g 1", false),
+        (&format!("EVAL {claim} 1 s"), false),
+        (&format!("EVAL {claim}{add} 1 s"), true),
+        (&format!("EVAL {add}{claim} 1 s"), true),
+        ("EXPIRE s 100", true),
+        ("XTRIM s MAXLEN 0", true),
+        ("DEL s", true),
+    ] {
+        fixture.call("WATCH s");
+        assert!(!fixture.call_as_router(line).starts_with("ERR"), "{line}");
+        fixture.call("MULTI");
+        fixture.call("XLEN s");
+        assert_eq!(fixture.reply("EXEC") == Reply::NullArray, aborts, "{line}");
+    }
+}

@@ -43,6 +43,11 @@ fn a_stream_wakes_all_readers_and_one_consumer_of_each_group() {
         waiters.add(number, "s", awaited);
     }
     assert_eq!(waiters.write("s"), [1, 2, 3, 5]);
+    waiters.add(6, "s", Awaited::GroupEntry("b".into()));
+    waiters.add(7, "s", Awaited::StreamEntry);
+    waiters.remove(id(1));
+    waiters.remove(id(3));
+    assert_eq!(waiters.woken(), [4], "a wake-up passes on only within its group");
 }
 
 #[test]
