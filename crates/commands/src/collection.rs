@@ -21,7 +21,9 @@ use super::{CommandError, Context, Entry, Keyspace, Value};
 pub use btree::{Builder, Direction, Found};
 pub use head::Head;
 pub use members::{member_key, member_of, random_ranks, scan_options};
-pub use relocate::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
+pub use relocate::{
+    MAX_COPIED_BYTES, Part, append_part, copy, flatten, read_part, relocate, store_flat,
+};
 pub use work::{MAX_BYTES_READ, MAX_ELEMENTS, MAX_LOOKUPS, Work};
 
 const NOT_SUPPORTED: &str = "ERR lists, sets, sorted sets, streams and hashes over 1 MiB need hash \

@@ -4,7 +4,7 @@ use resp::commands::Id;
 use resp::redis::parse_database;
 use resp::{Command, is_keyword};
 
-use super::collection::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
+use super::collection::{self, relocate};
 use super::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
 const SAME_KEY: &str = "ERR source and destination objects are the same";
@@ -78,8 +78,7 @@ fn copy_record(
     }
     let Some(entry) = ctx.entry()? else { return Ok(CopyOutcome::SourceMissing) };
     if keep_source {
-        let entry = flatten(ctx.keyspace, ctx.key, entry, MAX_COPIED_BYTES)?;
-        store_flat(ctx.keyspace, destination, entry)?;
+        collection::copy(ctx.keyspace, ctx.key, entry, destination)?;
     } else {
         relocate(ctx.keyspace, ctx.key, entry, destination)?;
     }

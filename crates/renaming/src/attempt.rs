@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use planted::Bug;
 
-use crate::{Rename, Request, Step, StepReply};
+use crate::{Part, Rename, Request, Step, StepReply};
 
 /// The failure of a step, with the text of the error reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,7 +41,12 @@ enum State {
     Trying,
     Opening,
     Locking,
-    Committing(Bytes),
+    /// Holds the offset of the part.
+    Reading(u64),
+    /// Also holds the offset of the next part.
+    Staging(Part, u64),
+    /// Holds the step that commits.
+    Committing(Step),
     /// The attempt may have committed. Holds the outcome to report if that stays unknown.
     Resolving(RenameOutcome),
     /// The target has no commit record: either the attempt was aborted, or another router completed
@@ -73,11 +78,12 @@ impl Attempt {
             State::Trying => Step::Try,
             State::Opening => Step::Open,
             State::Locking => Step::Lock,
-            State::Committing(record) => Step::Commit(record.clone()),
+            State::Reading(offset) => Step::Read(*offset),
+            State::Staging(part, _) => Step::Stage(part.clone()),
             State::Resolving(_) => Step::Resolve,
             State::UnlockingInDoubt(_) | State::Unlocking(_) => Step::Unlock,
             State::Deleting => Step::Delete,
-            State::CleaningUp(_, step) => step.clone(),
+            State::Committing(step) | State::CleaningUp(_, step) => step.clone(),
             State::Done(_) => return None,
         };
         Some(Request { rename: self.rename.clone(), step })
@@ -108,10 +114,23 @@ impl Attempt {
             (State::Opening, Err(failure @ Refused(_))) => State::Done(Failed(failure)),
             (State::Opening, _) => close(Aborted),
 
-            (State::Locking, Ok(StepReply::Locked(record))) => State::Committing(record),
+            (State::Locking, Ok(StepReply::Locked(record))) => {
+                State::Committing(Step::Commit(record))
+            }
+            (State::Locking, Ok(StepReply::LockedLarge)) => State::Reading(0),
             (State::Locking, Ok(StepReply::Missing)) => close(NoSuchKey),
             (State::Locking, Err(failure @ Refused(_))) => close(Failed(failure)),
             (State::Locking, _) => State::Unlocking(Aborted),
+
+            (State::Reading(offset), Ok(StepReply::Part { record, next })) => match next {
+                Some(next) => State::Staging(Part { offset, record }, next),
+                None => State::Committing(Step::Install(Part { offset, record })),
+            },
+            (State::Staging(_, next), Ok(StepReply::Yes)) => State::Reading(next),
+            (State::Reading(_) | State::Staging(..), Err(failure @ Refused(_))) => {
+                State::Unlocking(Failed(failure))
+            }
+            (State::Reading(_) | State::Staging(..), _) => State::Unlocking(Aborted),
 
             (State::Committing(_) | State::Resolving(_), Ok(StepReply::Yes)) => State::Deleting,
             (State::Committing(_), Ok(_)) => State::Unlocking(Aborted),

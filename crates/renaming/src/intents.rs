@@ -6,7 +6,7 @@ use planted::Bug;
 use resp::Command;
 
 use crate::request::number;
-use crate::{Rename, Request, Step, StepReply};
+use crate::{Part, Rename, Request, Step, StepReply};
 
 /// Once a key name has this many intents, further renames to it wait. Locks are exempt, and there
 /// is at most one per database.
@@ -42,17 +42,26 @@ impl State {
 struct Intent {
     rename: Rename,
     state: State,
-    /// When the intent was recorded, in Unix milliseconds.
+    /// When the intent was recorded or last renewed, in Unix milliseconds.
     since_ms: u64,
     /// For a lock, the [`CurrentRecord::version`] of the key when it was locked.
     version: u64,
 }
 
-/// The current state of the key. Only [`Step::Lock`] and [`Step::Delete`] use it.
+/// What a key holds.
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// A record that fits into one request.
+    Whole(Bytes),
+    /// A collection that must be read in parts.
+    Large,
+}
+
+/// The current state of the key. Only the steps at the source use it.
 #[derive(Clone, Debug, Default)]
 pub struct CurrentRecord {
     /// The record; `None` if the key is missing.
-    pub record: Option<Bytes>,
+    pub record: Option<Content>,
     /// The record's version, or 0 if versions can change without a write. [`Step::Delete`] keeps a
     /// key whose version has changed since it was locked. That can happen during an upgrade,
     /// because a shard on an earlier release ignores the lock and accepts writes.
@@ -72,6 +81,12 @@ pub enum Effect {
     Reply(StepReply),
     /// Write this record under the key, and reply [`StepReply::Yes`].
     Write(Bytes),
+    /// Reply with the part of the key that starts at this offset.
+    Read(u64),
+    /// Add this part to the hidden copy, and reply [`StepReply::Yes`].
+    Stage(Part),
+    /// Like `Stage`, but also move the hidden copy to the key.
+    Install(Part),
     /// Delete the key, and reply [`StepReply::Yes`].
     Delete,
 }
@@ -96,18 +111,27 @@ impl Intents {
             }
             Step::Lock => Effect::Reply(record.map_or(StepReply::Missing, |record| {
                 self.0.push(intent(State::Locked));
-                StepReply::Locked(record)
-            })),
-            Step::Commit(record) => {
-                let is_open =
-                    self.take(rename, State::Open).is_some() || planted::is(Bug::CommitAfterAbort);
-                // A locked target aborts the attempt. Waiting could deadlock, because the rename
-                // that holds the lock may need this attempt's source.
-                if !is_open || is_locked {
-                    return reply(false);
+                match record {
+                    Content::Whole(record) => StepReply::Locked(record),
+                    Content::Large => StepReply::LockedLarge,
                 }
-                self.0.push(intent(State::Committed));
-                Effect::Write(record.clone())
+            })),
+            Step::Read(offset) => match self.renew(rename, State::Locked, now_ms) {
+                // A lock does not keep a key from expiring or being flushed.
+                Some(lock) if lock.version == version => Effect::Read(*offset),
+                _ => reply(false),
+            },
+            Step::Stage(part) => match self.renew(rename, State::Open, now_ms) {
+                Some(_) => Effect::Stage(part.clone()),
+                None => reply(false),
+            },
+            Step::Commit(record) => {
+                let commits = self.commit(intent(State::Committed), is_locked);
+                if commits { Effect::Write(record.clone()) } else { reply(false) }
+            }
+            Step::Install(part) => {
+                let commits = self.commit(intent(State::Committed), is_locked);
+                if commits { Effect::Install(part.clone()) } else { reply(false) }
             }
             Step::Resolve => {
                 self.take(rename, State::Open);
@@ -121,6 +145,25 @@ impl Intents {
             Step::Unlock => reply(self.take(rename, State::Locked).is_some()),
             Step::Forget => reply(self.take(rename, State::Committed).is_some()),
         }
+    }
+
+    /// Records the commit of an open attempt, and returns whether it has committed.
+    fn commit(&mut self, committed: Intent, is_locked: bool) -> bool {
+        let is_open = self.take(&committed.rename, State::Open).is_some()
+            || planted::is(Bug::CommitAfterAbort);
+        // A locked target aborts the attempt. Waiting could deadlock, because the rename that holds
+        // the lock may need this attempt's source.
+        let commits = is_open && !is_locked;
+        self.0.extend(commits.then_some(committed));
+        commits
+    }
+
+    /// Keeps an attempt that is making progress from counting as abandoned.
+    fn renew(&mut self, rename: &Rename, state: State, now_ms: u64) -> Option<&Intent> {
+        let position = self.position(rename, state)?;
+        let intent = self.0.get_mut(position)?;
+        intent.since_ms = now_ms;
+        Some(intent)
     }
 
     fn position(&self, rename: &Rename, state: State) -> Option<usize> {

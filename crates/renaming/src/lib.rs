@@ -12,5 +12,5 @@ mod request;
 mod tests;
 
 pub use attempt::{Attempt, RenameOutcome, StepError};
-pub use intents::{ABANDONED_AFTER_MS, CurrentRecord, Effect, Intents, MAX_INTENTS};
-pub use request::{Rename, Request, Step, StepReply};
+pub use intents::{ABANDONED_AFTER_MS, Content, CurrentRecord, Effect, Intents, MAX_INTENTS};
+pub use request::{Part, Rename, Request, Step, StepReply};

@@ -11,19 +11,28 @@ fn request(id: u64, step: Step) -> Request {
 }
 
 fn holding(version: u64) -> CurrentRecord {
-    CurrentRecord { record: Some(Bytes::new()), version }
+    CurrentRecord { record: Some(Content::Whole(Bytes::new())), version }
 }
 
 #[test]
 fn requests_and_replies_round_trip() {
     use Step::*;
-    for step in [Try, Open, Lock, Commit("record".into()), Resolve, Delete, Unlock, Forget] {
+    let part = Part { offset: 7, record: vec![1; 100_000].into() };
+    let whole = [Try, Open, Lock, Commit("record".into()), Resolve, Delete, Unlock, Forget];
+    for step in whole.into_iter().chain([Read(7), Stage(part.clone()), Install(part)]) {
         let request = request(u64::MAX, step);
         assert_eq!(request.command().arg(1), Some(request.keys()[0]));
         assert_eq!(Request::parse(&request.command(), 3), Some(request));
     }
-    for reply in [StepReply::Yes, StepReply::No, StepReply::Missing, StepReply::Locked("1".into())]
-    {
+    for reply in [
+        StepReply::Yes,
+        StepReply::No,
+        StepReply::Missing,
+        StepReply::Locked("1".into()),
+        StepReply::LockedLarge,
+        StepReply::Part { record: "1".into(), next: Some(9) },
+        StepReply::Part { record: "1".into(), next: None },
+    ] {
         let mut frame = BytesMut::new();
         reply.clone().into_reply().encode(&mut frame, Protocol::Resp2);
         assert_eq!(StepReply::parse(&Value::parse(&frame.freeze()).unwrap()), Some(reply));

@@ -41,7 +41,8 @@ async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Wor
     let [source, target] =
         [1, 2].map(|position| command.arg(position).unwrap_or_default().to_vec());
     let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });
-    let started_at = thread.now();
+    // Counts from the first abort, because one attempt at a large collection can take any time.
+    let mut deadline = None;
     let value = loop {
         let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
         match run(attempt, &worker).await {
@@ -50,10 +51,11 @@ async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Wor
             RenameOutcome::Failed(StepError::Refused(text) | StepError::Unknown(text)) => {
                 break Value::Error(text);
             }
-            RenameOutcome::Aborted if started_at + thread.retry_timeout() <= thread.now() => {
-                break Value::Error(CONTENDED.into());
-            }
             RenameOutcome::Aborted => {
+                let now = thread.now();
+                if *deadline.get_or_insert(now + thread.retry_timeout()) <= now {
+                    break Value::Error(CONTENDED.into());
+                }
                 sleep(Duration::from_millis(OsRng.next_u64() % MAX_BACKOFF_MS)).await;
             }
         }

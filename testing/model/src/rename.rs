@@ -8,13 +8,16 @@
 use bytes::Bytes;
 use handoff::invariants::Violation;
 use renaming::{
-    Attempt, CurrentRecord, Effect, Intents, Rename, RenameOutcome, Request, StepError, StepReply,
+    Attempt, Content, CurrentRecord, Effect, Intents, Part, Rename, RenameOutcome, Request,
+    StepError, StepReply,
 };
 use stateright::{Model, Property};
 
 use crate::exhaustive::CheckedModel;
 
 const KEYS: usize = 3;
+/// The initial value of key 1 stands for a collection that is copied in two parts.
+const LARGE: u8 = 1;
 /// More recovery rounds than any state needs.
 const MAX_RECOVERIES: usize = 10;
 
@@ -94,13 +97,21 @@ impl World {
     /// Applies a request on the shard of its key. Returns `None` if the request must wait.
     fn apply(&mut self, request: &Request) -> Option<StepReply> {
         let key = &mut self.keys[key_index(request.keys()[0])];
-        let record = key.value.map(|value| Bytes::from(vec![value]));
+        let record = key.value.map(|value| match value {
+            LARGE => Content::Large,
+            _ => Content::Whole(vec![value].into()),
+        });
         match key.intents.apply(request, CurrentRecord { record, version: 0 }, 0) {
             Effect::Wait => return None,
             Effect::Reply(reply) => return Some(reply),
             Effect::Delete => key.value = None,
-            Effect::Write(record) => {
-                key.value = Some(record[0]);
+            Effect::Read(offset) => {
+                let record = Vec::from_iter(key.value).into();
+                return Some(StepReply::Part { record, next: (offset == 0).then_some(1) });
+            }
+            Effect::Stage(_) => {}
+            Effect::Write(record) | Effect::Install(Part { record, .. }) => {
+                key.value = record.first().copied();
                 let Rename { id, source, target, .. } = &request.rename;
                 self.attempts[*id as usize].0 = true;
                 self.expected[key_index(target)] = self.expected[key_index(source)].take();
@@ -179,7 +190,7 @@ impl Model for Renames {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        let expected = [Some(0), Some(1), None];
+        let expected = [Some(0), Some(LARGE), None];
         // Skip `Step::Try`, whose reply is always No because the keys are on different shards.
         let started = |id| Some(Attempt::new(self.rename(id)).advance(Ok(StepReply::No)));
         vec![World {

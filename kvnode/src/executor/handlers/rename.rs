@@ -5,12 +5,14 @@
 //! records have one reserved expiry time, so a shard that receives a range can find them in the
 //! expiry index.
 
-use commands::collection::{MAX_COPIED_BYTES, flatten, relocate, store_flat};
+use commands::collection::{
+    MAX_COPIED_BYTES, append_part, flatten, read_part, relocate, store_flat,
+};
 use commands::{CommandError, Entry, Growth, Keyspace as _, Session};
-use renaming::{CurrentRecord, Effect, Intents, Request, Step, StepReply};
+use renaming::{Content, CurrentRecord, Effect, Intents, Part, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
-use ring::{HashTags, KeyHash};
+use ring::{HashTags, KeyHash, PageRange};
 use store::{Record, RecordKey, StoreError};
 
 use crate::executor::keys::Guards;
@@ -19,6 +21,10 @@ use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
+/// The size of the parts of a large collection. Other commands run between two parts.
+const PART_BYTES: usize = 512 << 10;
+/// A hidden copy expires this long after its latest part, in case no abort deletes it.
+const STAGING_TTL_MS: u64 = 10 * 60 * 1_000;
 const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 
 impl Executor {
@@ -52,44 +58,45 @@ impl Executor {
             Growth::None
         })?;
 
-        let (now_ms, max_bytes) =
-            (self.now_ms(), self.limits.max_value_bytes.min(MAX_COPIED_BYTES));
+        let now_ms = self.now_ms();
+        let max_bytes = self.limits.max_value_bytes;
         let mut transaction = self.transaction(now_ms);
         let before = load_intents(&mut transaction, &record_key)?;
         let mut intents = before.clone();
-        let needs_key = matches!(request.step, Step::Lock | Step::Delete);
-        let header = if needs_key { transaction.load_header(&key)? } else { None };
-        // The migration to hash tags changes versions, so use them only once it is complete.
-        let is_stable = hash.hash_tags == HashTags::On;
-        let version = header.filter(|_| is_stable).map_or(0, |header| header.version);
-        let entry = if request.step == Step::Lock { transaction.load(&key)? } else { None };
-        let entry =
-            entry.map(|entry| flatten(&mut transaction, &key, entry, max_bytes)).transpose()?;
-        let record = entry.map(encode);
-        let reply = match intents.apply(&request, CurrentRecord { record, version }, now_ms) {
+        let current =
+            current_record(&mut transaction, &key, &request.step, hash.hash_tags, max_bytes)?;
+        let staging = RecordKey::page(PageRange::new(key.point(), request.rename.id), u64::MAX);
+        if request.step == Step::Resolve && transaction.load(&staging)?.is_some() {
+            transaction.remove(&staging);
+        }
+        let reply = match intents.apply(&request, current, now_ms) {
             Effect::Wait => return Err(self.guards(session, database).lock_refusal(key.point())),
             Effect::Reply(reply) => reply,
             Effect::Write(record) => {
                 store_flat(&mut transaction, &key, decode(record).ok_or(MALFORMED)?)?;
                 StepReply::Yes
             }
+            Effect::Read(offset) => {
+                let entry = transaction.load(&key)?.ok_or(MALFORMED)?;
+                let part =
+                    read_part(&mut transaction, &key, &entry, offset, max_bytes.min(PART_BYTES))?;
+                StepReply::Part { record: encode(part.entry), next: part.next }
+            }
+            Effect::Stage(part) => stage(&mut transaction, &staging, part, None)?,
+            Effect::Install(part) => stage(&mut transaction, &staging, part, Some(&key))?,
             Effect::Delete => {
                 transaction.remove(&key);
                 StepReply::Yes
             }
         };
         if intents != before {
-            if intents.is_empty() {
-                transaction.remove(&record_key);
-            } else {
-                transaction.put(&record_key, intents.encode().into(), Some(INTENTS_EXPIRY_MS));
-            }
+            store_intents(&mut transaction, &record_key, &intents);
             self.renames.set(&record_key, intents);
         }
         Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), self.data.writer.last_batch()))
     }
 
-    /// Renames in one step if both keys are on this shard.
+    /// Renames in one step if both keys are on this shard, and there is not too much to copy.
     fn rename_locally(
         &mut self,
         session: &Session,
@@ -109,10 +116,18 @@ impl Executor {
         let reply = match transaction.load(source)? {
             None => StepReply::Missing,
             Some(_) if !is_local => StepReply::No,
-            Some(entry) => {
+            Some(entry) if source.point().slot() == target.point().slot() => {
                 relocate(&mut transaction, source, entry, target)?;
                 StepReply::Yes
             }
+            Some(entry) => match flatten(&mut transaction, source, entry, MAX_COPIED_BYTES)? {
+                Some(entry) => {
+                    store_flat(&mut transaction, target, entry)?;
+                    transaction.remove(source);
+                    StepReply::Yes
+                }
+                None => StepReply::No,
+            },
         };
         Ok(CommandOutcome::Reply(reply.into_reply(), transaction.depends_on()))
     }
@@ -154,10 +169,61 @@ impl Executor {
     }
 }
 
+/// Reads as much of a key as `step` needs. A request can carry a value of `max_bytes`.
+fn current_record(
+    transaction: &mut Transaction<'_>,
+    key: &RecordKey,
+    step: &Step,
+    hash_tags: HashTags,
+    max_bytes: usize,
+) -> Result<CurrentRecord, CommandError> {
+    let needs_key = matches!(step, Step::Lock | Step::Read(_) | Step::Delete);
+    let header = if needs_key { transaction.load_header(key)? } else { None };
+    // The migration to hash tags changes versions, so use them only once it is complete.
+    let version = header.filter(|_| hash_tags == HashTags::On).map_or(0, |header| header.version);
+    let entry = if *step == Step::Lock { transaction.load(key)? } else { None };
+    let record = match entry {
+        None => None,
+        Some(entry) if entry.kind.is_tree() && entry.value.len() > max_bytes => {
+            Some(Content::Large)
+        }
+        Some(entry) => {
+            let flat = flatten(transaction, key, entry, max_bytes.min(MAX_COPIED_BYTES))?;
+            Some(flat.map(encode).map_or(Content::Large, Content::Whole))
+        }
+    };
+    Ok(CurrentRecord { record, version })
+}
+
+/// Adds a part to the hidden copy at `staging`. The last part moves the copy to its `target`.
+fn stage(
+    transaction: &mut Transaction<'_>,
+    staging: &RecordKey,
+    part: Part,
+    target: Option<&RecordKey>,
+) -> Result<StepReply, CommandError> {
+    let mut entry = decode(part.record).ok_or(MALFORMED)?;
+    let expiry_ms = entry.expiry_ms.replace(transaction.now_ms() + STAGING_TTL_MS);
+    append_part(transaction, staging, part.offset, &entry)?;
+    if let Some(target) = target {
+        let whole = transaction.load(staging)?.ok_or(MALFORMED)?;
+        relocate(transaction, staging, Entry { expiry_ms, ..whole }, target)?;
+    }
+    Ok(StepReply::Yes)
+}
+
 fn load_intents(transaction: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents, StoreError> {
     let Some(entry) = transaction.load(key)? else { return Ok(Intents::default()) };
     let damaged = || StoreError::Corrupt(format!("the renames of {key:?} are damaged"));
     Intents::decode(&entry.value).ok_or_else(damaged)
+}
+
+fn store_intents(transaction: &mut Transaction<'_>, key: &RecordKey, intents: &Intents) {
+    if intents.is_empty() {
+        transaction.remove(key);
+    } else {
+        transaction.put(key, intents.encode().into(), Some(INTENTS_EXPIRY_MS));
+    }
 }
 
 /// Encodes an entry for transfer from the source shard to the target shard.

@@ -21,7 +21,7 @@ impl Fixture {
         self.store.page_ranges(None).map(Result::unwrap).collect()
     }
 
-    fn n_pages(&mut self) -> usize {
+    pub(super) fn n_pages(&mut self) -> usize {
         self.sync();
         let keys = self.store.scan(RingRange::FULL, None).map(|entry| entry.unwrap().0);
         keys.filter(|key| key.as_page().is_some()).count()
@@ -31,7 +31,7 @@ impl Fixture {
         self.control(|done| ControlRequest::Collect { range, after, done }).unwrap()
     }
 
-    fn collect_all(&mut self) {
+    pub(super) fn collect_all(&mut self) {
         for range in self.page_ranges() {
             let mut after = None;
             while let Collected::Until(page) = self.collect(range, after) {
@@ -118,6 +118,7 @@ fn a_copy_over_the_limit_changes_nothing() {
         shard.sync();
     }
     assert!(shard.call("COPY q {q}copy").contains("cannot be copied"));
+    assert_eq!(shard.call("RINGKV.RENAME q other 1 TRY"), "0", "it must move in parts");
     assert_eq!(shard.reply("EXISTS {q}copy"), Reply::Integer(0));
     assert_eq!(shard.reply("RENAME q {q}renamed"), Reply::Ok);
 }

@@ -1,4 +1,4 @@
-use renaming::ABANDONED_AFTER_MS;
+use renaming::{ABANDONED_AFTER_MS, Attempt, Rename, RenameOutcome, Step, StepReply};
 use shard_api::ShardView;
 
 use super::*;
@@ -123,4 +123,86 @@ fn a_snapshot_has_a_renamed_key_under_at_least_one_name() {
     assert_eq!(names(&mut fixture), "ab");
     assert_eq!(fixture.call("RINGKV.RENAME a b 1 DELETE"), "1");
     assert_eq!(names(&mut fixture), "b");
+}
+
+/// Creates a collection at `a` that takes several parts, with `#` in `add` standing for a number.
+fn large(add: &str) -> Fixture {
+    let mut fixture = Fixture::new();
+    for number in 1..=60 {
+        fixture.call(&add.replace('#', &format!("{number:0>100}")));
+    }
+    fixture.limits().max_value_bytes = 1_500;
+    fixture
+}
+
+/// Renames `a` to `b` as a router does across shards, and calls `after` after each step.
+fn rename_in_steps(
+    fixture: &mut Fixture,
+    mut after: impl FnMut(&mut Fixture, &Step),
+) -> RenameOutcome {
+    let rename = Rename { id: 1, database: 0, source: "a".into(), target: "b".into() };
+    let mut attempt = Attempt::new(rename).advance(Ok(StepReply::No));
+    while let Some(request) = attempt.request() {
+        let Fixture { executor, router, .. } = &mut *fixture;
+        let outcome =
+            executor.execute(router, &request.command(), Prefetch::NotStarted, ServerInfo::default);
+        let mut frame = bytes::BytesMut::new();
+        reply_of(outcome).0.encode(&mut frame, resp::Protocol::Resp2);
+        let reply = resp::Value::parse(&frame.freeze()).expect("a reply");
+        attempt = attempt.advance(Ok(StepReply::parse(&reply).expect("no error")));
+        after(fixture, &request.step);
+    }
+    fixture.limits().max_value_bytes = LIMITS.max_value_bytes;
+    attempt.outcome().expect("an outcome").clone()
+}
+
+#[test]
+fn a_large_collection_moves_in_parts_and_appears_at_once() {
+    for add in ["RPUSH a #", "SADD a #", "ZADD a 1 #", "XADD a * f #"] {
+        let mut fixture = large(add);
+        fixture.limits().max_value_bytes = LIMITS.max_value_bytes;
+        for line in [
+            "XGROUP CREATE a g 0",
+            "XREADGROUP GROUP g c STREAMS a >",
+            "EXPIRE a 9999",
+            "SET b old",
+        ] {
+            fixture.call(line);
+        }
+        let expected = ["DUMP a", "PEXPIRETIME a"].map(|line| fixture.reply(line));
+        fixture.limits().max_value_bytes = 1_500;
+        let mut n_parts = 0;
+        let outcome = rename_in_steps(&mut fixture, |fixture, step| {
+            if matches!(step, Step::Stage(_)) {
+                n_parts += 1;
+                assert!(is_held(fixture, "TYPE a"));
+                assert_eq!(fixture.call("GET b"), "\"old\"");
+                fixture.collect_all();
+                fixture.time.advance(ABANDONED_AFTER_MS - 1);
+                fixture.executor.report_renames();
+                assert_eq!(fixture.executor.data.stats.abandoned_renames, []);
+            }
+        });
+        assert!(outcome == RenameOutcome::Renamed && n_parts > 1, "{add}");
+        fixture.collect_all();
+        assert_eq!(["DUMP b", "PEXPIRETIME b"].map(|line| fixture.reply(line)), expected, "{add}");
+        assert_eq!(fixture.call("EXISTS a"), "0");
+    }
+}
+
+#[test]
+fn an_interrupted_copy_is_discarded() {
+    for interruption in ["RINGKV.RENAME b a 1 RESOLVE", "RINGKV.RENAME a b 1 UNLOCK"] {
+        let mut fixture = large("RPUSH a #");
+        let n_pages = fixture.n_pages();
+        let outcome = rename_in_steps(&mut fixture, |fixture, step| {
+            if matches!(step, Step::Stage(_)) {
+                fixture.call(interruption);
+            }
+        });
+        assert_eq!(outcome, RenameOutcome::Aborted);
+        assert_eq!([fixture.call("LLEN a"), fixture.call("EXISTS b")], ["60", "0"]);
+        fixture.collect_all();
+        assert_eq!(fixture.n_pages(), n_pages);
+    }
 }
