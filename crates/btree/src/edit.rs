@@ -1,11 +1,14 @@
 //! Pure. Updates a tree. Every update replaces a span of one node, and then repairs the path from
 //! that node to the root.
+//!
+//! No update leaves an interior node with one child, so the height is logarithmic. A stored tree
+//! may still have such nodes. Each is merged with a sibling when an update passes through it.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::node::{FIRST_ENTRY, Link, Node, put_entry, put_link};
+use crate::node::{Entry, FIRST_ENTRY, Link, Node, put_entry, put_link};
 use crate::search::Step;
 use crate::{Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
@@ -109,13 +112,15 @@ impl Tree {
 
     /// Moves the entries of an oversized root into pages.
     pub fn split_root(&mut self) -> Result<(), Corrupt> {
-        while self.root.end() > PAGE_BYTES {
+        while self.root.end() > PAGE_BYTES
+            && let Some(level) = self.root.level().checked_add(1)
+        {
             let root = self.root.clone();
             let pieces = root.split()?;
             if pieces.len() < 2 {
                 break;
             }
-            let mut parent = vec![root.level().checked_add(1).ok_or(Corrupt)?];
+            let mut parent = vec![level];
             for piece in pieces {
                 let page = self.allocate()?;
                 self.write(page, &piece.node);
@@ -163,24 +168,14 @@ impl Tree {
         let (entry, mut links) = (parent.entry()?, Vec::new());
         let Link { page, count } = entry.link()?;
         let link = Link { page, count: count.checked_add_signed(delta).ok_or(Corrupt)? };
+        let is_underfull =
+            after.end() < before.end().min(MIN_PAGE_BYTES) || after.has_one_child()?;
         if after.is_empty() {
             self.free(page);
-        } else if after.end() > PAGE_BYTES {
-            let pieces = after.split()?;
-            // A push next to a long element must not rewrite it.
-            let unchanged = pieces.iter().position(|piece| piece.node == *before);
-            for (index, piece) in pieces.iter().enumerate() {
-                let page = if index == unchanged.unwrap_or(0) { page } else { self.allocate()? };
-                if Some(index) != unchanged {
-                    self.write(page, &piece.node);
-                }
-                let separator = if index == 0 { entry.key } else { piece.separator };
-                put_link(&mut links, separator, Link { page, count: piece.count });
-            }
-        } else if after.end() < before.end().min(MIN_PAGE_BYTES)
-            && let Some(span) = self.merge(pages, parent, after, link, &mut links)?
-        {
+        } else if is_underfull && let Some(span) = self.merge(pages, parent, after, &mut links)? {
             parent.span = span;
+        } else if after.end() > PAGE_BYTES {
+            self.store_pieces(&entry, Some(before), after, &mut links)?;
         } else {
             self.write(page, after);
             put_link(&mut links, entry.key, link);
@@ -188,14 +183,38 @@ impl Tree {
         Ok(links)
     }
 
-    /// Merges `node`, the child that `parent` selects, with an adjacent one. If that fits, appends
-    /// the new link to `links` and returns the span of the two old ones.
+    /// Splits `node`, stores the pieces in place of the child of `entry`, and appends their links.
+    /// `stored` is the content of that child, if it is known.
+    fn store_pieces(
+        &mut self,
+        entry: &Entry<'_>,
+        stored: Option<&Node>,
+        node: &Node,
+        links: &mut Vec<u8>,
+    ) -> Result<(), Corrupt> {
+        let page = entry.link()?.page;
+        let pieces = node.split()?;
+        // A push next to a long element must not rewrite it.
+        let unchanged = pieces.iter().position(|piece| Some(&piece.node) == stored);
+        for (index, piece) in pieces.iter().enumerate() {
+            let page = if index == unchanged.unwrap_or(0) { page } else { self.allocate()? };
+            if Some(index) != unchanged {
+                self.write(page, &piece.node);
+            }
+            let separator = if index == 0 { entry.key } else { piece.separator };
+            put_link(links, separator, Link { page, count: piece.count });
+        }
+        Ok(())
+    }
+
+    /// Merges `node`, the child that `parent` selects, with an adjacent one if both fit into a page.
+    /// A node with one child is merged in any case, and the result is split again. Appends the new
+    /// links to `links`, and returns the span of the two old ones.
     fn merge<P: PageSource>(
         &mut self,
         pages: &mut P,
         parent: &Step,
         node: &Node,
-        link: Link,
         links: &mut Vec<u8>,
     ) -> Result<Option<Range<usize>>, P::Error> {
         let entry = parent.entry()?;
@@ -205,18 +224,16 @@ impl Tree {
             if !is_left && other.span.start != entry.span.end {
                 continue;
             }
-            let other_link = other.link()?;
-            let sibling = self.child(pages, &parent.node, other_link.page)?;
+            let sibling = self.child(pages, &parent.node, other.link()?.page)?;
             let ((left, left_node), (right, right_node)) = if is_left {
                 ((&other, &sibling), (&entry, node))
             } else {
                 ((&entry, node), (&other, &sibling))
             };
-            if left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES {
-                self.write(link.page, &left_node.joined(right.key, right_node)?);
-                self.free(other_link.page);
-                let count = link.count.checked_add(other_link.count).ok_or(Corrupt)?;
-                put_link(links, left.key, Link { count, ..link });
+            let fits = left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES;
+            if fits || node.has_one_child()? {
+                self.store_pieces(left, None, &left_node.joined(right.key, right_node)?, links)?;
+                self.free(right.link()?.page);
                 return Ok(Some(left.span.start..right.span.end));
             }
         }

@@ -107,6 +107,12 @@ impl Node {
         if self.level() == 0 { Ok(1) } else { Ok(entry.link()?.count) }
     }
 
+    /// Whether this is an interior node that adds a level without branching.
+    pub(crate) fn has_one_child(&self) -> Result<bool, Corrupt> {
+        let is_last = |entry: Entry<'_>| entry.span.end == self.end();
+        Ok(self.level() > 0 && self.entry_at(FIRST_ENTRY)?.is_some_and(is_last))
+    }
+
     /// Concatenates two siblings. `separator` is the parent's separator for `right`.
     pub(crate) fn joined(&self, separator: &[u8], right: &Self) -> Result<Self, Corrupt> {
         let first = right.entry_at(FIRST_ENTRY)?.ok_or(Corrupt)?;
@@ -120,19 +126,20 @@ impl Node {
     /// least two children, so that the tree stays shallow however long its separators are.
     pub(crate) fn split(&self) -> Result<Vec<Piece<'_>>, Corrupt> {
         let target_bytes = self.end() / self.end().div_ceil(PAGE_BYTES);
-        let min_entries = if self.level() == 0 { 1 } else { 2 };
-        let piece = |separator, span, count| {
-            let node = Self::from_vec([&[self.level()], self.slice(span)].concat());
-            Piece { separator, node, count }
-        };
+        let piece =
+            |separator, span, count| self.part(span).map(|node| Piece { separator, node, count });
         let mut pieces = Vec::new();
         let (mut separator, mut previous_key): (&[u8], &[u8]) = (&[], &[]);
         let (mut start, mut n_entries, mut count) = (FIRST_ENTRY, 0, 0_u64);
         for entry in self.entries(FIRST_ENTRY) {
             let entry = entry?;
             let middle = entry.span.start + entry.span.len() / 2;
-            if n_entries >= min_entries && middle - start > target_bytes {
-                pieces.push(piece(separator, start..entry.span.start, count));
+            let may_start_piece = match self.level() {
+                0 => n_entries >= 1,
+                _ => n_entries >= 2 && entry.span.end < self.end(),
+            };
+            if may_start_piece && middle - start > target_bytes {
+                pieces.push(piece(separator, start..entry.span.start, count)?);
                 separator = match self.level() {
                     0 => shortest_separator(previous_key, entry.key),
                     _ => entry.key,
@@ -143,8 +150,20 @@ impl Node {
             count = count.checked_add(self.weight(&entry)?).ok_or(Corrupt)?;
             previous_key = entry.key;
         }
-        pieces.push(piece(separator, start..self.end(), count));
+        pieces.push(piece(separator, start..self.end(), count)?);
         Ok(pieces)
+    }
+
+    /// Returns a node with the entries in `span`. Its first separator, which may be long, is empty.
+    fn part(&self, span: Range<usize>) -> Result<Self, Corrupt> {
+        let first = self.entry_at(span.start)?.ok_or(Corrupt)?;
+        let key = if self.level() == 0 { first.key } else { &[] };
+        let mut bytes = Vec::with_capacity(FIRST_ENTRY + span.len() - first.key.len() + key.len());
+        bytes.push(self.level());
+        put_bytes(&mut bytes, key);
+        put_bytes(&mut bytes, first.value);
+        bytes.extend_from_slice(self.slice(first.span.end..span.end));
+        Ok(Self::from_vec(bytes))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Pure. Compares trees with a `Vec`, storing and reloading them after every update.
 
+mod shape;
+
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
@@ -165,6 +167,7 @@ proptest! {
             }
             stored.save();
             stored.check(&model, within(&model, size, length));
+            stored.check_height();
         }
     }
 
