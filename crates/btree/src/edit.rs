@@ -8,9 +8,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::garbage::Subtree;
 use crate::node::{Entry, FIRST_ENTRY, Link, Node, put_entry, put_link};
 use crate::search::Step;
-use crate::{Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
+use crate::{Builder, Corrupt, PAGE_BYTES, PageNo, PageSource, Tree};
 
 /// A node that shrinks below this size is merged with a sibling, if both fit into one page.
 const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
@@ -53,6 +54,30 @@ impl Tree {
         rank: u64,
         values: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<(), P::Error> {
+        let mut entries = Vec::new();
+        let mut n_added = 0;
+        for value in values {
+            put_entry(&mut entries, &[], value.as_ref());
+            n_added += 1;
+        }
+        let path = self.seek_gap(pages, rank)?;
+        self.splice(pages, path, entries, n_added)
+    }
+
+    /// Appends entries. Their keys must follow all keys that the tree has ever had.
+    pub fn append<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        entries: Builder,
+    ) -> Result<(), P::Error> {
+        let Builder { mut leaf, len } = entries;
+        leaf.drain(..FIRST_ENTRY);
+        let path = self.seek_gap(pages, self.len)?;
+        self.splice(pages, path, leaf, i64::try_from(len).map_err(|_| Corrupt)?)
+    }
+
+    /// Returns the path to the place before the entry at `rank`, or to the end if there is none.
+    fn seek_gap<P: PageSource>(&self, pages: &mut P, rank: u64) -> Result<Vec<Step>, P::Error> {
         let mut path = match self.len.checked_sub(1) {
             Some(last) => self.seek_rank(pages, rank.min(last), 0)?,
             None => vec![Step { node: self.root.clone(), span: FIRST_ENTRY..FIRST_ENTRY }],
@@ -60,12 +85,7 @@ impl Tree {
         let Step { span, .. } = path.last_mut().ok_or(Corrupt)?;
         let offset = if rank < self.len { span.start } else { span.end };
         *span = offset..offset;
-        let (mut entries, mut n_added) = (Vec::new(), 0);
-        for value in values {
-            put_entry(&mut entries, &[], value.as_ref());
-            n_added += 1;
-        }
-        self.splice(pages, path, entries, n_added)
+        Ok(path)
     }
 
     /// Replaces the value at `rank`, which must be less than the length.
@@ -80,8 +100,8 @@ impl Tree {
         self.splice(pages, path, entry, 0)
     }
 
-    /// Removes the entries in `ranks`, without reading the leaves that lie wholly within them.
-    /// Ranks beyond the end are ignored.
+    /// Removes the entries in `ranks`, at a cost that hardly depends on their number: subtrees that
+    /// lie wholly within them are dropped. Ranks beyond the end are ignored.
     pub fn remove_range<P: PageSource>(
         &mut self,
         pages: &mut P,
@@ -110,6 +130,34 @@ impl Tree {
         Ok(())
     }
 
+    /// Examines those of `ranks` that lie in the same leaf as the first, and removes the entries
+    /// whose key and value fail `keep`. Returns the new ranks of the entries that are left to
+    /// examine. `ranks` must lie within the tree, and must not be empty.
+    pub fn retain_in_leaf<P: PageSource>(
+        &mut self,
+        pages: &mut P,
+        mut ranks: Range<u64>,
+        mut keep: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<Range<u64>, P::Error> {
+        let mut path = self.seek_rank(pages, ranks.start, 0)?;
+        let Step { node, span } = path.last_mut().ok_or(Corrupt)?;
+        let mut kept = Vec::new();
+        let mut delta = 0;
+        for (_, entry) in ranks.clone().zip(node.entries(span.start)) {
+            let entry = entry?;
+            span.end = entry.span.end;
+            if keep(entry.key, entry.value) {
+                kept.extend_from_slice(node.slice(entry.span));
+                ranks.start += 1;
+            } else {
+                ranks.end -= 1;
+                delta -= 1;
+            }
+        }
+        self.splice(pages, path, kept, delta)?;
+        Ok(ranks)
+    }
+
     /// Moves the entries of an oversized root into pages.
     pub fn split_root(&mut self) -> Result<(), Corrupt> {
         while self.root.end() > PAGE_BYTES
@@ -122,8 +170,7 @@ impl Tree {
             }
             let mut parent = vec![level];
             for piece in pieces {
-                let page = self.allocate()?;
-                self.write(page, &piece.node);
+                let page = self.changes.add(&piece.node)?;
                 put_link(&mut parent, piece.separator, Link { page, count: piece.count });
             }
             self.root = Node::from_vec(parent);
@@ -167,18 +214,18 @@ impl Tree {
     ) -> Result<Vec<u8>, P::Error> {
         let (entry, mut links) = (parent.entry()?, Vec::new());
         let Link { page, count } = entry.link()?;
-        let link = Link { page, count: count.checked_add_signed(delta).ok_or(Corrupt)? };
+        let count = count.checked_add_signed(delta).ok_or(Corrupt)?;
         let is_underfull =
             after.end() < before.end().min(MIN_PAGE_BYTES) || after.has_one_child()?;
         if after.is_empty() {
-            self.free(page);
+            self.changes.free(page);
         } else if is_underfull && let Some(span) = self.merge(pages, parent, after, &mut links)? {
             parent.span = span;
         } else if after.end() > PAGE_BYTES {
             self.store_pieces(&entry, Some(before), after, &mut links)?;
         } else {
-            self.write(page, after);
-            put_link(&mut links, entry.key, link);
+            let page = self.changes.replace(page, after)?;
+            put_link(&mut links, entry.key, Link { page, count });
         }
         Ok(links)
     }
@@ -197,10 +244,11 @@ impl Tree {
         // A push next to a long element must not rewrite it.
         let unchanged = pieces.iter().position(|piece| Some(&piece.node) == stored);
         for (index, piece) in pieces.iter().enumerate() {
-            let page = if index == unchanged.unwrap_or(0) { page } else { self.allocate()? };
-            if Some(index) != unchanged {
-                self.write(page, &piece.node);
-            }
+            let page = match unchanged {
+                Some(unchanged) if index == unchanged => page,
+                None if index == 0 => self.changes.replace(page, &piece.node)?,
+                _ => self.changes.add(&piece.node)?,
+            };
             let separator = if index == 0 { entry.key } else { piece.separator };
             put_link(links, separator, Link { page, count: piece.count });
         }
@@ -233,7 +281,7 @@ impl Tree {
             let fits = left_node.end() + right.key.len() + right_node.end() <= PAGE_BYTES;
             if fits || node.has_one_child()? {
                 self.store_pieces(left, None, &left_node.joined(right.key, right_node)?, links)?;
-                self.free(right.link()?.page);
+                self.changes.free(right.link()?.page);
                 return Ok(Some(left.span.start..right.span.end));
             }
         }
@@ -248,7 +296,7 @@ impl Tree {
                 Some(only) if only.span.end == self.root.end() => {
                     let page = only.link()?.page;
                     let child = self.child(pages, &self.root, page)?;
-                    self.free(page);
+                    self.changes.free(page);
                     child
                 }
                 Some(_) => break,
@@ -264,30 +312,17 @@ impl Tree {
         page: PageNo,
     ) -> Result<(), P::Error> {
         if parent.level() > 1 {
+            if !self.changes.may_delete() {
+                self.changes.detach(Subtree { page, level: parent.level() - 1 });
+                return Ok(());
+            }
             let node = self.child(pages, parent, page)?;
             for entry in node.entries(FIRST_ENTRY) {
                 self.free_subtree(pages, &node, entry?.link()?.page)?;
             }
         }
-        self.free(page);
+        self.changes.free(page);
         Ok(())
-    }
-
-    fn allocate(&mut self) -> Result<PageNo, Corrupt> {
-        self.last_page = self.last_page.checked_add(1).ok_or(Corrupt)?;
-        Ok(self.last_page)
-    }
-
-    fn write(&mut self, page: PageNo, node: &Node) {
-        self.changes.insert(page, Some(node.bytes().clone()));
-    }
-
-    fn free(&mut self, page: PageNo) {
-        if page > self.last_stored_page {
-            self.changes.remove(&page);
-        } else {
-            self.changes.insert(page, None);
-        }
     }
 }
 

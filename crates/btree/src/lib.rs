@@ -10,16 +10,21 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing))]
 
+mod changes;
+mod cursor;
 mod edit;
+mod garbage;
 mod node;
 mod search;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
+use changes::Changes;
 use node::{Node, put_entry, put_varint, take_varint};
 
+pub use changes::MAX_DELETED_PAGES;
+pub use cursor::Cursor;
+pub use garbage::GarbageList;
 pub use search::Found;
 
 /// The size above which a node is split, in bytes. An entry is never split, so a long one gets a
@@ -57,12 +62,7 @@ pub enum Direction {
 pub struct Tree {
     root: Node,
     len: u64,
-    /// The highest page number that has been used.
-    last_page: PageNo,
-    /// The value of `last_page` when the tree was decoded. Higher pages have never been stored.
-    last_stored_page: PageNo,
-    /// The pages to write, or to delete if `None`.
-    changes: BTreeMap<PageNo, Option<Bytes>>,
+    changes: Changes,
 }
 
 /// Builds a tree from entries that are already in order, which is faster than inserting them.
@@ -103,14 +103,21 @@ impl Tree {
         let mut rest = &bytes[..];
         let (len, last_page) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
         let root = Node::new(bytes.slice_ref(rest))?;
-        Ok(Self { root, len, last_page, last_stored_page: last_page, changes: BTreeMap::new() })
+        Ok(Self { root, len, changes: Changes::after(last_page) })
+    }
+
+    /// Returns the highest page number in the output of [`Self::encode`]. The tree reaches no page
+    /// beyond it.
+    pub fn last_page(mut bytes: &[u8]) -> Result<PageNo, Corrupt> {
+        take_varint(&mut bytes)?;
+        take_varint(&mut bytes)
     }
 
     /// Appends the number of entries and the highest page number, as LEB128, and then the root.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(20 + self.root.bytes().len());
         put_varint(out, self.len);
-        put_varint(out, self.last_page);
+        put_varint(out, self.changes.last_page);
         out.extend_from_slice(self.root.bytes());
     }
 
@@ -129,15 +136,30 @@ impl Tree {
         self.root.level() > 0
     }
 
-    /// The number of pages that [`Self::into_changes`] would return.
-    pub fn n_changes(&self) -> usize {
-        self.changes.len()
+    /// The approximate memory that pages have taken since the last [`Self::spill`], in bytes.
+    pub const fn n_changed_bytes(&self) -> usize {
+        self.changes.n_bytes
+    }
+
+    /// Takes the changed pages that the stored tree does not reach. The caller must add them to the
+    /// [`PageSource`], and may store them at any time before the other changes.
+    ///
+    /// From now on, updates copy pages instead of overwriting them, so the next spill takes all the
+    /// pages that they change.
+    pub fn spill(&mut self) -> Vec<(PageNo, Bytes)> {
+        self.changes.spill()
+    }
+
+    /// Takes the freed pages beyond the first [`MAX_DELETED_PAGES`]. The lists must be stored
+    /// atomically with the output of [`Self::encode`].
+    pub fn take_garbage(&mut self) -> Vec<GarbageList> {
+        std::mem::take(&mut self.changes.garbage)
     }
 
     /// Returns the pages to write, or to delete if `None`. They must be stored atomically with the
     /// output of [`Self::encode`].
     pub fn into_changes(self) -> impl Iterator<Item = (PageNo, Option<Bytes>)> {
-        self.changes.into_iter()
+        self.changes.pages.into_iter()
     }
 
     /// Loads a child of `parent`. Levels must descend, so damaged links cannot form a cycle.
@@ -147,7 +169,7 @@ impl Tree {
         parent: &Node,
         number: PageNo,
     ) -> Result<Node, P::Error> {
-        let page = match self.changes.get(&number) {
+        let page = match self.changes.pages.get(&number) {
             Some(changed) => changed.clone(),
             None => pages.page(number)?,
         };

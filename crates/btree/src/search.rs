@@ -34,12 +34,22 @@ impl Step {
 impl Tree {
     /// Returns the rank of a key, and its value if it is present.
     pub fn find<P: PageSource>(&self, pages: &mut P, key: &[u8]) -> Result<Found, P::Error> {
+        self.find_with(pages, key, drop)
+    }
+
+    /// Like [`Self::find`], and passes each step from the root to the leaf to `record`.
+    pub(crate) fn find_with<P: PageSource>(
+        &self,
+        pages: &mut P,
+        key: &[u8],
+        record: impl FnMut(Step),
+    ) -> Result<Found, P::Error> {
         let mut rank = 0_u64;
         let count = |node: &Node, entry: &Entry<'_>| {
             rank = rank.saturating_add(node.weight(entry)?);
             Ok(())
         };
-        let value = self.descend(pages, key, count, drop)?;
+        let value = self.descend(pages, key, count, record)?;
         Ok(Found { rank, value })
     }
 

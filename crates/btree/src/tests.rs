@@ -50,6 +50,7 @@ impl Stored {
         let mut head = Vec::new();
         self.tree.encode(&mut head);
         let mut n_bytes = head.len();
+        let garbage = self.tree.take_garbage();
         let reloaded = Tree::decode(&head.into()).unwrap();
         for (number, page) in std::mem::replace(&mut self.tree, reloaded).into_changes() {
             match page {
@@ -57,7 +58,14 @@ impl Stored {
                     n_bytes += page.len();
                     self.pages.all.insert(number, page);
                 }
-                None => assert!(self.pages.all.remove(&number).is_some()),
+                None => drop(self.pages.all.remove(&number)),
+            }
+        }
+        for mut list in garbage {
+            while !list.bytes.is_empty() {
+                for number in list.take(&mut self.pages, 100).unwrap() {
+                    self.pages.all.remove(&number);
+                }
             }
         }
         n_bytes
@@ -172,6 +180,40 @@ proptest! {
     }
 
     #[test]
+    fn spilled_pages_change_nothing_until_the_tree_is_saved(updates in updates()) {
+        let original: Entries = (100..600).map(|n| (key_of(n, 200), vec![1; 400])).collect();
+        let mut stored = Stored::of(original.clone());
+        let stored_tree = stored.tree.clone();
+        let mut model = BTreeMap::from_iter(original.clone());
+        for (kind, start, length, size) in updates {
+            let Stored { tree, pages } = &mut stored;
+            let ranks = start.min(model.len())..model.len().min(start + length);
+            let selected: Vec<_> = model.keys().take(ranks.end).skip(start).cloned().collect();
+            let keep = |key: &[u8], _: &[u8]| kind == 1 && key.last() < Some(&b'7');
+            let mut ranks = wide(&ranks);
+            match kind {
+                0 => tree.remove_range(pages, ranks).unwrap(),
+                1 => while !ranks.is_empty() {
+                    ranks = tree.retain_in_leaf(pages, ranks, keep).unwrap();
+                },
+                2 => pages.all.extend(tree.spill()),
+                _ => {
+                    tree.insert(pages, &key_of(start, 200), &vec![kind; size]).unwrap();
+                    model.insert(key_of(start, 200), vec![kind; size]);
+                }
+            }
+            for key in selected.iter().filter(|key| kind < 2 && !keep(key, &[])) {
+                model.remove(key);
+            }
+        }
+        let mut abandoned = Stored { tree: stored_tree, pages: stored.pages.clone() };
+        prop_assert!(abandoned.read(0..u64::MAX, Direction::Forward).unwrap() == original);
+        stored.save();
+        stored.check(&Vec::from_iter(model), 0..0);
+        stored.check_height();
+    }
+
+    #[test]
     fn damaged_pages_cause_no_panic_or_endless_loop(
         damage in prop::collection::vec((1..12_u64, 0..PAGE_BYTES, any::<u8>()), 1..40),
     ) {
@@ -220,8 +262,9 @@ fn trimming_reads_no_removed_leaf_and_frees_every_page() {
     let mut stored = Stored::of((0..50_000).map(|_| (Vec::new(), vec![0; 30])));
     let n_pages = stored.pages.all.len();
     stored.tree.remove_range(&mut stored.pages, 2..49_998).unwrap();
-    assert!(stored.pages.n_reads < n_pages / 10);
+    assert!(stored.tree.clone().into_changes().count() <= MAX_DELETED_PAGES);
     stored.save();
+    assert!(stored.pages.n_reads < n_pages / 10);
     assert!(!stored.tree.has_pages() && stored.pages.all.is_empty());
 }
 
@@ -230,4 +273,30 @@ fn a_missing_page_is_an_error() {
     let mut stored = Stored::of((0..500).map(|_| (Vec::new(), vec![0; 30])));
     stored.pages.all.remove(&2);
     assert_eq!(stored.read(0..500, Direction::Forward), Err(Corrupt));
+}
+
+#[test]
+fn trimming_a_deep_tree_reads_few_of_its_interior_pages() {
+    let mut stored = Stored::of((10_000..15_000).map(|n| (key_of(n, 600), Vec::new())));
+    stored.tree.remove_range(&mut stored.pages, 0..4_990).unwrap();
+    assert!(stored.pages.n_reads < MAX_DELETED_PAGES);
+    stored.save();
+    stored.check(&(14_990..15_000).map(|n| (key_of(n, 600), Vec::new())).collect(), 0..10);
+}
+
+#[test]
+fn a_cursor_can_seek_and_advance_in_turn() {
+    let entry = |n: usize| (key_of(n, 100), n.to_string().into_bytes());
+    let Stored { tree, mut pages } = Stored::of((100..900).step_by(2).map(entry));
+    for stride in [2, 3, 51] {
+        let mut cursor = Cursor::new(&tree, 0);
+        for n in (100..899_usize).step_by(stride) {
+            let value = cursor.seek(&mut pages, &entry(n).0).unwrap();
+            assert_eq!(value, n.is_multiple_of(2).then(|| Bytes::from(entry(n).1)));
+            let next = cursor.advance(&mut pages).unwrap().unwrap();
+            assert_eq!(next.0, entry(n.next_multiple_of(2)).0);
+        }
+        assert_eq!(cursor.seek(&mut pages, b"z"), Ok(None));
+        assert_eq!(cursor.advance(&mut pages), Ok(None));
+    }
 }
