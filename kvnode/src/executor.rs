@@ -31,7 +31,7 @@ use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
-pub(crate) use control::garbage::{Collected, is_garbage};
+pub(crate) use control::garbage::{Bookmark, Collected, live_head};
 pub(crate) use control::requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
 };
@@ -57,6 +57,8 @@ use range_table::{Claims, Stats};
 use rename_index::Renames;
 use traffic::Traffic;
 use transaction::missing_keys::MissingKeys;
+use transaction::paged_keys::PagedKeys;
+use transaction::spill::BUFFERS_PER_TRANSACTION;
 use transaction::watched_streams::WatchedStreams;
 use transaction::{Capture, OnCold, ShardData, Transaction};
 
@@ -118,6 +120,8 @@ impl Executor {
                 provisional_ttls: ProvisionalTtls::default(),
                 missing: MissingKeys::new(),
                 watched_streams: WatchedStreams::default(),
+                paged_keys: PagedKeys::default(),
+                max_buffer_bytes: limits.max_atomic_bytes / BUFFERS_PER_TRANSACTION,
                 stats,
                 broker: Broker::default(),
                 waiters: Waiters::default(),

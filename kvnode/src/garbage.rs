@@ -1,44 +1,59 @@
-//! Shell. Finds the pages of collections that were deleted, overwritten or have expired.
+//! Shell. Frees the pages of collections that were deleted, overwritten or trimmed, or have
+//! expired.
 //!
-//! Those operations touch only a collection's head, and SET does not even read it. This task
-//! therefore cycles through all collections that have pages, and checks whether their keys still
-//! refer to them. It reads committed records, so it only nominates: the data thread checks again.
+//! Those operations store a garbage list, and one task works through these lists. Another slowly
+//! checks every collection that has pages, because a command such as SET may not know that it has
+//! replaced one. Both read committed records, so the data thread checks again before it deletes.
 
 use std::time::Duration;
 
+use commands::CommandError;
+use commands::collection::PageExtent;
 use planted::Bug;
-use ring::{PageRange, RangeSet};
+use ring::{PageRange, Point, RangeSet};
 use shell::drain::DrainToken;
-use store::{Store, StoreError};
+use store::{NOMINATION, Store, StoreError};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::executor::{Collected, ControlRequest, ControlSender, is_garbage};
+use crate::executor::{Collected, ControlRequest, ControlSender, live_head};
 
-/// Number of collections checked in one step.
-const STEP_COLLECTIONS: usize = 128;
-/// Ratio of the pause after a step that found no garbage to its duration.
+/// Number of garbage lists or collections checked in one step.
+const STEP_ENTRIES: usize = 128;
+/// Ratio of the pause after a step that found no garbage to its duration, unless the disk is full.
 const PAUSE_FACTOR: u32 = 100;
 /// Limits that pause, so that one step on a stalled disk does not suspend the collection for long.
 const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
-/// Pause between two passes over all collections.
+/// Pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a full batch of deletions, so that clients are served in between.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// The inputs and outputs of the garbage collector.
+/// What a collector passes over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    GarbageLists,
+    AllCollections,
+}
+
+/// The inputs and outputs of a garbage collector.
 pub(crate) struct Collector {
+    pub(crate) source: Source,
     pub(crate) store: Store,
     pub(crate) owned: watch::Receiver<RangeSet>,
     pub(crate) requests: ControlSender,
     pub(crate) drain: DrainToken,
 }
 
-/// The result of checking a few collections.
+/// A collection's pages, and the number of one of its garbage lists.
+type List = (PageRange, u64);
+
+/// The result of checking a few entries of a [`Source`].
 struct Step {
-    garbage: Vec<PageRange>,
-    /// The last collection checked, unless the pass is complete.
-    last: Option<PageRange>,
+    garbage: Vec<List>,
+    live: Vec<(Point, PageExtent)>,
+    /// The last entry checked, unless the pass is complete.
+    last: Option<List>,
 }
 
 impl Collector {
@@ -55,20 +70,27 @@ impl Collector {
         }
     }
 
-    /// Checks every collection once. Returns whether there was no garbage, or `None` at shutdown.
+    /// Checks every entry once. Returns whether there was no garbage, or `None` at shutdown.
     async fn pass(&mut self) -> Option<bool> {
         let (owned, mut after, mut is_clean) = (self.owned.borrow_and_update().clone(), None, true);
+        let source = self.source;
         loop {
             let (store, owned, started) = (self.store.clone(), owned.clone(), Instant::now());
-            let step = shell::blocking::run(move || check(&store, &owned, after)).await.ok()?;
-            let Ok(Step { garbage, last }) = step.map_err(log_or_exit) else { return Some(false) };
-            // The more garbage there is, the less time may pass before the next step.
-            let pause = started.elapsed() * PAUSE_FACTOR / (1 + garbage.len() as u32).pow(2);
-            for range in garbage {
-                is_clean = false;
-                self.collect(range).await?;
+            let step =
+                shell::blocking::run(move || check(source, store, &owned, after)).await.ok()?;
+            let Ok(Step { garbage, live, last }) = step.map_err(log_or_exit) else {
+                return Some(false);
+            };
+            let pause =
+                step_pause(source, started.elapsed(), garbage.len(), self.store.is_disk_full());
+            if !live.is_empty() {
+                let _ = self.requests.send(ControlRequest::PagedKeys(live));
             }
-            self.pause(pause.min(MAX_STEP_PAUSE)).await?;
+            for list in garbage {
+                is_clean = false;
+                self.collect(list).await?;
+            }
+            self.pause(pause).await?;
             after = last;
             if after.is_none() {
                 return Some(is_clean);
@@ -76,16 +98,17 @@ impl Collector {
         }
     }
 
-    async fn collect(&self, range: PageRange) -> Option<()> {
-        let mut after = None;
+    async fn collect(&self, (range, list): List) -> Option<()> {
+        let mut from = None;
         loop {
             let (done, reply) = oneshot::channel();
-            let _ = self.requests.send(ControlRequest::Collect { range, after, done });
-            after = match reply.await.ok()?.map_err(log_or_exit) {
-                Ok(Collected::Until(page)) => Some(page),
+            let _ = self.requests.send(ControlRequest::Collect { range, list, from, done });
+            from = match reply.await.ok()?.map_err(log_or_exit) {
+                Ok(Collected::Part(bookmark)) => bookmark,
                 Ok(Collected::All | Collected::Nothing) | Err(()) => return Some(()),
             };
-            self.pause(BATCH_PAUSE).await?;
+            self.pause(if self.store.is_disk_full() { Duration::ZERO } else { BATCH_PAUSE })
+                .await?;
         }
     }
 
@@ -95,19 +118,60 @@ impl Collector {
     }
 }
 
-fn check(store: &Store, owned: &RangeSet, after: Option<PageRange>) -> Result<Step, StoreError> {
-    let mut ranges: Vec<_> =
-        store.page_ranges(after).take(STEP_COLLECTIONS).collect::<Result<_, _>>()?;
-    let last = ranges.get(STEP_COLLECTIONS - 1).copied();
-    ranges.retain(|range| {
-        (owned.contains(range.points().start()) || planted::is(Bug::CollectUnservedPages))
-            && is_garbage(*range, |key| store.get(key)).map_err(log_or_exit) == Ok(true)
+/// The pause after a step that has taken `elapsed`. The more garbage it found, the shorter.
+fn step_pause(source: Source, elapsed: Duration, n_garbage: usize, is_disk_full: bool) -> Duration {
+    let factor = if source == Source::GarbageLists || is_disk_full { 1 } else { PAUSE_FACTOR };
+    (elapsed * factor / (1 + n_garbage as u32).pow(2)).min(MAX_STEP_PAUSE)
+}
+
+fn check(
+    source: Source,
+    mut store: Store,
+    owned: &RangeSet,
+    after: Option<List>,
+) -> Result<Step, StoreError> {
+    let mut garbage: Vec<List> = match source {
+        Source::GarbageLists => {
+            store.garbage_lists(after).take(STEP_ENTRIES).collect::<Result<_, _>>()?
+        }
+        Source::AllCollections => {
+            let ranges = store.page_ranges(after.map(|(range, _)| range)).take(STEP_ENTRIES);
+            ranges.map(|range| Ok((range?, NOMINATION))).collect::<Result<_, StoreError>>()?
+        }
+    };
+    let last = garbage.get(STEP_ENTRIES - 1).copied();
+    garbage.retain(|(range, _)| {
+        owned.contains(range.points().start()) || planted::is(Bug::CollectUnservedPages)
     });
-    Ok(Step { garbage: ranges, last })
+    let mut live = Vec::new();
+    if source == Source::AllCollections {
+        garbage.retain(|(range, _)| {
+            let head = live_head(&mut store, *range).map_err(log_or_exit);
+            live.extend(head.ok().flatten());
+            head == Ok(None)
+        });
+    }
+    Ok(Step { garbage, live, last })
 }
 
 /// Exits on a fatal error. Logs any other at debug level, since the store has already reported it.
-fn log_or_exit(error: StoreError) {
-    let error = error.or_fatal();
+fn log_or_exit(error: impl Into<CommandError>) {
+    let error = match error.into() {
+        CommandError::Store(error) => error.or_fatal().into(),
+        other => other,
+    };
     tracing::debug!(%error, "cannot collect the pages of deleted collections");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_pass_over_all_collections_is_slow_and_not_on_a_full_disk() {
+        let step = Duration::from_millis(1);
+        assert_eq!(step_pause(Source::AllCollections, step, 0, false), step * PAUSE_FACTOR);
+        assert_eq!(step_pause(Source::AllCollections, step, 0, true), step);
+        assert_eq!(step_pause(Source::GarbageLists, step, 0, false), step);
+    }
 }

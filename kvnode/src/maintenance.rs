@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::admin::ReplicaApi;
 use crate::counting::Counting;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
-use crate::garbage::Collector;
+use crate::garbage::{Collector, Source};
 use crate::metrics::Metrics;
 
 /// Maximum number of records per sweep. The data thread removes them all between two commands.
@@ -57,13 +57,16 @@ pub(crate) fn start(
     tokio::spawn(counting.run(drain.token()));
     tokio::spawn(prune_when_stale(store.clone(), counted, drain.token()));
     tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
-    let collector = Collector {
-        store: store.clone(),
-        owned: owned.clone(),
-        requests: requests.clone(),
-        drain: drain.token(),
-    };
-    tokio::spawn(collector.run());
+    for source in [Source::GarbageLists, Source::AllCollections] {
+        let collector = Collector {
+            source,
+            store: store.clone(),
+            owned: owned.clone(),
+            requests: requests.clone(),
+            drain: drain.token(),
+        };
+        tokio::spawn(collector.run());
+    }
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));

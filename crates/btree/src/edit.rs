@@ -255,9 +255,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Merges `node`, the child that `parent` selects, with an adjacent one if both fit into a page.
-    /// A node with one child is merged in any case, and the result is split again. Appends the new
-    /// links to `links`, and returns the span of the two old ones.
+    /// Merges `node`, the child that `parent` selects, with an adjacent one if both fit into a
+    /// page. A node with one child is merged in any case, and the result is split again. Appends
+    /// the new links to `links`, and returns the span of the two old ones.
     fn merge<P: PageSource>(
         &mut self,
         pages: &mut P,

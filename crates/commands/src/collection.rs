@@ -1,9 +1,16 @@
 //! Pure. Stores a list, set, sorted set, stream or large hash as a [`Tree`] (ADR 30).
 //!
-//! A command opens a [`Collection`], works on it, and saves it. Nothing is written before that, so
-//! a command that fails halfway has changed nothing. A command that changes two collections does
-//! all the work on both before it saves the first.
+//! A command opens a [`Collection`], works on it, and saves it. Nothing that a key reaches is
+//! written before that, so a command that fails halfway has changed nothing. A command that changes
+//! two collections does all the work on both before it saves the first.
+//!
+//! Changed pages that outgrow their buffer are *spilled*: they are written early, under new
+//! numbers.
 
+mod batch;
+mod build;
+mod combine;
+mod garbage;
 mod head;
 mod members;
 mod relocate;
@@ -18,8 +25,12 @@ use store::{Kind, OWNER_EXPIRY_MS, OWNER_PAGE, RecordKey};
 
 use super::{CommandError, Context, Entry, Keyspace, Value};
 
+pub(crate) use batch::Batch;
 pub use btree::{Builder, Direction, Found};
-pub use head::Head;
+pub(crate) use build::{Loader, Sorter};
+pub(crate) use combine::{Cursor, Occurrence, Operation, combine, count_shared};
+pub use garbage::{collect_list, nominate};
+pub use head::{Head, PageExtent};
 pub use members::{member_key, member_of, random_ranks, scan_options};
 pub use relocate::{
     MAX_COPIED_BYTES, Part, append_part, copy, flatten, read_part, relocate, store_flat,
@@ -30,8 +41,9 @@ const NOT_SUPPORTED: &str = "ERR lists, sets, sorted sets, streams and hashes ov
     tags, and every shard and replica on this version; finish the upgrade, and turn on hash tags \
     with `ringkv hash-tags` or with hashTags in the KvCluster";
 
-/// A collection that a command is working on. Every method that takes the command's context counts
-/// towards its [`Work`], and fails at the limits of that or if a page cannot be read.
+/// A collection that a command is working on. Reads and insertions count towards the command's
+/// [`Work`], and fail at the limits of that. Removals do not. Any of them fails if a page cannot be
+/// read or spilled.
 #[derive(Debug)]
 pub struct Collection {
     key: RecordKey,
@@ -39,6 +51,7 @@ pub struct Collection {
     expiry_ms: Option<u64>,
     head: Head,
     exists: bool,
+    has_owner_page: bool,
     is_changed: bool,
 }
 
@@ -74,13 +87,39 @@ impl Collection {
     pub fn of(key: &RecordKey, entry: &Entry) -> Result<Self, CommandError> {
         let Entry { kind, expiry_ms, .. } = *entry;
         let head = Head::decode(&entry.value)?;
-        Ok(Self { key: key.clone(), kind, expiry_ms, head, exists: true, is_changed: false })
+        let has_owner_page = head.generation != 0;
+        Ok(Self {
+            key: key.clone(),
+            kind,
+            expiry_ms,
+            head,
+            exists: true,
+            has_owner_page,
+            is_changed: false,
+        })
     }
 
     /// Creates a collection without a TTL. Saving it replaces whatever `key` holds.
     pub fn new(key: &RecordKey, kind: Kind, entries: Builder) -> Self {
         let head = Head { generation: 0, metadata: Bytes::new(), tree: entries.finish() };
-        Self { key: key.clone(), kind, expiry_ms: None, head, exists: false, is_changed: true }
+        Self {
+            key: key.clone(),
+            kind,
+            expiry_ms: None,
+            head,
+            exists: false,
+            has_owner_page: false,
+            is_changed: true,
+        }
+    }
+
+    /// Takes over the entries of a new collection with the same key. The old pages become garbage.
+    pub(crate) fn replace_entries(&mut self, new: Self) {
+        *self = Self { expiry_ms: self.expiry_ms, exists: self.exists, ..new };
+    }
+
+    pub(crate) const fn key(&self) -> &RecordKey {
+        &self.key
     }
 
     /// Whether the key existed when it was opened. Only a stream can exist and be empty.
@@ -147,6 +186,18 @@ impl Collection {
         })
     }
 
+    /// Like [`Self::visit`], but does not count as [`Work`]. The caller must limit what it keeps.
+    pub(crate) fn walk(
+        &self,
+        ctx: &mut Context<'_>,
+        ranks: Range<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(Bytes, Bytes) -> ControlFlow<()>,
+    ) -> Result<(), CommandError> {
+        let pages = &mut self.pages(ctx.keyspace);
+        self.head.tree.visit(pages, ranks, direction, |key, value| Ok(visit(key, value)))
+    }
+
     /// Collects the result of `convert` for the key and the value of each entry in `ranks`. Fails
     /// at once if there are too many.
     pub fn read<T>(
@@ -173,6 +224,7 @@ impl Collection {
         key: &[u8],
         value: &[u8],
     ) -> Result<Option<Bytes>, CommandError> {
+        ctx.work.look_up(1)?;
         self.update(ctx, |tree, pages| tree.insert(pages, key, value))
     }
 
@@ -195,6 +247,7 @@ impl Collection {
         rank: u64,
         values: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<(), CommandError> {
+        ctx.work.look_up(1)?;
         self.update(ctx, |tree, pages| tree.insert_at(pages, rank, values))
     }
 
@@ -205,10 +258,11 @@ impl Collection {
         rank: u64,
         value: &[u8],
     ) -> Result<(), CommandError> {
+        ctx.work.look_up(1)?;
         self.update(ctx, |tree, pages| tree.set_at(pages, rank, value))
     }
 
-    /// Removes the entries in `ranks`. Each page that this frees counts as a lookup.
+    /// Removes the entries in `ranks`, at a cost that hardly depends on their number.
     pub fn remove_range(
         &mut self,
         ctx: &mut Context<'_>,
@@ -217,9 +271,20 @@ impl Collection {
         if ranks.start >= ranks.end.min(self.len()) {
             return Ok(());
         }
-        let n_before = self.head.tree.n_changes();
-        self.update(ctx, |tree, pages| tree.remove_range(pages, ranks))?;
-        ctx.work.look_up(self.head.tree.n_changes().saturating_sub(n_before))
+        self.update(ctx, |tree, pages| tree.remove_range(pages, ranks))
+    }
+
+    /// Removes the entries in `ranks` whose key and value fail `keep`. The ranks must exist.
+    pub(crate) fn retain(
+        &mut self,
+        ctx: &mut Context<'_>,
+        mut ranks: Range<u64>,
+        keep: impl Fn(&[u8], &[u8]) -> bool,
+    ) -> Result<(), CommandError> {
+        while !ranks.is_empty() {
+            ranks = self.update(ctx, |tree, pages| tree.retain_in_leaf(pages, ranks, &keep))?;
+        }
+        Ok(())
     }
 
     fn update<T>(
@@ -227,10 +292,29 @@ impl Collection {
         ctx: &mut Context<'_>,
         update: impl FnOnce(&mut Tree, &mut Pages<'_>) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        ctx.count_lookup()?;
+        ctx.keyspace.check_time()?;
+        if self.head.tree.n_changed_bytes() > ctx.keyspace.max_buffer_bytes() {
+            self.spill(ctx.keyspace)?;
+        }
         self.is_changed = true;
         let mut pages = self.pages(ctx.keyspace);
         update(&mut self.head.tree, &mut pages)
+    }
+
+    /// Writes the changed pages that the stored head does not reach, to free their memory.
+    #[cold]
+    fn spill(&mut self, keyspace: &mut dyn Keyspace) -> Result<(), CommandError> {
+        if !keyspace.supports_collections() {
+            return Err(CommandError::limit(NOT_SUPPORTED));
+        }
+        let pages = self.head.tree.spill();
+        if pages.is_empty() {
+            return Ok(());
+        }
+        if self.head.generation == 0 {
+            self.head.generation = keyspace.new_generation();
+        }
+        keyspace.spill(PageRange::new(self.key.point(), self.head.generation), pages)
     }
 
     fn pages<'a>(&self, keyspace: &'a mut dyn Keyspace) -> Pages<'a> {
@@ -241,6 +325,16 @@ impl Collection {
     /// Fails, before writing anything, only if the cluster cannot store collections yet.
     pub fn save(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.is_changed { self.write(ctx.keyspace).map(drop) } else { Ok(()) }
+    }
+
+    /// Saves the result of a command such as SUNIONSTORE at the command's first key.
+    pub(crate) fn save_result(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        // Deleting a missing key would abort the transactions that watch it.
+        if ctx.replaced_version(ctx.key)?.is_some() || !self.is_empty() {
+            self.save(ctx)
+        } else {
+            Ok(())
+        }
     }
 
     /// Like [`Self::save`], but also moves the collection to `target`, which must be in its slot.
@@ -262,26 +356,35 @@ impl Collection {
 
     /// Returns the range of the collection's pages, if it has any.
     fn write(self, keyspace: &mut dyn Keyspace) -> Result<Option<PageRange>, CommandError> {
-        let Self { key, kind, expiry_ms, mut head, .. } = self;
+        let Self { key, kind, expiry_ms, mut head, has_owner_page, .. } = self;
         let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
         if !is_deleted && !keyspace.supports_collections() {
             return Err(CommandError::limit(NOT_SUPPORTED));
         }
         head.tree.split_root()?;
-        let (had_pages, has_pages) = (head.generation != 0, head.tree.has_pages());
-        let generation =
-            if has_pages && !had_pages { keyspace.new_generation() } else { head.generation };
+        let has_pages = head.tree.has_pages();
+        let is_new = has_pages && head.generation == 0;
+        let generation = if is_new { keyspace.new_generation() } else { head.generation };
         head.generation = if has_pages { generation } else { 0 };
+        let range = PageRange::new(key.point(), generation);
+        match (has_owner_page, has_pages) {
+            (false, true) => put_owner_page(keyspace, range, &key),
+            (true, false) => {
+                keyspace.remove(&RecordKey::page(range, OWNER_PAGE));
+                keyspace.forget_pages(&key);
+            }
+            _ => {}
+        }
         if is_deleted {
             keyspace.remove(&key);
         } else {
             keyspace.put(&key, Value { kind, bytes: head.encode() }, expiry_ms);
         }
-        let range = PageRange::new(key.point(), generation);
-        match (had_pages, has_pages) {
-            (false, true) => put_owner_page(keyspace, range, &key),
-            (true, false) => keyspace.remove(&RecordKey::page(range, OWNER_PAGE)),
-            _ => {}
+        if generation == 0 {
+            return Ok(None);
+        }
+        for list in head.tree.take_garbage() {
+            garbage::put_list(keyspace, range, list);
         }
         for (number, page) in head.tree.into_changes() {
             let key = RecordKey::page(range, number);

@@ -33,7 +33,7 @@ use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
-use ring::DatabaseSet;
+use ring::{DatabaseSet, PageRange};
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
@@ -70,6 +70,14 @@ pub trait Keyspace {
     fn remove(&mut self, key: &RecordKey);
     /// Returns a page of a collection. Pages are written and removed like other records.
     fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError>;
+    /// The memory that a command may use for the changed pages of a collection, or for sorting.
+    fn max_buffer_bytes(&self) -> usize;
+    /// Writes numbered pages that no head reaches yet, and frees their memory. They become garbage
+    /// unless the command goes on to write such a head. It must not have written anything else.
+    fn spill(&mut self, range: PageRange, pages: Vec<(u64, Bytes)>) -> Result<(), CommandError>;
+    /// Records that the collection at `key` frees its own pages. Otherwise, replacing or removing
+    /// its head [nominates](collection::nominate) them.
+    fn forget_pages(&mut self, key: &RecordKey);
     /// Fails if the command has run for too long. Reading records does this too.
     fn check_time(&mut self) -> Result<(), CommandError>;
     /// Returns a number other than 0 that no collection on this shard's ranges has used before.

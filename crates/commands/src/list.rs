@@ -9,7 +9,7 @@ use resp::is_keyword;
 use resp::redis::parse_timeout_seconds;
 use store::RecordKey;
 
-use super::collection::{Collection, Direction, ranks_between};
+use super::collection::{Batch, Collection, Direction, MAX_ELEMENTS, ranks_between};
 use super::{
     CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, not_a_command, parse_integer,
 };
@@ -134,7 +134,8 @@ fn push(ctx: &mut Context<'_>, end: End, must_exist: bool) -> CommandResult {
     list.save(ctx).map(|()| reply)
 }
 
-/// Removes up to `count` elements from an end, and returns them in that order.
+/// Removes up to `count` elements from an end, as far as they fit into a reply, and returns them in
+/// that order.
 fn take(
     ctx: &mut Context<'_>,
     list: &mut Collection,
@@ -142,9 +143,10 @@ fn take(
     count: u64,
 ) -> Result<Vec<Bytes>, CommandError> {
     let (ranks, direction) = end.span(list, count);
-    let elements = list.read(ctx, ranks.clone(), direction, |_, element| Ok(element))?;
+    let mut batch = Batch::new(ctx.max_reply_bytes);
+    let ranks = batch.fill(ctx, list, ranks, direction)?;
     list.remove_range(ctx, ranks)?;
-    Ok(elements)
+    Ok(batch.elements)
 }
 
 /// Pops one element, or an array of up to `count`.
@@ -318,23 +320,42 @@ impl<'a> Search<'a> {
         Self { element, from: End::Left, n_skipped: 0, max_matches: 1, max_compared: 0 }
     }
 
-    /// Returns the ranks of the matches, in the order of the search.
-    fn run(&self, ctx: &mut Context<'_>, list: &Collection) -> Result<Vec<u64>, CommandError> {
+    /// Calls `found` with the rank of each match, in the order of the search. Returns their number.
+    fn run(
+        &self,
+        ctx: &mut Context<'_>,
+        list: &Collection,
+        mut found: impl FnMut(u64),
+    ) -> Result<u64, CommandError> {
         let n_compared = if self.max_compared == 0 { u64::MAX } else { self.max_compared };
         let (mut ranks, direction) = self.from.span(list, n_compared);
-        let (mut matches, mut n_to_skip) = (Vec::new(), self.n_skipped);
-        list.visit(ctx, ranks.clone(), direction, |_, element| {
+        let mut n_matches = 0;
+        let mut n_to_skip = self.n_skipped;
+        list.walk(ctx, ranks.clone(), direction, |_, element| {
             let rank = if self.from == End::Left { ranks.next() } else { ranks.next_back() };
-            if element == self.element {
-                match n_to_skip.checked_sub(1) {
-                    Some(fewer) => n_to_skip = fewer,
-                    None => matches.extend(rank),
+            match rank.filter(|_| element == self.element) {
+                Some(_) if n_to_skip > 0 => n_to_skip -= 1,
+                Some(rank) => {
+                    n_matches += 1;
+                    found(rank);
                 }
+                None => {}
             }
-            let is_done = self.max_matches > 0 && matches.len() as u64 == self.max_matches;
-            Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            let is_done = self.max_matches > 0 && n_matches == self.max_matches;
+            if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        Ok(matches)
+        Ok(n_matches)
+    }
+
+    /// Returns the ranks of the matches, in the order of the search.
+    fn ranks(&self, ctx: &mut Context<'_>, list: &Collection) -> Result<Vec<u64>, CommandError> {
+        let mut ranks = Vec::new();
+        let n_matches = self.run(ctx, list, |rank| {
+            if ranks.len() < MAX_ELEMENTS {
+                ranks.push(rank);
+            }
+        })?;
+        ctx.work.reserve(n_matches).map(|_| ranks)
     }
 }
 
@@ -356,7 +377,7 @@ fn position(ctx: &mut Context<'_>) -> CommandResult {
         }
     }
     let list = open(ctx, ctx.key)?;
-    let mut ranks = search.run(ctx, &list)?.into_iter().map(|rank| Reply::count(rank as usize));
+    let mut ranks = search.ranks(ctx, &list)?.into_iter().map(|rank| Reply::count(rank as usize));
     Ok(if has_count { Reply::Array(ranks.collect()) } else { ranks.next().unwrap_or(Reply::Null) })
 }
 
@@ -366,7 +387,7 @@ fn insert(ctx: &mut Context<'_>) -> CommandResult {
         return Err(SYNTAX_ERROR.into());
     }
     let mut list = open(ctx, ctx.key)?;
-    let Some(pivot) = Search::first(ctx.arg(3)).run(ctx, &list)?.pop() else {
+    let Some(pivot) = Search::first(ctx.arg(3)).ranks(ctx, &list)?.pop() else {
         return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
     };
     list.insert_at(ctx, pivot + u64::from(is_after), [ctx.value(4)?])?;
@@ -378,12 +399,17 @@ fn remove(ctx: &mut Context<'_>) -> CommandResult {
     let count = ctx.integer(2)?;
     let (from, max_matches) = (End::of_sign(count), count.unsigned_abs());
     let mut list = open(ctx, ctx.key)?;
-    let mut ranks = Search { from, max_matches, ..Search::first(ctx.arg(3)) }.run(ctx, &list)?;
-    ranks.sort_unstable();
-    // Removing from the right keeps the other ranks valid.
-    for adjacent in ranks.chunk_by(|rank, next| rank + 1 == *next).rev() {
-        let start = adjacent.first().copied().unwrap_or_default();
-        list.remove_range(ctx, start..start + adjacent.len() as u64)?;
+    let search = Search { from, max_matches, ..Search::first(ctx.arg(3)) };
+    let mut start = u64::MAX;
+    let mut end = 0_u64;
+    let n_matches = search.run(ctx, &list, |rank| {
+        start = start.min(rank);
+        end = end.max(rank + 1);
+    })?;
+    if end.saturating_sub(start) == n_matches {
+        list.remove_range(ctx, start..end)?;
+    } else {
+        list.retain(ctx, start..end, |_, element| element != search.element)?;
     }
-    list.save(ctx).map(|()| Reply::count(ranks.len()))
+    list.save(ctx).map(|()| Reply::count(n_matches as usize))
 }

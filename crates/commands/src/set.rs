@@ -7,18 +7,22 @@ use bytes::Bytes;
 use resp::commands::Id;
 use store::RecordKey;
 
-use super::collection::{Collection, Direction, member_key, member_of, random_ranks};
+use super::collection::{
+    Batch, Collection, Direction, Operation, member_key, member_of, random_ranks,
+};
 use super::list::{NOT_POSITIVE, at_least, bulks, check_elements, length};
 use super::{
     CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, not_a_command, parse_integer,
 };
-use algebra::Operation;
 
 /// Redis keeps a set of up to this many integers in numeric order, which applications come to
 /// rely on.
 const MAX_ORDERED_INTEGERS: usize = 512;
 /// How many entries can be read in order for the price of one lookup.
 const ENTRIES_PER_LOOKUP: u64 = 5;
+/// SPOP takes members from about this many random places at most, and so changes as many leaves.
+/// For a larger count, it takes several neighbors in the order of their hashes from each.
+const MAX_POPPED_RUNS: u64 = 4_096;
 
 pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     match id {
@@ -199,19 +203,34 @@ fn random_members(ctx: &mut Context<'_>) -> CommandResult {
     })
 }
 
+/// Removes up to `count` random members, as far as they fit into a reply, and returns their keys.
+fn take_random(
+    ctx: &mut Context<'_>,
+    set: &mut Collection,
+    count: u64,
+) -> Result<Vec<Bytes>, CommandError> {
+    let n_kept = set.len().saturating_sub(count);
+    let mut batch = Batch::new(ctx.max_reply_bytes);
+    while set.len() > n_kept && !batch.is_full {
+        let mut ranks = 0..set.len();
+        if n_kept > 0 {
+            let run = count.div_ceil(MAX_POPPED_RUNS).min(set.len() - n_kept);
+            ranks.start = ctx.keyspace.random() % set.len();
+            ranks.end = ranks.end.min(ranks.start.saturating_add(run));
+        }
+        let ranks = batch.fill(ctx, set, ranks, Direction::Forward)?;
+        set.remove_range(ctx, ranks)?;
+    }
+    Ok(batch.elements)
+}
+
 fn pop(ctx: &mut Context<'_>) -> CommandResult {
     if ctx.command.len() > 3 {
         return Err(SYNTAX_ERROR.into());
     }
     let count = ctx.command.arg(2).map(|word| at_least(0, word, NOT_POSITIVE)).transpose()?;
     let mut set = open(ctx, ctx.key)?;
-    let keys = random_keys(ctx, &set, i64::try_from(count.unwrap_or(1)).unwrap_or(i64::MAX))?;
-    if keys.len() as u64 == set.len() {
-        set.remove_range(ctx, 0..u64::MAX)?;
-    } else {
-        keys.iter().try_for_each(|key| set.remove(ctx, key).map(drop))?;
-    }
-    let mut members = members_of(&keys)?;
+    let mut members = members_of(&take_random(ctx, &mut set, count.unwrap_or(1))?)?;
     let reply = if count.is_some() {
         Reply::Set(bulks(ctx, members)?)
     } else {

@@ -5,6 +5,7 @@ mod interval;
 pub(crate) mod layout;
 mod range;
 mod score;
+mod trim;
 mod update;
 
 use std::ops::Range;
@@ -14,12 +15,12 @@ use resp::commands::Id;
 use store::{Kind, RecordKey};
 
 use crate::collection::Direction::{Backward, Forward};
-use crate::collection::{Collection, Direction, random_ranks};
+use crate::collection::{Collection, Cursor, Direction, Operation, Sorter, random_ranks};
 use crate::set::random_count;
 use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
-use combine::{Operation, Output};
+use combine::Output;
 use interval::By;
-use layout::{BY_NAME, Member, decode_score, n_members, name_key, score_key};
+use layout::{BY_NAME, Member, decode_score, encode_score, n_members, name_key, score_key};
 
 pub(crate) use score::{format_score, parse_score};
 
@@ -90,27 +91,38 @@ fn member_at(set: &Collection, ctx: &mut Context<'_>, rank: u64) -> Result<Membe
     Ok(read(set, ctx, rank..rank + 1, Forward, |member| member)?.pop().ok_or(Corrupt)?)
 }
 
-/// Creates a sorted set without a TTL, which replaces `key` when it is saved.
-fn create(
+/// Adds a member to both indexes of a set that is being built.
+fn push_member(
     ctx: &mut Context<'_>,
-    key: &RecordKey,
-    members: Vec<Member>,
-) -> Result<Collection, CommandError> {
-    // Each member is sorted into, and written to, both indexes.
-    let n_bytes: usize = members.iter().map(|member| member.name.len()).sum();
-    ctx.work.read(0, n_bytes)?;
-    ctx.work.read(2 * members.len(), n_bytes)?;
-    Ok(Collection::new(key, Kind::SortedSet, layout::build(members)?))
+    set: &mut Sorter,
+    member: &Member,
+) -> Result<(), CommandError> {
+    set.push(ctx, &score_key(member.score, &member.name), &[])?;
+    set.push(ctx, &name_key(&member.name), &encode_score(member.score))
 }
 
-/// Replaces the command's first key with `members`, and replies with their number.
-fn store(ctx: &mut Context<'_>, members: Vec<Member>) -> CommandResult {
-    let reply = Reply::count(members.len());
-    // Deleting a missing key would abort the transactions that watch it.
-    if !members.is_empty() || ctx.exists(ctx.key)? {
-        create(ctx, ctx.key, members)?.save(ctx)?;
+/// Copies the members in disjoint `ranges` of ranks to a new set, which replaces `key` when saved.
+fn copy_members(
+    ctx: &mut Context<'_>,
+    source: &Collection,
+    ranges: impl IntoIterator<Item = Range<u64>>,
+    key: &RecordKey,
+) -> Result<Collection, CommandError> {
+    let mut copy = Sorter::new(key, Kind::SortedSet);
+    for ranks in ranges {
+        let mut cursor = Cursor::new(source, ranks.start, &[]);
+        for _ in ranks {
+            let (key, _) = cursor.advance(ctx)?.ok_or(Corrupt)?;
+            push_member(ctx, &mut copy, &Member::from_score_key(&key)?)?;
+        }
     }
-    Ok(reply)
+    copy.finish(ctx)
+}
+
+/// Saves a new set at the command's first key, and replies with the number of its members.
+fn store(ctx: &mut Context<'_>, set: Collection) -> CommandResult {
+    let reply = integer(n_members(&set));
+    set.save_result(ctx).map(|()| reply)
 }
 
 fn integer(number: u64) -> Reply {

@@ -47,7 +47,7 @@ pub use clock::{HybridClock, unix_ms_of};
 pub use delete::TrimProgress;
 pub use meta::MetaKey;
 pub use op::{Op, Written};
-pub use pages::{OWNER_EXPIRY_MS, OWNER_PAGE};
+pub use pages::{GARBAGE_EXPIRY_MS, GARBAGE_LISTS, NOMINATION, OWNER_EXPIRY_MS, OWNER_PAGE};
 pub use pipeline::{BlockingLimit, Pipeline};
 pub use records::{LazyRecord, ScannedHeader};
 pub use snapshot::Snapshot;

@@ -276,6 +276,14 @@ impl Pipeline {
         queue.check()
     }
 
+    /// Blocks until a sealed batch is released, and returns `false` if that takes over `timeout`. A
+    /// store without committer threads does not wait, because only the caller could commit.
+    pub fn wait_for_release(&self, batch: BatchNo, timeout: Duration) -> bool {
+        let is_pending = || self.has_threads && self.released() < batch;
+        self.done.wait_while_for(&mut self.queue.lock(), |_| is_pending(), timeout);
+        !is_pending()
+    }
+
     /// Requests a sync without blocking. [`Pipeline::durable_watch`] reports its completion.
     pub fn request_sync(&self) {
         let mut queue = self.queue.lock();

@@ -15,7 +15,7 @@ use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
 
 use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
 use super::sweep::index_entry;
-use super::{OWNER_EXPIRY_MS, OWNER_PAGE, Op, StoreError};
+use super::{OWNER_PAGE, Op, StoreError};
 
 /// The header of a scanned record. An error concerns only that record, and the scan can continue.
 pub type ScannedHeader = Result<RecordHeader, StoreError>;
@@ -179,9 +179,9 @@ impl Records {
             if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
                 let (entry, rest) = index_entry(expiry_ms, op.key());
                 changes.push(Change::Put(ColumnFamily::Expiry, entry, rest));
-            } else if op.key().is_owner_page() {
+            } else if let Some(expiry_ms) = op.key().reserved_expiry_ms() {
                 // A short queue gains and loses its pages too often to leave this to pruning.
-                let (entry, _) = index_entry(OWNER_EXPIRY_MS, op.key());
+                let (entry, _) = index_entry(expiry_ms, op.key());
                 changes.push(Change::Remove(ColumnFamily::Expiry, entry));
             }
         }

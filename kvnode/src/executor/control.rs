@@ -54,8 +54,12 @@ impl Executor {
                 keys.iter().for_each(|key| self.expire(key, now_ms));
                 let _ = removed.send(());
             }
-            ControlRequest::Collect { range, after, done } => {
-                let _ = done.send(self.collect(range, after.as_ref()));
+            ControlRequest::Collect { range, list, from, done } => {
+                let _ = done.send(self.collect(range, list, from));
+            }
+            ControlRequest::PagedKeys(keys) => {
+                keys.into_iter()
+                    .for_each(|(point, pages)| self.data.paged_keys.learn(point, pages));
             }
             ControlRequest::ReportRenames { reported } => {
                 let _ = reported.send(self.report_renames());

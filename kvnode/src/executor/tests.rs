@@ -15,6 +15,7 @@ mod rename;
 mod replies;
 mod script;
 mod semantics;
+mod spilling;
 mod tag_migration;
 
 use std::sync::Arc;

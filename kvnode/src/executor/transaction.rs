@@ -6,8 +6,11 @@
 //!
 //! Either can therefore be abandoned at a record that is not in memory, and run again later.
 
+mod keyspace;
 pub(super) mod missing_keys;
+pub(super) mod paged_keys;
 pub(super) mod reads;
+pub(super) mod spill;
 mod time_limit;
 pub(super) mod watched_streams;
 
@@ -17,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commands::collection::Work;
-use commands::{Change, CommandError, Context, Entry, Growth, Keyspace, Value};
+use commands::{Change, CommandError, Context, Growth, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::Command;
@@ -27,8 +30,8 @@ use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, OWNER_EXPIRY_MS, Op, Record, RecordHeader, RecordKey,
-    StoreError, Writer,
+    BatchNo, BlockingLimit, GARBAGE_EXPIRY_MS, HybridClock, Op, Record, RecordHeader, RecordKey,
+    Writer,
 };
 
 use super::clock_step::ProvisionalTtls;
@@ -37,6 +40,7 @@ use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
 use missing_keys::MissingKeys;
+use paged_keys::PagedKeys;
 use reads::RecordRead;
 use time_limit::TimeLimit;
 use watched_streams::WatchedStreams;
@@ -61,6 +65,9 @@ pub(super) struct ShardData {
     pub(super) provisional_ttls: ProvisionalTtls,
     pub(super) missing: MissingKeys,
     pub(super) watched_streams: WatchedStreams,
+    pub(super) paged_keys: PagedKeys,
+    /// See [`Keyspace::max_buffer_bytes`].
+    pub(super) max_buffer_bytes: usize,
     pub(super) stats: Stats,
     pub(super) broker: Broker,
     pub(super) waiters: Waiters,
@@ -99,6 +106,8 @@ pub(super) struct Transaction<'a> {
     n_unchecked_bytes: usize,
     staged: Option<Staged>,
     on_cold: OnCold,
+    /// The size of the spilled pages that handoffs have captured.
+    n_captured_bytes: usize,
     n_lookups: usize,
     n_loaded_bytes: usize,
     /// The records that were needed but not in memory. If there are any, nothing is written.
@@ -149,6 +158,7 @@ impl<'a> Transaction<'a> {
             n_unchecked_bytes: 0,
             staged: None,
             on_cold,
+            n_captured_bytes: 0,
             n_lookups: 0,
             n_loaded_bytes: 0,
             cold_reads: Vec::new(),
@@ -325,7 +335,7 @@ impl<'a> Transaction<'a> {
     #[inline]
     fn track_ttl(&mut self, key: &RecordKey, expiry_ms: Option<u64>) {
         if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl)
-            && expiry_ms != OWNER_EXPIRY_MS
+            && expiry_ms < GARBAGE_EXPIRY_MS
         {
             self.data.provisional_ttls.record(key, expiry_ms, &self.data.clock);
         }
@@ -388,101 +398,4 @@ impl<'a> Transaction<'a> {
 /// Whether this is one of the cluster's own keys, which routers poll.
 fn is_marker(key: &RecordKey) -> bool {
     key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE)
-}
-
-impl Keyspace for Transaction<'_> {
-    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
-        let entry = self.load(key)?;
-        self.count_hit(entry.is_some());
-        self.charge_lookup(entry.as_ref().map(|entry| &entry.value))?;
-        Ok(entry)
-    }
-
-    fn header(&mut self, key: &RecordKey) -> Result<Option<RecordHeader>, CommandError> {
-        let header = self.load_header(key)?;
-        self.count_hit(header.is_some());
-        self.charge_lookup(None)?;
-        Ok(header)
-    }
-
-    fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError> {
-        let page = self.record(key)?.and_then(|record| record.value);
-        self.charge_lookup(page.as_ref())?;
-        Ok(page)
-    }
-
-    fn check_time(&mut self) -> Result<(), CommandError> {
-        self.time_limit.check()
-    }
-
-    fn new_generation(&mut self) -> u64 {
-        self.data.clock.next_version()
-    }
-
-    fn supports_collections(&self) -> bool {
-        self.data.supports_collections
-    }
-
-    fn colocated_databases(&self) -> DatabaseSet {
-        self.data.colocated
-    }
-
-    /// The operating system's generator would cost a system call for each element.
-    fn random(&mut self) -> u64 {
-        self.data.random.next_u64()
-    }
-
-    fn watch(&mut self, key: &RecordKey) -> Result<i64, CommandError> {
-        Ok(match self.header(key)? {
-            Some(header) if header.kind == store::Kind::Stream => {
-                i64::try_from(self.data.watched_streams.watch(key, header.version))
-                    .unwrap_or(i64::MAX)
-            }
-            Some(header) => i64::try_from(header.version).unwrap_or(i64::MAX),
-            None => self.data.missing.token(key.point()),
-        })
-    }
-
-    fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version {
-        self.write(key, Some(value), expiry_ms, Op::Put)
-    }
-
-    fn set_expiry(
-        &mut self,
-        key: &RecordKey,
-        header: RecordHeader,
-        expiry_ms: Option<u64>,
-    ) -> Result<(), StoreError> {
-        let former_ms = header.expiry_ms;
-        // A handoff sends whole records.
-        if header.is_separable() && !self.is_captured(key) {
-            let version = self.data.clock.next_version();
-            let header = RecordHeader { version, expiry_ms, ..header };
-            self.stage_or_apply(version, Op::PutHeaderOnly(key.clone(), header, former_ms));
-            self.track_ttl(key, expiry_ms);
-        } else if let Some(Record { kind, value: Some(bytes), .. }) = self.record(key)? {
-            let value = Some(Value { kind, bytes });
-            self.write(key, value, expiry_ms, |key, record| Op::PutHeader(key, record, former_ms));
-        }
-        Ok(())
-    }
-
-    fn remove(&mut self, key: &RecordKey) {
-        if self.is_captured(key) && !planted::is(Bug::DelNotTransferred) {
-            // Write a tombstone, so that the handoff sends the removal to its target.
-            self.write(key, None, None, Op::Put);
-        } else {
-            // Only captured writes need a version.
-            self.stage_or_apply(0, Op::Remove(key.clone()));
-        }
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.now_ms
-    }
-
-    fn ttl_base_ms(&mut self) -> u64 {
-        self.sets_relative_ttl = true;
-        self.now_ms
-    }
 }

@@ -8,7 +8,7 @@ use commands::{CommandError, Context, Entry, Keyspace, Value};
 use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
-use ring::DatabaseSet;
+use ring::{DatabaseSet, PageRange};
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use crate::rdb_input::with_checksum;
@@ -124,6 +124,19 @@ impl Keyspace for Records {
     fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError> {
         Ok(self.get(key)?.map(|entry| entry.value))
     }
+
+    fn max_buffer_bytes(&self) -> usize {
+        usize::MAX
+    }
+
+    fn spill(&mut self, range: PageRange, pages: Vec<(u64, Bytes)>) -> Result<(), CommandError> {
+        for (number, page) in pages {
+            self.put(&RecordKey::page(range, number), page.into(), None);
+        }
+        Ok(())
+    }
+
+    fn forget_pages(&mut self, _: &RecordKey) {}
 
     fn check_time(&mut self) -> Result<(), CommandError> {
         Ok(())

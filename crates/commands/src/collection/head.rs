@@ -20,10 +20,7 @@ pub struct Head {
 impl Head {
     /// Decodes the value of a record whose kind is a tree.
     pub fn decode(stored: &Bytes) -> Result<Self, Corrupt> {
-        let mut rest = &stored[..];
-        let generation = rest.try_get_u64().map_err(|_| Corrupt)?;
-        let n_bytes = rest.try_get_u16().map_err(|_| Corrupt)?;
-        let (metadata, tree) = rest.split_at_checked(n_bytes.into()).ok_or(Corrupt)?;
+        let (generation, metadata, tree) = split(stored)?;
         let tree = Tree::decode(&stored.slice_ref(tree))?;
         Ok(Self { generation, metadata: stored.slice_ref(metadata), tree })
     }
@@ -52,4 +49,36 @@ impl Head {
     pub fn pages(&self, key: &RecordKey) -> Option<PageRange> {
         (self.generation != 0).then(|| PageRange::new(key.point(), self.generation))
     }
+}
+
+/// The pages that a stored head may reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageExtent {
+    /// See [`Head::generation`]. Never 0.
+    pub generation: u64,
+    /// The highest page number that the collection has used.
+    pub last_page: u64,
+}
+
+impl PageExtent {
+    /// Reads the start of a stored head, which is cheaper than [`Head::decode`]. Returns `None` if
+    /// the collection has no pages.
+    #[inline]
+    pub fn decode(stored: &[u8]) -> Result<Option<Self>, Corrupt> {
+        match split(stored)? {
+            (0, ..) => Ok(None),
+            (generation, _, tree) => {
+                Ok(Some(Self { generation, last_page: Tree::last_page(tree)? }))
+            }
+        }
+    }
+}
+
+/// Splits a stored head into the generation, the metadata and the tree.
+#[inline]
+fn split(mut stored: &[u8]) -> Result<(u64, &[u8], &[u8]), Corrupt> {
+    let generation = stored.try_get_u64().map_err(|_| Corrupt)?;
+    let n_bytes = stored.try_get_u16().map_err(|_| Corrupt)?;
+    let (metadata, tree) = stored.split_at_checked(n_bytes.into()).ok_or(Corrupt)?;
+    Ok((generation, metadata, tree))
 }

@@ -5,7 +5,7 @@ use crate::CommandError;
 
 /// Maximum number of elements that a command may read in order.
 pub const MAX_ELEMENTS: usize = 1_100_000;
-/// Maximum number of elements that a command may look up, add or remove one by one. Both limits
+/// Maximum number of elements that a command may look up or add one by one. Both limits
 /// draw on the same budget.
 pub const MAX_LOOKUPS: usize = MAX_ELEMENTS / LOOKUP_COST;
 /// Maximum total size of the elements that a command may read, in bytes.

@@ -1,9 +1,8 @@
 //! Pure. Unions, intersections and differences of sorted sets and sets.
 //!
-//! Both types keep their members in the same order by name, so inputs of similar size are merged
-//! without a lookup for each member.
+//! Both types keep their members in the same order by name, so they can be merged.
 
-use std::ops::Range;
+use std::ops::ControlFlow;
 
 use btree::Corrupt;
 use bytes::Bytes;
@@ -11,22 +10,12 @@ use resp::is_keyword;
 use store::{Kind, RecordKey};
 
 use super::layout::{self, BY_NAME, Member, decode_score, n_members};
-use super::{members_reply, parse_score, store};
-use crate::collection::{Collection, Direction, member_of};
+use super::{integer, members_reply, parse_score, push_member, store};
+use crate::collection::{
+    Collection, Cursor, Occurrence, Operation, Sorter, combine, count_shared, member_of,
+};
 use crate::list::at_least;
-use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
-
-/// An input is merged if it has at most this many members for each one that would be looked up.
-const MAX_MERGE_RATIO: u64 = 5;
-/// The smallest number of members that ZINTERCARD examines before it checks its LIMIT.
-const MIN_BATCH: u64 = 64;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
-    Union,
-    Intersection,
-    Difference,
-}
+use crate::{CommandError, CommandResult, Context, SYNTAX_ERROR};
 
 /// What a command does with its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +27,6 @@ pub(super) enum Output {
 
 /// Combines two scores of the same member.
 type Aggregate = fn(f64, f64) -> f64;
-
-/// The key of a member in the order by name, without the prefix of an index, and its score.
-type Scored = (Bytes, f64);
 
 struct Input {
     collection: Collection,
@@ -73,25 +59,32 @@ pub(super) fn run(ctx: &mut Context<'_>, operation: Operation, output: Output) -
     if operation != Operation::Difference {
         inputs.sort_by_key(Input::len);
     }
-    let (first, others) = inputs.split_first().ok_or(SYNTAX_ERROR)?;
-    let scored = match operation {
-        _ if output == Output::Count => return count(ctx, first, others, options.limit),
-        Operation::Union => union(ctx, &inputs, options.aggregate)?,
-        Operation::Intersection => {
-            intersection(ctx, first, 0..first.len(), others, options.aggregate)?
-        }
-        Operation::Difference => difference(ctx, first, others)?,
+    let cursors = inputs.iter().map(Input::cursor).collect();
+    let member = |key: &Bytes, occurrences: &[Occurrence]| -> Result<Member, Corrupt> {
+        let score = total_score(&inputs, occurrences, operation, options.aggregate)?;
+        Ok(Member { name: member_of(&[], key)?, score })
     };
-    // For the sort by score.
-    ctx.work.read(scored.len(), 0)?;
-    let members = scored.iter().map(|(key, score)| Ok((member_of(&[], key)?, *score)));
-    let members = members.map(|member| member.map(|(name, score)| Member { name, score }));
-    let mut members = members.collect::<Result<Vec<_>, Corrupt>>()?;
-    if output == Output::Store {
-        return store(ctx, members);
+    match output {
+        Output::Count => count_shared(ctx, cursors, options.limit).map(integer),
+        Output::Store => {
+            let mut set = Sorter::new(ctx.key, Kind::SortedSet);
+            combine(ctx, operation, cursors, |ctx, key, occurrences| {
+                push_member(ctx, &mut set, &member(&key, occurrences)?).map(ControlFlow::Continue)
+            })?;
+            let set = set.finish(ctx)?;
+            store(ctx, set)
+        }
+        Output::Reply => {
+            let mut members = Vec::new();
+            combine(ctx, operation, cursors, |ctx, key, occurrences| {
+                // A slice would keep its whole leaf in memory.
+                members.push(member(&Bytes::copy_from_slice(&key), occurrences)?);
+                ctx.work.read(2, key.len()).map(ControlFlow::Continue)
+            })?;
+            layout::sort(&mut members);
+            Ok(members_reply(members, options.with_scores))
+        }
     }
-    layout::sort(&mut members);
-    Ok(members_reply(members, options.with_scores))
 }
 
 impl Options {
@@ -154,50 +147,15 @@ impl Input {
         if self.has_scores { n_members(&self.collection) } else { self.collection.len() }
     }
 
-    fn prefix(&self) -> &'static [u8] {
-        if self.has_scores { BY_NAME } else { &[] }
+    /// Moves through the members in the order by name.
+    fn cursor(&self) -> Cursor<'_> {
+        let prefix = if self.has_scores { BY_NAME } else { &[] };
+        Cursor::new(&self.collection, self.collection.len() - self.len(), prefix)
     }
 
     /// The weighted score of an entry. It is NaN for infinity times zero.
     fn score(&self, value: &[u8]) -> Result<f64, Corrupt> {
         Ok(self.weight * if self.has_scores { decode_score(value)? } else { 1.0 })
-    }
-
-    /// Reads the members at `positions` in the order by name.
-    fn read(
-        &self,
-        ctx: &mut Context<'_>,
-        positions: Range<u64>,
-    ) -> Result<Vec<Scored>, CommandError> {
-        let offset = self.collection.len() - self.len();
-        let ranks = offset + positions.start..offset.saturating_add(positions.end);
-        self.collection.read(ctx, ranks, Direction::Forward, |key, value| {
-            let rest = key.strip_prefix(self.prefix()).ok_or(Corrupt)?;
-            Ok((key.slice_ref(rest), self.score(&value)?))
-        })
-    }
-
-    /// Returns the score that this input has for each of `members`, which are in the order by name.
-    fn scores_of(
-        &self,
-        ctx: &mut Context<'_>,
-        members: &[Scored],
-    ) -> Result<Vec<Option<f64>>, CommandError> {
-        if self.len() / MAX_MERGE_RATIO >= members.len() as u64 {
-            let scores = members.iter().map(|(key, _)| {
-                let value = self.collection.get(ctx, &[self.prefix(), key].concat())?;
-                Ok(value.map(|value| self.score(&value)).transpose()?)
-            });
-            return scores.collect();
-        }
-        // Even an empty input costs a step for each member.
-        ctx.work.read(members.len().saturating_sub(self.len() as usize), 0)?;
-        let mut own = self.read(ctx, 0..self.len())?.into_iter().peekable();
-        let scores = members.iter().map(|(key, _)| {
-            while own.next_if(|(other, _)| other < key).is_some() {}
-            own.next_if(|(other, _)| other == key).map(|(_, score)| score)
-        });
-        Ok(scores.collect())
     }
 }
 
@@ -209,68 +167,22 @@ fn sum(one: f64, other: f64) -> f64 {
     nan_to_zero(one + other)
 }
 
-fn union(
-    ctx: &mut Context<'_>,
+/// Aggregates the weighted scores of a member. As in Redis, an intersection replaces NaN with 0
+/// only in the first of them.
+fn total_score(
     inputs: &[Input],
+    occurrences: &[Occurrence],
+    operation: Operation,
     aggregate: Aggregate,
-) -> Result<Vec<Scored>, CommandError> {
-    let mut all = Vec::new();
-    for input in inputs {
-        let members = input.read(ctx, 0..input.len())?;
-        all.extend(members.into_iter().map(|(key, score)| (key, nan_to_zero(score))));
-    }
-    // A stable sort merges the runs, and keeps the scores of a member in the order of the inputs.
-    all.sort_by(|(one, _), (other, _)| one.cmp(other));
-    all.dedup_by(|(key, score), (first_key, total)| {
-        let is_repeated = key == first_key;
-        if is_repeated {
-            *total = aggregate(*total, *score);
-        }
-        is_repeated
-    });
-    Ok(all)
-}
-
-/// Intersects the members of `first` at `positions` with `others`.
-fn intersection(
-    ctx: &mut Context<'_>,
-    first: &Input,
-    positions: Range<u64>,
-    others: &[Input],
-    aggregate: Aggregate,
-) -> Result<Vec<Scored>, CommandError> {
-    let mut members = first.read(ctx, positions)?;
-    members.iter_mut().for_each(|(_, score)| *score = nan_to_zero(*score));
-    for input in others {
-        let mut scores = input.scores_of(ctx, &members)?.into_iter();
-        members.retain_mut(|(_, total)| {
-            scores.next().flatten().map(|score| *total = aggregate(*total, score)).is_some()
+) -> Result<f64, Corrupt> {
+    let mut total = None;
+    for (index, value) in occurrences {
+        let score = inputs[*index].score(value)?;
+        total = Some(match total {
+            None => nan_to_zero(score),
+            Some(total) if operation == Operation::Union => aggregate(total, nan_to_zero(score)),
+            Some(total) => aggregate(total, score),
         });
     }
-    Ok(members)
-}
-
-fn difference(
-    ctx: &mut Context<'_>,
-    first: &Input,
-    others: &[Input],
-) -> Result<Vec<Scored>, CommandError> {
-    let mut members = first.read(ctx, 0..first.len())?;
-    for input in others {
-        let mut scores = input.scores_of(ctx, &members)?.into_iter();
-        members.retain(|_| scores.next().flatten().is_none());
-    }
-    Ok(members)
-}
-
-/// Counts the intersection. With a limit, it works in growing batches so that it can stop early.
-fn count(ctx: &mut Context<'_>, first: &Input, others: &[Input], limit: u64) -> CommandResult {
-    let limit = if limit == 0 { first.len() } else { limit };
-    let (mut start, mut n_found) = (0, 0);
-    while start < first.len() && n_found < limit {
-        let end = start.saturating_add(start.max(limit).max(MIN_BATCH));
-        n_found += intersection(ctx, first, start..end, others, sum)?.len() as u64;
-        start = end;
-    }
-    Ok(Reply::count(n_found.min(limit) as usize))
+    total.ok_or(Corrupt)
 }

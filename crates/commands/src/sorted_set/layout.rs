@@ -11,7 +11,7 @@
 use btree::Corrupt;
 use bytes::Bytes;
 
-use crate::collection::{Builder, Collection, member_key};
+use crate::collection::{Collection, member_key};
 
 /// The prefix of the index by score.
 const BY_SCORE: &[u8] = &[0];
@@ -72,32 +72,17 @@ pub(crate) fn name_key(name: &[u8]) -> Vec<u8> {
     member_key(BY_NAME, name)
 }
 
+/// The name in a key of the index by name.
+pub(super) fn name_of(key: &[u8]) -> &[u8] {
+    key.get(BY_NAME.len() + size_of::<u32>()..).unwrap_or_default()
+}
+
 /// Sorts members by rank.
 pub(super) fn sort(members: &mut [Member]) {
     members.sort_unstable_by(|one, other| {
         let by_score = encode_score(one.score).cmp(&encode_score(other.score));
         by_score.then_with(|| one.name.cmp(&other.name))
     });
-}
-
-/// Builds the tree of a sorted set from its members, in any order. Fails if a name is repeated or a
-/// score is NaN.
-pub(crate) fn build(mut members: Vec<Member>) -> Result<Builder, Corrupt> {
-    let (mut tree, mut by_name) = (Builder::default(), Vec::with_capacity(members.len()));
-    sort(&mut members);
-    for Member { name, score } in &members {
-        tree.push(&score_key(*score, name), &[]);
-        by_name.push((crc32fast::hash(name), &name[..], *score));
-    }
-    by_name.sort_unstable_by_key(|(hash, name, _)| (*hash, *name));
-    let mut previous = None;
-    for (_, name, score) in by_name {
-        if score.is_nan() || previous.replace(name) == Some(name) {
-            return Err(Corrupt);
-        }
-        tree.push(&name_key(name), &encode_score(score));
-    }
-    Ok(tree)
 }
 
 #[cfg(test)]
@@ -123,11 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_members_are_rejected() {
-        let member = |name: &'static str, score| Member { name: name.into(), score };
-        assert!(build(vec![member("a", 1.0), member("b", 1.0)]).is_ok());
-        assert!(build(vec![member("a", 1.0), member("b", 2.0), member("a", 3.0)]).is_err());
-        assert!(build(vec![member("a", f64::NAN)]).is_err());
+    fn invalid_scores_are_rejected() {
         assert!(decode_score(&[0xff; 8]).is_err() && decode_score(&[0x80; 7]).is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use store::Kind;
 
 use super::interval::{By, Interval, slice};
-use super::{integer, name_only, open, read, store, with_score};
+use super::{copy_members, integer, name_only, open, read, store, with_score};
 use crate::collection::{Collection, Direction};
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
@@ -85,8 +85,8 @@ pub(super) fn range_store(ctx: &mut Context<'_>) -> CommandResult {
     let query = Query::parse(ctx, None, true)?;
     let source = Collection::open(ctx, ctx.keys.get(1).ok_or(SYNTAX_ERROR)?, Kind::SortedSet)?;
     let ranks = query.ranks(&source, ctx)?;
-    let members = read(&source, ctx, ranks, Direction::Forward, |member| member)?;
-    store(ctx, members)
+    let copy = copy_members(ctx, &source, [ranks], ctx.key)?;
+    store(ctx, copy)
 }
 
 pub(super) fn count(ctx: &mut Context<'_>, by: By) -> CommandResult {

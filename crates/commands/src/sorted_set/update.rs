@@ -1,15 +1,14 @@
 //! Pure. The commands that add, remove and pop members.
 
-use std::ops::Range;
-
 use resp::is_keyword;
 use resp::redis::parse_timeout_seconds;
 use store::{Kind, RecordKey};
 
 use super::interval::{By, Interval, slice};
 use super::layout::{Member, decode_score, encode_score, n_members, name_key, score_key};
-use super::{create, double, integer, open, parse_score, read, score_of, with_score};
-use crate::collection::{Collection, Direction};
+use super::trim::{remove_ranks, remove_read};
+use super::{double, integer, open, parse_score, score_of, with_score};
+use crate::collection::{Batch, Collection, Direction};
 use crate::list::{MultiPop, NOT_POSITIVE, at_least};
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
@@ -146,51 +145,31 @@ pub(super) fn remove(ctx: &mut Context<'_>) -> CommandResult {
 
 pub(super) fn remove_range(ctx: &mut Context<'_>, by: By) -> CommandResult {
     let interval = Interval::parse(ctx, 2, by, Direction::Forward)?;
-    let set = open(ctx)?;
-    let (ranks, len) = (interval.ranks(&set, ctx)?, n_members(&set));
-    let n_removed = ranks.end - ranks.start;
-    if n_removed > len / 2 {
-        // Copying the rest is cheaper, and leaves the old pages to the garbage collector.
-        let mut rest = read(&set, ctx, 0..ranks.start, Direction::Forward, |member| member)?;
-        rest.extend(read(&set, ctx, ranks.end..len, Direction::Forward, |member| member)?);
-        let mut set = create(ctx, ctx.key, rest)?;
-        set.set_expiry(ctx.entry()?.and_then(|entry| entry.expiry_ms));
-        set.save(ctx)?;
-    } else {
-        take(set, ctx, ranks, Direction::Forward)?;
-    }
-    Ok(integer(n_removed))
+    let mut set = open(ctx)?;
+    let ranks = interval.ranks(&set, ctx)?;
+    let reply = integer(ranks.end - ranks.start);
+    remove_ranks(ctx, &mut set, ranks)?;
+    set.save(ctx).map(|()| reply)
 }
 
-/// Removes and returns the members in `ranks`, and saves the set.
-fn take(
-    mut set: Collection,
-    ctx: &mut Context<'_>,
-    ranks: Range<u64>,
-    direction: Direction,
-) -> Result<Vec<Member>, CommandError> {
-    let members = read(&set, ctx, ranks.clone(), direction, |member| member)?;
-    set.remove_range(ctx, ranks)?;
-    // In the order of the tree, consecutive removals share most of their path.
-    let mut keys: Vec<_> = members.iter().map(|member| name_key(&member.name)).collect();
-    keys.sort_unstable();
-    for key in &keys {
-        set.remove(ctx, key)?;
-    }
-    set.save(ctx)?;
-    Ok(members)
-}
-
-/// Pops up to `count` members: the lowest if `direction` is forward, and otherwise the highest.
+/// Pops up to `count` members, as far as they fit into a reply: the lowest if `direction` is
+/// forward, and otherwise the highest.
 fn pop_from(
     ctx: &mut Context<'_>,
     key: &RecordKey,
     direction: Direction,
     count: u64,
 ) -> Result<Vec<(Reply, Reply)>, CommandError> {
-    let set = Collection::open(ctx, key, Kind::SortedSet)?;
+    let mut set = Collection::open(ctx, key, Kind::SortedSet)?;
     let ranks = slice(0..n_members(&set), direction, 0, count);
-    Ok(take(set, ctx, ranks, direction)?.into_iter().map(with_score).collect())
+    let mut batch = Batch::new(ctx.max_reply_bytes);
+    let ranks = batch.fill(ctx, &set, ranks, direction)?;
+    remove_read(ctx, &mut set, ranks, &batch.elements)?;
+    let mut popped = Vec::with_capacity(batch.elements.len());
+    for key in batch.elements {
+        popped.push(with_score(Member::from_score_key(&key)?));
+    }
+    set.save(ctx).map(|()| popped)
 }
 
 pub(super) fn pop(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
+use commands::collection::PageExtent;
 use handoff::{HandoffId, Version};
-use ring::{PageRange, RangeSet};
+use ring::{PageRange, Point, RangeSet};
 use shard_api::router_protocol::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
-use store::{BatchNo, RecordKey, StoreError};
+use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::executor::range_table::Claims;
-use crate::executor::{CaptureQueue, Collected, RangeTable};
+use crate::executor::{Bookmark, CaptureQueue, Collected, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;
@@ -61,12 +62,15 @@ pub(crate) enum ControlRequest {
     Sample(ReplicaSample),
     /// Removes these records if they are still expired and this shard serves them.
     Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
-    /// Deletes a batch of the pages that follow `after`, if they are garbage and served.
+    /// Deletes a batch of the pages that a garbage list stands for, if they are served.
     Collect {
         range: PageRange,
-        after: Option<RecordKey>,
-        done: oneshot::Sender<Result<Collected, StoreError>>,
+        list: u64,
+        from: Option<Bookmark>,
+        done: oneshot::Sender<Result<Collected, CommandError>>,
     },
+    /// Reports keys that have pages, so that these are freed at once if a key is overwritten.
+    PagedKeys(Vec<(Point, PageExtent)>),
     /// Publishes the abandoned renames to routers.
     ReportRenames {
         /// Receives whether a rename has finished since the previous request.

@@ -2,6 +2,7 @@
 
 use commands::collection::MAX_COPIED_BYTES;
 use ring::PageRange;
+use store::NOMINATION;
 
 use super::*;
 use crate::executor::control::garbage::MAX_BATCH_PAGES;
@@ -27,23 +28,43 @@ impl Fixture {
         keys.filter(|key| key.as_page().is_some()).count()
     }
 
-    fn collect(&mut self, range: PageRange, after: Option<RecordKey>) -> Collected {
-        self.control(|done| ControlRequest::Collect { range, after, done }).unwrap()
+    pub(super) fn restarted(mut self) -> Self {
+        self.sync();
+        let engine = Arc::clone(&self.engine);
+        drop(self);
+        Self::on(engine, START_MS)
+    }
+
+    fn collect(&mut self, range: PageRange, list: u64, from: Option<Bookmark>) -> Collected {
+        self.sync();
+        self.control(|done| ControlRequest::Collect { range, list, from, done }).unwrap()
+    }
+
+    fn collect_rest(&mut self, range: PageRange, list: u64, mut from: Option<Bookmark>) {
+        while let Collected::Part(bookmark) = self.collect(range, list, from) {
+            from = bookmark;
+        }
+    }
+
+    /// Works through the garbage lists, and looks at no other collection.
+    pub(super) fn collect_listed(&mut self) {
+        self.sync();
+        for (range, list) in Vec::from_iter(self.store.garbage_lists(None).map(Result::unwrap)) {
+            self.collect_rest(range, list, None);
+        }
+        self.sync();
+        assert_eq!(self.store.garbage_lists(None).count(), 0);
     }
 
     pub(super) fn collect_all(&mut self) {
         for range in self.page_ranges() {
-            let mut after = None;
-            while let Collected::Until(page) = self.collect(range, after) {
-                after = Some(page);
-                self.sync();
-            }
+            self.collect_rest(range, NOMINATION, None);
         }
     }
 }
 
 #[test]
-fn pages_are_collected_however_their_key_goes() {
+fn pages_are_nominated_however_their_key_goes() {
     let mut shard = Fixture::new();
     for line in ["DEL q", "PEXPIREAT q 1", "SET q x", "RENAME {q}s q", "SUNIONSTORE q {q}none"] {
         shard.call("DEL q");
@@ -53,9 +74,45 @@ fn pages_are_collected_however_their_key_goes() {
         let n_pages = shard.n_pages();
         assert!(n_pages > 5);
         shard.call(line);
-        assert_eq!(shard.n_pages(), n_pages, "{line} touches only the head");
-        shard.collect_all();
+        assert_eq!(shard.n_pages(), n_pages + 1, "{line} adds only a nomination");
+        shard = shard.restarted();
+        shard.collect_listed();
         assert_eq!((shard.n_pages(), shard.page_ranges()), (0, vec![]), "{line}");
+    }
+}
+
+#[test]
+fn after_a_restart_only_a_blind_write_leaves_its_garbage_to_the_pass_over_all_collections() {
+    let mut shard = Fixture::new();
+    ["deleted", "expired", "overwritten"].into_iter().for_each(|key| shard.fill(key, 5));
+    shard.call("EXPIRE expired 100");
+    shard = shard.restarted();
+    shard.time.advance(200_000);
+    for line in ["DEL deleted", "EXISTS expired", "SET overwritten x"] {
+        shard.call(line);
+    }
+    shard.collect_listed();
+    assert_eq!(shard.page_ranges().len(), 1);
+    shard.collect_all();
+    assert_eq!(shard.n_pages(), 0);
+}
+
+#[test]
+fn a_large_trim_leaves_most_pages_to_the_collector() {
+    for (later, key, n_left) in
+        [("LLEN q", "q", 3), ("RENAME q {q}r", "{q}r", 3), ("LPOP q 2", "q", 1), ("DEL q", "q", 0)]
+    {
+        let mut shard = Fixture::new();
+        shard.fill("q", 1_000);
+        shard.call("LTRIM q -3 -1");
+        assert!(shard.n_pages() > 700);
+        shard.call(later);
+        shard = shard.restarted();
+        shard.collect_listed();
+        // A single element is stored in the head.
+        assert_eq!(shard.n_pages(), if n_left > 1 { n_left + 1 } else { 0 }, "{later}");
+        let rest = shard.reply(&format!("LRANGE {key} 0 -1"));
+        assert!(matches!(rest, Reply::Array(rest) if rest.len() == n_left), "{later}");
     }
 }
 
@@ -85,10 +142,11 @@ fn an_interrupted_collection_is_found_again_but_only_while_served() {
     shard.fill("q", MAX_BATCH_PAGES + 10);
     shard.call("DEL q");
     let (range, n_pages) = (shard.page_ranges()[0], shard.n_pages());
-    assert!(matches!(shard.collect(range, None), Collected::Until(_)));
-    assert_eq!(shard.n_pages(), n_pages - MAX_BATCH_PAGES);
+    assert!(matches!(shard.collect(range, NOMINATION, None), Collected::Part(_)));
+    // The nomination is examined too, but stays.
+    assert_eq!(shard.n_pages(), n_pages - (MAX_BATCH_PAGES - 1));
     shard.publish(&RangeTable { ranges: ring::RangeMap::default(), ..serving() });
-    assert_eq!(shard.collect(range, None), Collected::Nothing);
+    assert_eq!(shard.collect(range, NOMINATION, None), Collected::Nothing);
     shard.publish(&serving());
     shard.collect_all();
     assert_eq!(shard.n_pages(), 0);

@@ -44,6 +44,7 @@ impl Transaction<'_> {
         else {
             return Ok(None);
         };
+        self.remember_pages(key, kind, &value);
         if self.remove_if_expired(key, expiry_ms) {
             return Ok(None);
         }
@@ -59,6 +60,9 @@ impl Transaction<'_> {
             Some(written) => written.header()?,
             None => self.read_applied(key, Extent::Header, Writer::header)?,
         };
+        if let Some(header) = header {
+            self.look_up_pages(key, header)?;
+        }
         Ok(header.filter(|it| !it.is_tombstone && !self.remove_if_expired(key, it.expiry_ms)))
     }
 

@@ -12,9 +12,7 @@ fn a_command_over_a_limit_changes_nothing() {
     for command in ["LPUSH l a 12345", "LSET l 0 12345", "LINSERT l AFTER abcd 12345"] {
         assert!(fixture.call(command).starts_with("ERR value of 5 bytes"), "{command}");
     }
-    for command in ["LRANGE l 0 -1", "RPOP l 2", "LMPOP 1 l LEFT COUNT 2"] {
-        assert!(fixture.call(command).starts_with("ERR reply is over the limit"), "{command}");
-    }
+    assert!(fixture.call("LRANGE l 0 -1").starts_with("ERR reply is over the limit"));
     check(&mut fixture, "LLEN l -> 2\nLPOP l -> \"abcd\"\nLPOP l -> \"efgh\"\nEXISTS l -> 0");
 }
 

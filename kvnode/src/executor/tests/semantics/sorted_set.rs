@@ -46,8 +46,6 @@ fn removing_most_members_keeps_the_ttl() {
     check(&mut fixture, script);
 }
 
-/// The sizes lie on both sides of the ratio from which members are looked up instead of merged, and
-/// of the size of ZINTERCARD's first batch.
 #[test]
 fn an_intersection_is_the_same_at_any_ratio_of_sizes() {
     let mut fixture = Fixture::at(1_000_000);
