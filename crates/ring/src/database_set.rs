@@ -15,6 +15,18 @@ impl DatabaseSet {
     /// The empty set.
     pub const EMPTY: Self = Self(0);
 
+    /// The set with database `n` for each bit `n` that is set.
+    #[must_use]
+    pub const fn from_bits(bits: u16) -> Self {
+        Self(bits)
+    }
+
+    /// The inverse of [`Self::from_bits`].
+    #[must_use]
+    pub const fn bits(self) -> u16 {
+        self.0
+    }
+
     /// Whether the set contains `database`.
     #[must_use]
     pub const fn contains(self, database: u8) -> bool {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::group_commit::GroupCommit;
@@ -17,6 +18,8 @@ const MAX_MERGED_BYTES: usize = 8 << 20;
 pub(super) struct SealedBatch {
     pub(super) no: BatchNo,
     pub(super) ops: Arc<Vec<Op>>,
+    /// The encoded flushes, if the batch changes them.
+    pub(super) flushes: Option<Bytes>,
     pub(super) n_bytes: usize,
 }
 

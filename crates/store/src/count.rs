@@ -17,6 +17,7 @@ impl Store {
     ) -> Result<CountResponse, StoreError> {
         let mut count = Count::default();
         let mut last = None;
+        let flushes = self.flushes()?;
         for entry in ranges.iter().flat_map(|range| self.scan_headers(range, None)) {
             let (key, header) = entry?;
             let point = key.point();
@@ -31,7 +32,7 @@ impl Store {
                 continue;
             }
             match header {
-                Ok(header) if header.is_live(now_ms) => {
+                Ok(header) if header.is_live(now_ms) && !flushes.hides(&key, header.version) => {
                     count.keys += u64::from(key.as_page().is_none());
                     count.bytes += (key.key().len() + header.value_bytes) as u64;
                 }

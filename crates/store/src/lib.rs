@@ -8,8 +8,11 @@ mod apply;
 mod clock;
 mod commit_queue;
 mod count;
+mod database_index;
+mod databases;
 mod delete;
 mod disk_watch;
+mod flushes;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 mod group_commit;
@@ -44,7 +47,9 @@ pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordK
 
 pub use apply::ApplyStats;
 pub use clock::{HybridClock, unix_ms_of};
+pub use databases::{Pass, Reindexing};
 pub use delete::TrimProgress;
+pub use flushes::{Flushes, Scope};
 pub use meta::MetaKey;
 pub use op::{Op, Written};
 pub use pages::{GARBAGE_EXPIRY_MS, GARBAGE_LISTS, NOMINATION, OWNER_EXPIRY_MS, OWNER_PAGE};
@@ -109,10 +114,13 @@ impl Store {
         Self(Arc::new(Inner { pipeline, committers: Vec::new(), has_writer }))
     }
 
-    /// Returns the store's only writer, or `None` if it has already been taken.
+    /// Returns the store's only writer, or `None` if it has already been taken. Exits the process
+    /// if the flushes cannot be read, because flushed keys would return.
     pub fn writer(&self) -> Option<Writer> {
         let is_first = !self.0.has_writer.swap(true, Ordering::AcqRel);
-        is_first.then(|| Writer::new(self.clone()))
+        is_first.then(|| {
+            Writer::new(self.clone(), self.flushes().unwrap_or_else(|error| fatal(&error)))
+        })
     }
 
     /// Returns the committed record of a key, even if it has expired or is a tombstone.

@@ -18,6 +18,8 @@ pub enum MetaKey {
     VersionLimit,
     /// The number of the latest decision. Used up to store format 5, which kept decisions in files.
     Stamp,
+    /// The flushes whose records may still be stored. Only the writer changes them.
+    Flushes,
 }
 
 impl MetaKey {
@@ -28,6 +30,7 @@ impl MetaKey {
             Self::Decisions => b"decisions",
             Self::VersionLimit => b"version limit",
             Self::Stamp => b"stamp",
+            Self::Flushes => b"flushes",
         }
     }
 }

@@ -52,8 +52,8 @@ impl Op {
         }
     }
 
-    /// Returns the approximate memory usage in bytes, which is also an upper limit on the WAL
-    /// usage. The key counts three times because the expiry index may write it twice more.
+    /// Returns the approximate memory usage in bytes, which is also an estimate of the WAL
+    /// usage. The key counts three times because the indexes may write it again.
     #[inline]
     pub fn n_bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES + 3 * self.key().as_bytes().len() + self.record().map_or(0, Bytes::len)

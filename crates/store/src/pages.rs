@@ -28,7 +28,7 @@ impl RecordKey {
     /// Builds the record key for a page of a collection.
     #[inline]
     pub fn page(range: PageRange, number: u64) -> Self {
-        Self::with_point(range.point(number), &number.to_be_bytes())
+        Self::in_database(PAGE_DATABASE, range.point(number), &number.to_be_bytes())
     }
 
     /// Builds the record key for a garbage list of a collection.

@@ -14,18 +14,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use engine::{Change, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig, StoreError};
+use engine::{
+    Change, ColumnFamily, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig,
+    StoreError,
+};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use planted::Bug;
 use shell::memory::MemoryBudget;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::BatchNo;
 use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
 use super::records::Records;
 use super::write_counts::WriteCounts;
+use super::{BatchNo, MetaKey};
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -381,7 +384,11 @@ impl Pipeline {
     }
 
     fn changes(&self, batches: &[SealedBatch]) -> Vec<Change> {
-        self.records.changes(batches.iter().flat_map(|batch| &*batch.ops))
+        let mut changes = self.records.changes(batches.iter().flat_map(|batch| &*batch.ops));
+        if let Some(flushes) = batches.iter().rev().find_map(|batch| batch.flushes.clone()) {
+            changes.push(Change::Put(ColumnFamily::Meta, MetaKey::Flushes.key().into(), flushes));
+        }
+        changes
     }
 
     /// Releases the batches of a completed commit, and marks them durable if it was synced.

@@ -7,12 +7,13 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
 use resp::redis::DATABASES;
-use ring::{KeyHash, Point, RingRange, database_of};
+use ring::{KeyHash, PAGE_DATABASE, Point, RingRange, database_of};
 
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
@@ -34,8 +35,12 @@ const HEADER_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
 
 /// The storage key of a record: its point followed by the client's key. Sorts by point.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct RecordKey(Bytes);
+#[derive(Clone)]
+pub struct RecordKey {
+    bytes: Bytes,
+    /// The database if it was known when the key was built. Finding it takes a hash.
+    database: Option<u8>,
+}
 
 impl RecordKey {
     /// Like [`RecordKey::of`], for database 0 of a cluster without hash tags.
@@ -48,7 +53,14 @@ impl RecordKey {
     /// Builds the record key for a client's key of at most [`MAX_KEY_BYTES`] bytes.
     #[inline]
     pub fn of(hash: KeyHash, key: &[u8]) -> Self {
-        Self::with_point(hash.point(key), key)
+        Self::in_database(hash.database, hash.point(key), key)
+    }
+
+    #[inline]
+    pub(super) fn in_database(database: u8, point: Point, key: &[u8]) -> Self {
+        // Points encode only the lowest bits of a higher number.
+        let database = (database <= PAGE_DATABASE).then_some(database);
+        Self { database, ..Self::with_point(point, key) }
     }
 
     /// Builds the record key for a client's key whose point is already known.
@@ -57,39 +69,41 @@ impl RecordKey {
         let mut bytes = BytesMut::with_capacity(POINT_BYTES + key.len());
         bytes.put_u128(point.0);
         bytes.put_slice(key);
-        Self(bytes.freeze())
+        Self { bytes: bytes.freeze(), database: None }
     }
 
     /// Parses the output of [`RecordKey::as_bytes`]. Returns `None` if the length is invalid.
     #[inline]
     pub fn from_raw(bytes: Bytes) -> Option<Self> {
-        (POINT_BYTES..=POINT_BYTES + MAX_KEY_BYTES).contains(&bytes.len()).then_some(Self(bytes))
+        (POINT_BYTES..=POINT_BYTES + MAX_KEY_BYTES)
+            .contains(&bytes.len())
+            .then_some(Self { bytes, database: None })
     }
 
     /// Returns the key's point on the ring.
     #[inline]
     pub fn point(&self) -> Point {
-        let prefix = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
+        let prefix = self.bytes.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
         Point(u128::from_be_bytes(prefix))
     }
 
     /// Returns the client's key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        self.0.get(POINT_BYTES..).unwrap_or_default()
+        self.bytes.get(POINT_BYTES..).unwrap_or_default()
     }
 
     /// Returns the database number, or `None` if the key does not match its point, which is
     /// possible for keys received over the network.
     #[inline]
     pub fn database(&self) -> Option<u8> {
-        database_of(self.key(), self.point())
+        self.database.or_else(|| database_of(self.key(), self.point()))
     }
 
     /// Returns the encoded point and key.
     #[inline]
     pub fn as_bytes(&self) -> &Bytes {
-        &self.0
+        &self.bytes
     }
 
     /// Adds the key's name and the remedy to an error about damaged data, if this is a client's
@@ -105,6 +119,22 @@ impl RecordKey {
             _ => self.key().escape_ascii().to_string(),
         };
         StoreError::DamagedKey { key, database, cause: Box::new(error) }
+    }
+}
+
+impl PartialEq for RecordKey {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for RecordKey {}
+
+impl Hash for RecordKey {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.bytes.hash(state);
     }
 }
 
@@ -245,6 +275,21 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
+    /// Stands for a flushed record in a scan.
+    pub(crate) const FLUSHED: Self = Self {
+        version: 0,
+        expiry_ms: None,
+        kind: Kind::String,
+        value_bytes: 0,
+        is_tombstone: true,
+    };
+
+    /// Encodes the header without a value.
+    pub(crate) fn encode(self) -> Bytes {
+        let Self { version, expiry_ms, kind, .. } = self;
+        Record { version, expiry_ms, kind, value: (!self.is_tombstone).then(Bytes::new) }.encode()
+    }
+
     /// Decodes the header of an encoded record.
     #[inline]
     pub fn decode(mut bytes: &[u8]) -> Result<Self, RecordError> {

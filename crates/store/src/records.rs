@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
 
+use super::database_index::{DatabaseIndexes, put_entry, remove_entry};
 use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
 use super::sweep::index_entry;
 use super::{OWNER_PAGE, Op, StoreError};
@@ -38,13 +39,15 @@ pub(crate) struct Records {
     engine: Arc<dyn Engine>,
     /// Whether [`ColumnFamily::Headers`] may be non-empty. If not, reads skip it.
     has_headers: AtomicBool,
+    pub(super) indexes: DatabaseIndexes,
 }
 
 impl Records {
     pub(super) fn new(engine: Arc<dyn Engine>) -> Self {
         let has_headers =
             engine.scan(ColumnFamily::Headers, Bound::Unbounded, Bound::Unbounded).next();
-        Self { has_headers: AtomicBool::new(has_headers.is_some()), engine }
+        let indexes = DatabaseIndexes::new(Arc::clone(&engine));
+        Self { has_headers: AtomicBool::new(has_headers.is_some()), indexes, engine }
     }
 
     /// Returns the record with its newest header.
@@ -162,11 +165,7 @@ impl Records {
             if let Some(header) = separate_header {
                 self.has_headers.store(true, Ordering::Release);
                 new_headers.insert(key);
-                changes.push(Change::Put(
-                    ColumnFamily::Headers,
-                    key.clone(),
-                    header.encode_with(Bytes::new()),
-                ));
+                changes.push(Change::Put(ColumnFamily::Headers, key.clone(), header.encode()));
             } else {
                 if self.has_headers() && (new_headers.remove(key) || self.may_have_header(key)) {
                     changes.push(Change::Remove(ColumnFamily::Headers, key.clone()));
@@ -174,6 +173,12 @@ impl Records {
                 changes.push(match op.record() {
                     Some(record) => Change::Put(ColumnFamily::Records, key.clone(), record.clone()),
                     None => Change::Remove(ColumnFamily::Records, key.clone()),
+                });
+            }
+            if let Some(database) = self.indexes.maintained_for(op.key()) {
+                changes.push(match op {
+                    Op::Remove(key) => remove_entry(database, key),
+                    _ => put_entry(database, op.key(), header),
                 });
             }
             if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {

@@ -4,38 +4,55 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::iter::{self, Peekable};
 use std::ops::Bound;
+use std::sync::{Arc, OnceLock};
 
 use engine::{ColumnFamily, LazyValue, SnapshotScan, StoreError};
 use ring::{Point, RingRange};
 
 use super::record::{Record, RecordKey};
 use super::records::decode;
+use super::{Flushes, MetaKey, RecordHeader};
 
-/// A read-only view of the records that were committed when it was taken.
+/// A read-only view of the records that were committed when it was taken, without flushed ones.
 ///
 /// It blocks neither writes nor shutdown. Instead it is revoked if the volume gets short of space
 /// or the engine is closed. Drop it on a thread that may block, because that can delete many files.
-pub struct Snapshot(Box<dyn engine::Snapshot>);
+pub struct Snapshot {
+    engine: Box<dyn engine::Snapshot>,
+    /// Read on first use, because taking a snapshot must not wait for the disk.
+    flushes: OnceLock<Arc<Flushes>>,
+}
 
 /// A key and its record, or `None` if the record was removed.
 type Entry = (RecordKey, Option<Record>);
 
 impl Snapshot {
     pub(super) fn new(snapshot: Box<dyn engine::Snapshot>) -> Self {
-        Self(snapshot)
+        Self { engine: snapshot, flushes: OnceLock::new() }
+    }
+
+    fn flushes(&self) -> Result<&Arc<Flushes>, StoreError> {
+        if let Some(flushes) = self.flushes.get() {
+            return Ok(flushes);
+        }
+        let only = Bound::Included(MetaKey::Flushes.key());
+        let entry = self.engine.scan(ColumnFamily::Meta, only, only).next().transpose()?;
+        let flushes = Flushes::from_stored(entry.and_then(|(_, stored)| stored).as_deref())?;
+        Ok(self.flushes.get_or_init(|| Arc::new(flushes)))
     }
 
     /// Fails with [`StoreError::SnapshotRevoked`] once the snapshot has been revoked.
     pub fn check(&self) -> Result<(), StoreError> {
-        self.0.check()
+        self.engine.check()
     }
 
     /// Returns the record of a key, even if it is expired or a tombstone.
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         let only = Bound::Included(&key.as_bytes()[..]);
         let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
-            .map(|cf| self.0.scan_lazy(cf, only, only).peekable());
-        Ok(next_entry(&mut records, &mut headers, |_| true)?.and_then(|(_, record)| record))
+            .map(|cf| self.engine.scan_lazy(cf, only, only).peekable());
+        Ok(next_entry(&mut records, &mut headers, self.flushes()?, |_| true)?
+            .and_then(|(_, record)| record))
     }
 
     /// Iterates over the records of `range` in point order, including expired ones and tombstones.
@@ -50,9 +67,13 @@ impl Snapshot {
         let end = range.last().next().map(Point::to_be_bytes);
         let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
-            .map(|cf| self.0.scan_lazy(cf, Bound::Included(&start), to).peekable());
+            .map(|cf| self.engine.scan_lazy(cf, Bound::Included(&start), to).peekable());
         let is_wanted = |key: &RecordKey| key.as_page().is_none();
-        iter::from_fn(move || next_entry(&mut records, &mut headers, is_wanted).transpose())
+        let mut flushes = self.flushes().cloned().map_err(Some);
+        iter::from_fn(move || match &mut flushes {
+            Ok(flushes) => next_entry(&mut records, &mut headers, flushes, is_wanted).transpose(),
+            Err(error) => error.take().map(Err),
+        })
     }
 }
 
@@ -66,6 +87,7 @@ impl fmt::Debug for Snapshot {
 fn next_entry(
     records: &mut Peekable<SnapshotScan<LazyValue>>,
     headers: &mut Peekable<SnapshotScan<LazyValue>>,
+    flushes: &Flushes,
     is_wanted: impl Fn(&RecordKey) -> bool,
 ) -> Result<Option<Entry>, StoreError> {
     let order = match (records.peek(), headers.peek()) {
@@ -83,8 +105,14 @@ fn next_entry(
     let key = RecordKey::from_raw(key)
         .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
     let record = record
-        .filter(|_| is_wanted(&key))
+        .filter(|record| is_wanted(&key) && !is_flushed(flushes, &key, record))
         .map(|record| decode(record.load()?, header.map(LazyValue::load).transpose()?.as_deref()));
     let record = record.transpose().map_err(|error| key.name_in(error))?;
     Ok(Some((key, record)))
+}
+
+/// Needs no separate header, because a record gets none once it has been flushed.
+fn is_flushed(flushes: &Flushes, key: &RecordKey, record: &LazyValue) -> bool {
+    let header = || RecordHeader::decode(&record.summary().ok()?.prefix).ok();
+    !flushes.is_empty() && flushes.hides_header(key, header())
 }

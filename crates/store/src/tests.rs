@@ -3,6 +3,7 @@
 mod clock;
 mod crash;
 mod damage;
+mod databases;
 mod headers;
 mod legacy_formats;
 mod model;

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use ring::RingRange;
 
 use super::commit_queue::SealedBatch;
+use super::databases::HeaderScan;
 use super::record::key_range;
 use super::{
-    BatchNo, BlockingLimit, Op, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Store,
-    StoreError, Written,
+    BatchNo, BlockingLimit, Flushes, Op, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader,
+    Scope, Store, StoreError, Written,
 };
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
@@ -26,6 +27,9 @@ pub struct Writer {
     sealed: VecDeque<SealedBatch>,
     /// Total size of the open batch and the unreleased sealed ones.
     n_pending_bytes: usize,
+    flushes: Flushes,
+    /// The batch that last changed `flushes`, or 0.
+    flushes_batch: BatchNo,
 }
 
 struct Pending {
@@ -37,9 +41,18 @@ struct Pending {
 }
 
 impl Writer {
-    pub(super) fn new(store: Store) -> Self {
+    pub(super) fn new(store: Store, flushes: Flushes) -> Self {
         let (overlay, sealed) = (BTreeMap::new(), VecDeque::new());
-        Self { store, overlay, open_batch_no: 1, ops: Vec::new(), sealed, n_pending_bytes: 0 }
+        Self {
+            store,
+            overlay,
+            open_batch_no: 1,
+            ops: Vec::new(),
+            sealed,
+            n_pending_bytes: 0,
+            flushes,
+            flushes_batch: 0,
+        }
     }
 
     /// Returns the underlying store.
@@ -49,7 +62,7 @@ impl Writer {
     }
 
     /// Returns the newest record of a key, and the number of the unreleased batch that wrote or
-    /// removed it. The number is 0 if there is no such batch.
+    /// removed it. The number is 0 if there is no such batch. A flushed record is absent.
     #[inline]
     pub fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.read(key, ReadMode::Blocking)
@@ -63,11 +76,14 @@ impl Writer {
         mode: ReadMode,
     ) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.forget_released();
-        let Some(pending) = self.overlay.get(key) else {
-            return Ok((self.store.read(key, mode)?, 0));
+        let found = match self.overlay.get(key) {
+            Some(Pending { written, batch, .. }) => {
+                (written.clone().into_record(|| self.store.read(key, mode))?, *batch)
+            }
+            None => (self.store.read(key, mode)?, 0),
         };
-        let record = pending.written.clone().into_record(|| self.store.read(key, mode))?;
-        Ok((record, pending.batch))
+        let is_flushed = found.0.as_ref().is_some_and(|it| self.flushes.hides(key, it.version));
+        Ok(if is_flushed { (None, self.flushes_batch) } else { found })
     }
 
     /// Like [`Writer::read`], but does not read a large value.
@@ -77,10 +93,41 @@ impl Writer {
         mode: ReadMode,
     ) -> Result<(Option<RecordHeader>, BatchNo), StoreError> {
         self.forget_released();
-        Ok(match self.overlay.get(key) {
+        let found = match self.overlay.get(key) {
             Some(pending) => (pending.written.header()?, pending.batch),
             None => (self.store.header(key, mode)?, 0),
-        })
+        };
+        let is_flushed = found.0.is_some_and(|header| self.flushes.hides(key, header.version));
+        Ok(if is_flushed { (None, self.flushes_batch) } else { found })
+    }
+
+    /// Returns the flushes, including uncommitted changes.
+    pub const fn flushes(&self) -> &Flushes {
+        &self.flushes
+    }
+
+    /// Adds flushes to the open batch, and returns a batch by which they are committed. All later
+    /// writes must have higher versions.
+    pub fn add_flushes(&mut self, added: &Flushes) -> BatchNo {
+        self.set_flushes(self.flushes.union(added));
+        self.last_batch()
+    }
+
+    /// Forgets flushes whose records have all been deleted. Later flushes remain.
+    pub fn remove_flushes(&mut self, purged: &Flushes) {
+        self.set_flushes(self.flushes.subtract(purged));
+    }
+
+    fn set_flushes(&mut self, flushes: Flushes) {
+        if flushes != self.flushes {
+            self.flushes = flushes;
+            self.flushes_batch = self.open_batch_no;
+        }
+    }
+
+    #[inline]
+    fn is_open_batch_empty(&self) -> bool {
+        self.ops.is_empty() && self.flushes_batch != self.open_batch_no
     }
 
     /// Adds an operation to the open batch.
@@ -106,13 +153,30 @@ impl Writer {
     }
 
     /// Iterates over the headers of `range` after the key `after` in point order, taking unreleased
-    /// writes and removals into account.
+    /// writes and removals into account. Flushed records appear as tombstones, so that the caller
+    /// can bound its work.
     pub fn scan_from(&mut self, range: RingRange, after: Option<&RecordKey>) -> WriterScan<'_> {
+        self.scan_scope(Scope::All, range, after)
+    }
+
+    /// Like [`Writer::scan_from`]. For one database, it may omit the records of the others, and the
+    /// lengths of the values.
+    pub fn scan_scope(
+        &mut self,
+        scope: Scope,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> WriterScan<'_> {
         self.forget_released();
-        let committed: CommittedScan = Box::new(self.store.scan_headers(range, after));
+        let committed = self.store.scan_scope(scope, range, after);
         let pending = key_range(range, after).map(|range| self.overlay.range(range));
         let pending = pending.unwrap_or_default().peekable();
-        WriterScan { committed: committed.peekable(), pending, depends_on: 0 }
+        WriterScan {
+            committed: committed.peekable(),
+            pending,
+            flushes: &self.flushes,
+            depends_on: self.flushes_batch,
+        }
     }
 
     /// Returns the number of the open batch.
@@ -124,19 +188,20 @@ impl Writer {
     /// Returns the newest non-empty batch, or 0 if nothing has been written.
     #[inline]
     pub fn last_batch(&self) -> BatchNo {
-        if self.ops.is_empty() { self.open_batch_no - 1 } else { self.open_batch_no }
+        if self.is_open_batch_empty() { self.open_batch_no - 1 } else { self.open_batch_no }
     }
 
     /// Submits the open batch and returns its number, or `None` if it is empty. Call it after each
     /// round of commands. If the batch can be committed inline, it is released before this returns.
     pub fn seal(&mut self, blocking: BlockingLimit) -> Option<BatchNo> {
-        if self.ops.is_empty() {
+        if self.is_open_batch_empty() {
             return None;
         }
         let n_bytes = self.ops.iter().map(Op::n_bytes).sum();
         let ops = Arc::new(std::mem::take(&mut self.ops));
         let no = self.open_batch_no;
-        let batch = SealedBatch { no, ops, n_bytes };
+        let flushes = (self.flushes_batch == no).then(|| self.flushes.encode());
+        let batch = SealedBatch { no, ops, flushes, n_bytes };
         self.open_batch_no += 1;
         self.sealed.push_back(batch.clone());
         self.store.0.pipeline.submit(batch, blocking);
@@ -174,12 +239,10 @@ impl Writer {
     }
 }
 
-type CommittedScan =
-    Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + Send>;
-
 /// The iterator of [`Writer::scan_from`], which merges committed records with pending writes.
 pub struct WriterScan<'a> {
-    committed: Peekable<CommittedScan>,
+    committed: Peekable<HeaderScan<'a>>,
+    flushes: &'a Flushes,
     pending: Peekable<btree_map::Range<'a, RecordKey, Pending>>,
     depends_on: BatchNo,
 }
@@ -195,10 +258,16 @@ impl Iterator for WriterScan<'_> {
     type Item = Result<(RecordKey, ScannedHeader), StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        next_overlaid(&mut self.committed, &mut self.pending, |pending| {
+        let mut entry = next_overlaid(&mut self.committed, &mut self.pending, |pending| {
             self.depends_on = self.depends_on.max(pending.batch);
             pending.written.clone()
-        })
+        })?;
+        if let Ok((key, header)) = &mut entry
+            && self.flushes.hides_header(key, header.as_ref().ok().copied())
+        {
+            *header = Ok(RecordHeader::FLUSHED);
+        }
+        Some(entry)
     }
 }
 

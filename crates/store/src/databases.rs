@@ -1,0 +1,254 @@
+//! Shell. Works on whole databases: scans one, deletes flushed records, and builds and drops
+//! indexes. Long operations run in steps of one commit each, so that the caller can pace them.
+
+use bytes::Bytes;
+use engine::{Change, ColumnFamily};
+use ring::{DatabaseSet, RangeSet, RingRange};
+
+use super::database_index::{put_complete, put_entry};
+use super::sweep::index_entry;
+use super::{
+    Flushes, MetaKey, Op, ReadMode, RecordHeader, RecordKey, ScannedHeader, Scope, Store,
+    StoreError,
+};
+
+/// A step ends after this many entries, or this many bytes of keys. That limits how long other
+/// writers wait for its commit.
+pub(super) const MAX_STEP_ENTRIES: usize = 512;
+const MAX_STEP_KEY_BYTES: usize = 256 << 10;
+
+/// The keys and headers of committed records, in point order.
+pub(super) type HeaderScan<'a> =
+    Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + 'a>;
+
+/// The position of a pass over the keys in some ranges.
+#[derive(Debug)]
+pub struct Pass {
+    scope: Scope,
+    /// A stack of the unfinished ranges.
+    ranges: Vec<RingRange>,
+    after: Option<RecordKey>,
+}
+
+impl Pass {
+    /// Starts a pass that visits at least the keys of `scope` in `ranges`.
+    pub fn new(scope: Scope, ranges: &RangeSet) -> Self {
+        Self { scope, ranges: ranges.iter().rev().collect(), after: None }
+    }
+
+    /// Whether the pass has visited all its keys.
+    pub fn is_finished(&self) -> bool {
+        self.ranges.is_empty()
+    }
+}
+
+/// The progress of a change to the set of indexed databases. Only one may run at a time. After an
+/// error or a crash, start a new one.
+#[derive(Debug)]
+pub struct Reindexing {
+    wanted: DatabaseSet,
+    phase: Phase,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Drop,
+    /// Deletes the entries of dropped and unfinished indexes, which are outdated.
+    Clear {
+        after: Bytes,
+    },
+    Build(Pass),
+    Finished,
+}
+
+impl Reindexing {
+    /// Starts a change after which exactly these databases have an index.
+    pub const fn new(wanted: DatabaseSet) -> Self {
+        Self { wanted, phase: Phase::Drop }
+    }
+
+    /// Whether the change is complete.
+    pub const fn is_finished(&self) -> bool {
+        matches!(self.phase, Phase::Finished)
+    }
+}
+
+impl Store {
+    /// Returns the committed flushes. Reads and scans of a [`Store`] do not apply them, unlike
+    /// those of its writer and its snapshots.
+    pub fn flushes(&self) -> Result<Flushes, StoreError> {
+        Flushes::from_stored(self.get_meta(MetaKey::Flushes)?.as_deref())
+    }
+
+    /// Returns the databases that have a complete index.
+    pub fn indexed_databases(&self) -> DatabaseSet {
+        *self.records.indexes.complete.read()
+    }
+
+    /// Deletes the next records that `flushes` hide. These must be durable: a handoff would
+    /// otherwise skip records that a crash brings back. `visit` sees each record before it is
+    /// deleted. After an error, start a new pass.
+    pub fn purge_step(
+        &self,
+        pass: &mut Pass,
+        flushes: &Flushes,
+        mut visit: impl FnMut(&RecordKey, RecordHeader),
+    ) -> Result<(), StoreError> {
+        let mut flushed = self.advance(pass)?;
+        flushed.retain(|(key, header)| flushes.hides_header(key, *header));
+        for (key, header) in &flushed {
+            // An index has not brought the record into memory. Do that before blocking commits.
+            let _ = self.header(key, ReadMode::Prefetch);
+            header.iter().for_each(|header| visit(key, *header));
+        }
+        self.update(&flushed, |key, header, changes| {
+            if flushes.hides_header(key, header) {
+                let expiry_ms = header.and_then(|header| header.expiry_ms);
+                let entry = expiry_ms.map(|expiry_ms| index_entry(expiry_ms, key).0);
+                changes.extend(entry.map(|entry| Change::Remove(ColumnFamily::Expiry, entry)));
+                changes.extend(self.records.changes([&Op::Remove(key.clone())]));
+            }
+        })
+    }
+
+    /// Runs the next step of a change to the indexes. Releases before store format 13 do not
+    /// update an index, so they must be unable to open the store.
+    pub fn reindex_step(&self, reindexing: &mut Reindexing) -> Result<(), StoreError> {
+        let wanted = reindexing.wanted;
+        let missing = wanted - self.indexed_databases();
+        match &mut reindexing.phase {
+            Phase::Drop => {
+                if self.records.indexes.maintained() != wanted - missing {
+                    self.set_complete(wanted - missing)?;
+                    self.set_maintained(wanted - missing)?;
+                }
+                reindexing.phase = Phase::Clear { after: Bytes::new() };
+            }
+            Phase::Clear { after } => match self.clear_leftovers(after)? {
+                Some(last) => *after = last,
+                None if missing.is_empty() => reindexing.phase = Phase::Finished,
+                None => {
+                    self.set_maintained(wanted)?;
+                    reindexing.phase = Phase::Build(Pass::new(Scope::All, &RangeSet::full()));
+                }
+            },
+            Phase::Build(pass) if pass.is_finished() => {
+                self.set_complete(wanted)?;
+                reindexing.phase = Phase::Finished;
+            }
+            Phase::Build(pass) => {
+                let mut found = self.advance(pass)?;
+                found.retain(|(key, _)| key.database().is_some_and(|it| missing.contains(it)));
+                self.update(&found, |key, header, changes| {
+                    changes.extend(key.database().map(|database| put_entry(database, key, header)));
+                })?;
+            }
+            Phase::Finished => {}
+        }
+        Ok(())
+    }
+
+    /// Like [`Store::scan_headers`], but reads the index of `scope` if there is one.
+    pub(super) fn scan_scope(
+        &self,
+        scope: Scope,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> HeaderScan<'_> {
+        let index = match scope {
+            Scope::Database(database) => self.records.indexes.scan(database, range, after),
+            Scope::All => None,
+        };
+        let Some(index) = index else { return Box::new(self.scan_headers(range, after)) };
+        Box::new(index.filter_map(|entry| match entry {
+            Ok((key, Some(header))) => Some(Ok((key, Ok(header)))),
+            Ok((key, None)) => {
+                let header = self.records.header(key.as_bytes(), ReadMode::Blocking).transpose()?;
+                Some(Ok((key, header)))
+            }
+            Err(error) => Some(Err(error)),
+        }))
+    }
+
+    /// Returns the next keys of a pass, with those headers that are readable.
+    fn advance(
+        &self,
+        pass: &mut Pass,
+    ) -> Result<Vec<(RecordKey, Option<RecordHeader>)>, StoreError> {
+        let mut found = Vec::new();
+        let mut n_bytes = 0;
+        while let Some(range) = pass.ranges.last().copied() {
+            for entry in self.scan_scope(pass.scope, range, pass.after.take().as_ref()) {
+                let (key, header) = entry?;
+                n_bytes += key.as_bytes().len();
+                found.push((key.clone(), header.ok()));
+                if found.len() >= MAX_STEP_ENTRIES || n_bytes >= MAX_STEP_KEY_BYTES {
+                    let last_page =
+                        key.as_page().map(|(pages, _)| RecordKey::page(pages, u64::MAX));
+                    pass.after = last_page.or(Some(key));
+                    return Ok(found);
+                }
+            }
+            pass.ranges.pop();
+        }
+        Ok(found)
+    }
+
+    /// Commits the changes that `decide` adds for the scanned records that still exist. It gets
+    /// their current headers under the commit lock, or `None` for one that is still unreadable.
+    fn update(
+        &self,
+        scanned: &[(RecordKey, Option<RecordHeader>)],
+        decide: impl Fn(&RecordKey, Option<RecordHeader>, &mut Vec<Change>),
+    ) -> Result<(), StoreError> {
+        if scanned.is_empty() {
+            return Ok(());
+        }
+        self.commit_with(|records| {
+            let mut changes = Vec::new();
+            for (key, earlier) in scanned {
+                match records.header(key.as_bytes(), ReadMode::Blocking) {
+                    Ok(None) => {}
+                    Ok(header) => decide(key, header, &mut changes),
+                    Err(error) if earlier.is_none() && error.is_damage() => {
+                        decide(key, None, &mut changes);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(changes)
+        })
+    }
+
+    /// Deletes the next entries of unmaintained indexes. Returns the last, unless there was none.
+    fn clear_leftovers(&self, after: &Bytes) -> Result<Option<Bytes>, StoreError> {
+        let mut keys = Vec::new();
+        let mut n_bytes = 0;
+        for entry in self.records.indexes.leftovers(after).take(MAX_STEP_ENTRIES) {
+            let key = entry?.0;
+            n_bytes += key.len();
+            keys.push(key);
+            if n_bytes >= MAX_STEP_KEY_BYTES {
+                break;
+            }
+        }
+        let Some(last) = keys.last().cloned() else { return Ok(None) };
+        let removals = keys.into_iter().map(|key| Change::Remove(ColumnFamily::Meta, key));
+        self.commit_with(|_| Ok(removals.collect()))?;
+        Ok(Some(last))
+    }
+
+    fn set_complete(&self, databases: DatabaseSet) -> Result<(), StoreError> {
+        self.commit_with(|_| Ok(vec![put_complete(databases)]))?;
+        *self.records.indexes.complete.write() = databases;
+        Ok(())
+    }
+
+    /// Takes the commit lock, so that each commit either is visible or updates the new indexes.
+    fn set_maintained(&self, databases: DatabaseSet) -> Result<(), StoreError> {
+        self.commit_with(|records| {
+            records.indexes.set_maintained(databases);
+            Ok(Vec::new())
+        })
+    }
+}
