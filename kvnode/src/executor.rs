@@ -33,7 +33,8 @@ use tokio::sync::watch;
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use control::garbage::{Bookmark, Collected, live_head};
 pub(crate) use control::requests::{
-    BarrierRequest, BegunHold, ControlRequest, ControlSender, OpenedCapture, ReplicaSample,
+    BarrierRequest, BegunHold, ControlRequest, ControlSender, DatabaseRequest, OpenedCapture,
+    ReplicaSample,
 };
 pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::Rehearsal;

@@ -8,6 +8,7 @@ mod config;
 pub mod contents;
 mod control;
 mod counting;
+mod databases;
 mod encryption;
 mod executor;
 #[cfg(feature = "testing")]

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::admin::ReplicaApi;
 use crate::counting::Counting;
+use crate::databases::Upkeep;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::garbage::{Collector, Source};
 use crate::metrics::Metrics;
@@ -67,6 +68,10 @@ pub(crate) fn start(
         };
         tokio::spawn(collector.run());
     }
+    let upkeep =
+        || Upkeep { store: store.clone(), requests: requests.clone(), drain: drain.token() };
+    tokio::spawn(upkeep().purge_flushed());
+    tokio::spawn(upkeep().maintain_indexes());
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));

@@ -3,8 +3,8 @@
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::ScanOptions;
-use ring::RingRange;
-use shard_api::router_protocol::{ALL_DATABASES, CHUNK_OPTIONS, parse_chunk};
+use ring::{RangeSet, RingRange};
+use shard_api::router_protocol::{CHUNK_OPTIONS, parse_chunk, parse_flush_options};
 
 use super::{CommandError, SYNTAX_ERROR};
 
@@ -31,6 +31,8 @@ pub enum ChunkKind {
     Flush {
         /// Whether to flush every database instead of only the selected one.
         all_databases: bool,
+        /// Further ranges to flush, which follow that of the chunk.
+        more: RangeSet,
     },
 }
 
@@ -41,11 +43,8 @@ impl Chunk {
         let kind = match id {
             Id::RingkvCount => ChunkKind::Count,
             Id::RingkvFlush => {
-                let all_databases = command.arg_is(CHUNK_OPTIONS, ALL_DATABASES);
-                if command.len() > CHUNK_OPTIONS + usize::from(all_databases) {
-                    return Err(SYNTAX_ERROR.into());
-                }
-                ChunkKind::Flush { all_databases }
+                let (all_databases, more) = parse_flush_options(command).ok_or(SYNTAX_ERROR)?;
+                ChunkKind::Flush { all_databases, more }
             }
             _ => ChunkKind::Keys(ScanOptions::parse(command, CHUNK_OPTIONS)?.0),
         };

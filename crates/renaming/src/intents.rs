@@ -147,6 +147,12 @@ impl Intents {
         }
     }
 
+    /// Aborts the selected renames to this key, as [`Step::Resolve`] would, unless they have
+    /// committed.
+    pub fn abort(&mut self, is_selected: impl Fn(&Rename) -> bool) {
+        self.0.retain(|intent| intent.state != State::Open || !is_selected(&intent.rename));
+    }
+
     /// Records the commit of an open attempt, and returns whether it has committed.
     fn commit(&mut self, committed: Intent, is_locked: bool) -> bool {
         let is_open = self.take(&committed.rename, State::Open).is_some()

@@ -25,7 +25,7 @@ use renaming::Rename;
 use resp::commands::{Id, lookup};
 use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
-use ring::{DatabaseSet, Point, RangeMap, RingRange};
+use ring::{DatabaseSet, Point, RangeMap, RangeSet, RingRange};
 use serde::{Deserialize, Serialize};
 
 use crate::statistics::{Activity, LargeKey};
@@ -192,8 +192,12 @@ pub fn resume(range: RingRange) -> Command {
 
 /// Parses the command's first two arguments as a range. An error is the text of the reply.
 pub fn parse_range(command: &Command) -> Result<RingRange, &'static str> {
-    let point = |index| command.arg(index).and_then(parse_point);
-    let range = point(1).zip(point(2)).and_then(|(start, last)| RingRange::new(start, last));
+    parse_range_at(command, 1)
+}
+
+fn parse_range_at(command: &Command, index: usize) -> Result<RingRange, &'static str> {
+    let point = |offset: usize| command.arg(index + offset).and_then(parse_point);
+    let range = point(0).zip(point(1)).and_then(|(start, last)| RingRange::new(start, last));
     range.ok_or("ERR a range must be two points of 32 hexadecimal digits, in ascending order")
 }
 
@@ -220,14 +224,37 @@ pub const LINEAGE_PREFIX: &str = "ringkv:lineage:";
 pub const CHUNK_OPTIONS: usize = 4;
 /// The option that makes a flush apply to all of the clients' databases, and to the marker.
 pub const ALL_DATABASES: &str = "ALL";
+/// Maximum number of ranges in one [`flush`]. It exceeds the token count of any shard.
+pub const MAX_FLUSH_RANGES: usize = 16_384;
 
 /// Builds `<name> <start> <last> <limit> [options]`, which processes about `limit` records of a
-/// range. The name is RINGKV.COUNT, RINGKV.SCAN or RINGKV.FLUSH. The options are those of SCAN, or
-/// [`ALL_DATABASES`] for a flush.
+/// range. The name is RINGKV.COUNT, RINGKV.SCAN or RINGKV.FLUSH. The options are those of SCAN or
+/// of a [`flush`].
 pub fn chunk(name: &str, range: RingRange, limit: usize, options: &[Bytes]) -> Command {
     let args = [range.start().to_string(), range.last().to_string(), limit.to_string()];
     let args = [name].into_iter().chain(args.iter().map(String::as_str)).map(str::as_bytes);
     Command::new(&args.chain(options.iter().map(|word| &word[..])).collect::<Vec<_>>())
+}
+
+/// Builds the [`chunk`] `RINGKV.FLUSH <start> <last> <limit> [ALL] [<start> <last>]...`. The ranges
+/// in `more` must follow `range`. Releases before store format 13 accept none.
+pub fn flush(range: RingRange, limit: usize, all_databases: bool, more: &RangeSet) -> Command {
+    let all = all_databases.then(|| Bytes::from(ALL_DATABASES));
+    let points = more.iter().flat_map(|range| [range.start(), range.last()]);
+    let options = all.into_iter().chain(points.map(|point| Bytes::from(point.to_string())));
+    chunk("RINGKV.FLUSH", range, limit, &options.collect::<Vec<_>>())
+}
+
+/// Parses the last two arguments of [`flush`]. Returns `None` if they are malformed.
+pub fn parse_flush_options(command: &Command) -> Option<(bool, RangeSet)> {
+    let all_databases = command.arg_is(CHUNK_OPTIONS, ALL_DATABASES);
+    let indexes = (CHUNK_OPTIONS + usize::from(all_databases)..command.len()).step_by(2);
+    if indexes.len() >= MAX_FLUSH_RANGES {
+        return None;
+    }
+    let last = parse_range(command).ok()?.last();
+    let parse = |index| parse_range_at(command, index).ok().filter(|range| range.start() > last);
+    Some((all_databases, indexes.map(parse).collect::<Option<_>>()?))
 }
 
 /// Parses the range and the limit of a [`chunk`] command. An error is the text of the reply.

@@ -1,6 +1,7 @@
 //! Shell. Handles the control thread's requests on the data thread.
 
 mod barrier;
+mod databases;
 pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
@@ -64,6 +65,7 @@ impl Executor {
             ControlRequest::ReportRenames { reported } => {
                 let _ = reported.send(self.report_renames());
             }
+            ControlRequest::Databases(request) => self.control_databases(request),
             ControlRequest::Barrier(request) => return self.barrier(request),
             ControlRequest::MigrateTags { request, done } => {
                 let _ = done.send(self.migrate_tags(request));

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod exec;
+mod flush;
 mod handshake;
 mod info;
 mod internal;

@@ -8,6 +8,7 @@ use resp::redis::Sampler;
 use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
+use store::Scope;
 
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub(crate) struct RangeTable {
     pub(crate) hash_tags: HashTags,
     /// Whether lists, sets, sorted sets, streams and large hashes may be stored.
     pub(crate) supports_collections: bool,
+    /// Whether flushes and the indexes of databases may be stored.
+    pub(crate) supports_store_format_13: bool,
     /// The colocated databases, according to that document.
     pub(crate) colocated: DatabaseSet,
     /// The databases whose keys are not served, because their placement is changing.
@@ -54,6 +57,7 @@ impl RangeTable {
             ring_epoch: 0,
             hash_tags: HashTags::Off,
             supports_collections: false,
+            supports_store_format_13: false,
             colocated: DatabaseSet::EMPTY,
             closed: DatabaseSet::EMPTY,
             ranges: RangeMap::default(),
@@ -64,6 +68,12 @@ impl RangeTable {
     /// The hash function for the keys of `database`.
     pub(crate) const fn key_hash(&self, database: u8) -> KeyHash {
         KeyHash { hash_tags: self.hash_tags, colocated: self.colocated, database }
+    }
+
+    /// The slot that holds all keys of `scope`, if that is a colocated database.
+    pub(super) fn slot_of(&self, scope: Scope) -> Option<RingRange> {
+        let Scope::Database(database) = scope else { return None };
+        self.key_hash(database).database_slot()
     }
 
     /// Returns the largest unowned range around `point` that has a single owner hint, or no hint.

@@ -58,6 +58,10 @@ impl Renames {
         renames.map(|rename| rename.database).collect()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&RecordKey, &Intents)> {
+        self.intents.iter()
+    }
+
     pub(super) fn into_record_keys(self) -> impl Iterator<Item = RecordKey> {
         self.intents.into_keys()
     }

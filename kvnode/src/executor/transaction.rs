@@ -30,8 +30,7 @@ use ring::{DatabaseSet, RangeSet};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, GARBAGE_EXPIRY_MS, HybridClock, Op, Record, RecordHeader, RecordKey,
-    Writer,
+    BatchNo, BlockingLimit, GARBAGE_EXPIRY_MS, HybridClock, Op, Record, RecordKey, Writer,
 };
 
 use super::clock_step::ProvisionalTtls;
@@ -217,8 +216,8 @@ impl<'a> Transaction<'a> {
         key: &RecordKey,
         version: i64,
     ) -> Result<bool, CommandError> {
-        // If the key has expired, its removal must not be staged: only an applied removal reveals
-        // that a missing key has existed in the meantime.
+        // If the key has expired, its removal must not be staged: the client learns of it even if
+        // the transaction is aborted.
         let staged = self.staged.take();
         let current = self.watch(key);
         self.staged = staged;
@@ -376,14 +375,7 @@ impl<'a> Transaction<'a> {
                 capture.queue.push(CapturedWrite { batch, version, key, record });
             }
         }
-        // Only a captured removal leaves a tombstone.
-        let is_tombstone =
-            |record: &Bytes| RecordHeader::decode(record).is_ok_and(|it| !it.is_live(0));
-        if matches!(op, Op::Remove(_))
-            || !self.captures.is_empty() && op.record().is_some_and(is_tombstone)
-        {
-            self.data.missing.removed(key.point());
-        }
+        self.data.missing.written(key.point());
         if change == Change::Content {
             self.data.watched_streams.changed(key);
         }

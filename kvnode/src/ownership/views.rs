@@ -26,6 +26,9 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
         admission: admission.clone(),
         ring_epoch: decisions.ring_epoch(),
         supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
+        supports_store_format_13: decisions
+            .ring()
+            .is_some_and(RingDocument::supports_store_format_13),
         hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
         colocated: decisions.ring().map(|ring| ring.colocated_databases).unwrap_or_default(),
         closed: decisions.ring().map(|ring| ring.closed_databases).unwrap_or_default(),

@@ -5,7 +5,7 @@ use commands::{Chunk, ChunkKind, CommandError, Session};
 use resp::commands::Id;
 use resp::redis::{Glob, Reply, SYNTAX_ERROR, ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, is_keyword};
-use ring::{Point, RingRange};
+use ring::{Point, RangeSet, RingRange};
 use shell::rng::{OsRng, Rng as _};
 use store::BatchNo;
 use tokio::sync::watch;
@@ -68,7 +68,8 @@ impl Walker<'_> {
         if command.len() > 2 || !command.args().skip(1).all(is_mode) {
             return Err(error_reply(SYNTAX_ERROR));
         }
-        let (kind, mut at) = (ChunkKind::Flush { all_databases }, Some(Point::MIN));
+        let kind = ChunkKind::Flush { all_databases, more: RangeSet::default() };
+        let mut at = Some(Point::MIN);
         while self.next_chunk(&mut at, CHUNK_RECORDS, &kind).await?.is_some() {}
         Ok(Reply::Ok)
     }
@@ -135,7 +136,7 @@ impl Walker<'_> {
         loop {
             let Some(from) = *at else { return Ok(None) };
             self.retry_rx.mark_unchanged();
-            let (outcome, range) = {
+            let (outcome, last) = {
                 let mut executor = self.thread.executor.borrow_mut();
                 let range = match owned_from(executor.range_table(), from) {
                     Some(range) => range,
@@ -146,16 +147,22 @@ impl Walker<'_> {
                         return Ok(None);
                     }
                 };
-                let chunk = Chunk { range, limit, kind: kind.clone() };
+                let mut chunk = Chunk { range, limit, kind: kind.clone() };
+                let mut last = range.last();
+                if let ChunkKind::Flush { more, .. } = &mut chunk.kind {
+                    let owned = executor.range_table().ranges.iter().map(|(range, _)| range);
+                    *more = owned.filter(|later| later.start() > last).collect();
+                    last = Point::MAX;
+                }
                 let outcome = executor.run_chunk(self.session, &chunk);
                 if executor.has_open_writes() {
                     self.thread.seal_soon();
                 }
-                (outcome, range)
+                (outcome, last)
             };
             match outcome {
                 Ok(done) => {
-                    *at = done.next.or_else(|| range.last().next());
+                    *at = done.next.or_else(|| last.next());
                     self.depends_on = self.depends_on.max(done.depends_on);
                     self.yield_to_others().await?;
                     return Ok(Some(done));

@@ -1,6 +1,7 @@
 //! Shell. Drives the target side of one handoff. The same task applies the records and decides
 //! whether to take over the ranges, so nothing can be applied after that decision.
 
+mod flushes;
 mod intake;
 mod receive;
 
@@ -17,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::listener::{event_of, send_replies, terms_of};
-use super::wire::{Received, ToSource};
+use super::wire::{Received, SourceStatus, ToSource};
 use super::{Context, IncomingConnection};
 use crate::encryption::TLS_REQUIRED;
 use crate::ownership::{DriverCommand, Message, Progress};
@@ -122,6 +123,9 @@ impl Driver {
         self.connection = Some(Connection::new(link, intake, is_plaintext, &self.terms.ranges));
         ensure!(terms_of(&hello) == self.terms, "the hello frame's terms differ from the record");
         self.reload().await?;
+        if self.state == TargetState::Receiving && hello.status == SourceStatus::Copying {
+            self.check_unflushed().await?;
+        }
         self.decide(event_of(hello.status), TargetEventData::default()).await
     }
 

@@ -2,6 +2,7 @@
 
 mod chaos;
 mod durability;
+mod flushing;
 mod moving;
 mod peers;
 mod writer;

@@ -10,7 +10,7 @@ use net::link::{LENGTH_BYTES, LinkError, MAX_SHORT_FRAME_BYTES, set_frame_len};
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
-use store::RecordKey;
+use store::{Flushes, RecordKey};
 
 /// The format version in every frame.
 pub(crate) const WIRE_VERSION: u8 = 1;
@@ -94,6 +94,8 @@ pub(crate) enum ToTarget {
     Heartbeat {
         total: Moved,
     },
+    /// Precedes the end frame if the ranges have flushes, which takes store format 13.
+    Flushes(Flushes),
     End(End),
     /// Asks the target to decide immediately.
     DecideNow,
@@ -128,6 +130,7 @@ const DECIDE_NOW: u8 = 6;
 const GIVEN: u8 = 7;
 const DROPPED: u8 = 8;
 const TOKEN: u8 = 9;
+const FLUSHES: u8 = 10;
 const NOT_YET: u8 = 65;
 const CONFIRM: u8 = 66;
 const YES: u8 = 67;
@@ -162,6 +165,10 @@ impl ToTarget {
                 out.put_u8(HEARTBEAT);
                 put_moved(out, total);
             }
+            Self::Flushes(flushes) => {
+                out.put_u8(FLUSHES);
+                out.put_slice(&flushes.encode());
+            }
             Self::End(end) => {
                 out.put_u8(END);
                 out.put_u32(end.attempt);
@@ -195,6 +202,9 @@ impl ToTarget {
             CHUNK => Self::Chunk(get_records(&mut content)?),
             WATERMARK => Self::Watermark(get_cursor(&mut content)?),
             HEARTBEAT => Self::Heartbeat { total: get_moved(&mut content)? },
+            FLUSHES => {
+                return Flushes::decode(&content).map(Self::Flushes).ok_or(WireError::Malformed);
+            }
             END => {
                 let (attempt, watermark) = (content.try_get_u32()?, content.try_get_u64()?);
                 let _legacy_time = content.try_get_u64()?;

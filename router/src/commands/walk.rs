@@ -1,5 +1,6 @@
 //! Pure. Commands that cover the whole ring: SCAN, KEYS, DBSIZE, FLUSHALL and RANDOMKEY. They run
-//! in chunks, in point order. Each chunk lies within one range of the table when it is sent.
+//! in chunks, in point order. Each chunk lies within one range of the table when it is sent, except
+//! that a flush covers all the ranges of a shard at once.
 //!
 //! Exactly one executed chunk covers each point, even if ranges change owner during the walk.
 
@@ -8,20 +9,23 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
-use ring::{Point, RingRange};
-use shard_api::router_protocol::{self, ALL_DATABASES, parse_chunk_reply};
+use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::{self, MAX_FLUSH_RANGES, parse_chunk_reply};
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 
 /// Maximum chunks in flight, for commands whose reply does not depend on the order of chunks.
 const MAX_CHUNKS_IN_FLIGHT: usize = 16;
-/// Number of completed chunks after which SCAN returns the keys it has found so far.
-const MAX_SCAN_CHUNKS: usize = 64;
+/// Number of chunks after which SCAN returns the keys it has found so far. Each range takes one,
+/// and a small database should fit on one page, as it does in Redis.
+const MAX_SCAN_CHUNKS: usize = 4_096;
+/// The same for chunks that a shard has ended early, because they had reached its limit of work.
+const MAX_PARTIAL_SCAN_CHUNKS: usize = 64;
 /// Keys listed per chunk of KEYS.
 const KEYS_CHUNK: usize = 1_000;
 /// Keys counted per chunk of DBSIZE.
 const COUNT_CHUNK: usize = 10_000;
-/// Keys removed per chunk of FLUSHALL.
+/// Keys removed per chunk of FLUSHALL, by a shard that cannot flush in one step.
 const FLUSH_CHUNK: usize = 1_000;
 
 /// A ring-wide command in progress.
@@ -31,9 +35,11 @@ pub(crate) struct Walk {
     /// A stack of the ranges that are neither done nor in flight.
     todo: Vec<RingRange>,
     /// The chunks in flight, by number.
-    chunks: BTreeMap<u32, RingRange>,
+    chunks: BTreeMap<u32, RangeSet>,
     next_chunk_number: u32,
     n_completed: usize,
+    /// The completed chunks that did not reach the end of their range.
+    n_partial: usize,
     keys: Vec<Value>,
     keys_bytes: usize,
     count: i64,
@@ -57,6 +63,7 @@ impl Walk {
             chunks: BTreeMap::new(),
             next_chunk_number: 0,
             n_completed: 0,
+            n_partial: 0,
             keys: Vec::new(),
             keys_bytes: 0,
             count: 0,
@@ -141,10 +148,23 @@ impl Walk {
         let todo = self.todo.pop()?;
         let chunk = RingRange::new(todo.start(), todo.last().min(range_last))?;
         self.todo.extend(chunk.last().next().and_then(|start| RingRange::new(start, todo.last())));
+        self.start_chunk(chunk.into())
+    }
+
+    /// Like [`Self::take_chunk`] for a flush, and takes all that is left of one shard's ranges.
+    pub(crate) fn take_flush(&mut self, owned: &RangeSet) -> Option<(u32, Bytes)> {
+        let todo: RangeSet = self.todo.iter().copied().collect();
+        let chunk: RangeSet = todo.intersection(owned).iter().take(MAX_FLUSH_RANGES).collect();
+        self.todo = todo.subtract(&chunk).iter().rev().collect();
+        self.start_chunk(chunk)
+    }
+
+    fn start_chunk(&mut self, chunk: RangeSet) -> Option<(u32, Bytes)> {
+        let frame = self.frame(chunk.iter().next()?, &chunk.iter().skip(1).collect());
         let number = self.next_chunk_number;
         self.next_chunk_number += 1;
         self.chunks.insert(number, chunk);
-        Some((number, self.frame(chunk)))
+        Some((number, frame))
     }
 
     /// Restarts a flush after the hash function changed, since keys may have moved into the part of
@@ -157,13 +177,12 @@ impl Walk {
 
     /// Requeues a chunk that was not executed.
     pub(crate) fn requeue(&mut self, number: u32) {
-        self.todo.extend(self.chunks.remove(&number));
+        self.todo.extend(self.chunks.remove(&number).unwrap_or_default().iter().rev());
     }
 
     /// Records a shard's reply to a chunk.
     pub(crate) fn on_reply(&mut self, number: u32, reply: &Bytes) {
         let Some(chunk) = self.chunks.remove(&number) else { return };
-        self.n_completed += 1;
         let value = match Value::parse(reply) {
             Ok(Value::Error(error)) => return self.fail(error),
             parsed => parsed.ok(),
@@ -171,6 +190,7 @@ impl Walk {
         let Some((next, found)) = value.and_then(parse_chunk_reply) else {
             return self.fail(UNEXPECTED_REPLY);
         };
+        self.n_completed += 1;
         match (&self.kind, found) {
             (WalkKind::Count | WalkKind::Flush { .. }, Value::Integer(n)) => self.count += n,
             (
@@ -189,11 +209,13 @@ impl Walk {
             let limit = format!("over the limit of {max_bytes} bytes");
             self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
         }
-        if next.is_some_and(|next| next <= chunk.start()) {
+        let Some(rest) = next.and_then(|next| RingRange::new(next, Point::MAX)) else { return };
+        let rest = chunk.intersection(&rest.into());
+        if rest == chunk {
             return self.fail(UNEXPECTED_REPLY);
         }
-        // Requeue the rest of the chunk, unless the next key lies beyond it.
-        self.todo.extend(next.and_then(|next| RingRange::new(next, chunk.last())));
+        self.n_partial += 1;
+        self.todo.extend(rest.iter().rev());
     }
 
     pub(crate) fn fail(&mut self, error: Bytes) {
@@ -205,7 +227,8 @@ impl Walk {
         if let WalkKind::Scan { .. } | WalkKind::RandomKey = self.kind {
             return self.n_completed as u128;
         }
-        let first = self.chunks.values().chain(&self.todo).map(RingRange::start).min();
+        let sent = self.chunks.values().flat_map(RangeSet::iter);
+        let first = sent.chain(self.todo.iter().copied()).map(|range| range.start()).min();
         first.map_or(u128::MAX, |point| point.0)
     }
 
@@ -216,9 +239,16 @@ impl Walk {
 
     pub(crate) fn finish(self) -> Value {
         if let Some(error) = self.error {
-            let has_removed = matches!(self.kind, WalkKind::Flush { .. }) && self.count > 0;
-            let note = format!(" ({} keys were already removed)", self.count);
-            return error_with_note(&error, if has_removed { &note } else { "" });
+            let note = match self.kind {
+                WalkKind::Flush { .. } if self.count > 0 => {
+                    format!(" ({} keys were already removed)", self.count)
+                }
+                WalkKind::Flush { .. } if self.n_completed > 0 => {
+                    " (a part of the ring was already flushed)".to_owned()
+                }
+                _ => String::new(),
+            };
+            return error_with_note(&error, &note);
         }
         match self.kind {
             WalkKind::Scan { .. } => {
@@ -233,7 +263,7 @@ impl Walk {
         }
     }
 
-    fn frame(&self, range: RingRange) -> Bytes {
+    fn frame(&self, range: RingRange, more: &RangeSet) -> Bytes {
         let (name, limit, options) = match &self.kind {
             WalkKind::Scan { count, options, .. } => {
                 ("RINGKV.SCAN", count.saturating_sub(self.keys.len()).max(1), &options[..])
@@ -241,9 +271,8 @@ impl Walk {
             WalkKind::Keys { options, .. } => ("RINGKV.SCAN", KEYS_CHUNK, &options[..]),
             WalkKind::RandomKey => ("RINGKV.SCAN", 1, &[][..]),
             WalkKind::Count => ("RINGKV.COUNT", COUNT_CHUNK, &[][..]),
-            WalkKind::Flush { all_databases: false } => ("RINGKV.FLUSH", FLUSH_CHUNK, &[][..]),
-            WalkKind::Flush { all_databases: true } => {
-                ("RINGKV.FLUSH", FLUSH_CHUNK, &[Bytes::from_static(ALL_DATABASES.as_bytes())][..])
+            WalkKind::Flush { all_databases } => {
+                return router_protocol::flush(range, FLUSH_CHUNK, *all_databases, more).into_raw();
             }
         };
         router_protocol::chunk(name, range, limit, options).into_raw()
@@ -261,7 +290,9 @@ impl Walk {
                 // advances.
                 let rest = self.todo.last();
                 let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
-                let enough = self.keys.len() >= *count || self.n_completed >= MAX_SCAN_CHUNKS;
+                let enough = self.keys.len() >= *count
+                    || self.n_completed >= MAX_SCAN_CHUNKS
+                    || self.n_partial >= MAX_PARTIAL_SCAN_CHUNKS;
                 moved && enough
             }
             WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => false,

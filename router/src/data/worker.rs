@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use renaming::Rename;
 use resp::Command;
 use resp::redis::{Sampler, ServerInfo, TopicKind};
-use ring::{Point, RingRange};
+use ring::{Point, RangeSet, RingRange};
 use shard_api::Users;
 use tokio::sync::Notify;
 
@@ -88,6 +88,18 @@ impl Worker {
             None => None,
         };
         Err(WaitReason::Unowned(expected))
+    }
+
+    /// The ranges that a shard claims, if all shards accept several ranges in one flush.
+    pub(crate) fn flushable_ranges(&self, index: ShardIndex) -> Option<RangeSet> {
+        let table = self.table.borrow();
+        let is_own =
+            |owner: &Owner| matches!(owner, Owner::Claimed { shard, .. } if *shard == index);
+        table
+            .document
+            .as_ref()?
+            .supports_store_format_13()
+            .then(|| table.owners.ranges_where(is_own))
     }
 
     /// Names a shard in an error, and says so if TLS keeps the router from reaching it.

@@ -1,7 +1,8 @@
 use resp::Command;
-use resp::commands::lookup;
+use resp::commands::{Id, lookup};
 use resp::redis::Glob;
-use ring::{Point, RingRange};
+use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::{MAX_FLUSH_RANGES, flush};
 
 use super::{Chunk, ChunkKind, ScanOptions};
 
@@ -25,7 +26,7 @@ fn parses_chunk_commands() {
         assert_eq!(parse(line), Ok(Chunk { range, limit, kind }), "{line}");
     };
     expect(&format!("RINGKV.COUNT {LOW} {HIGH} 7"), 7, ChunkKind::Count);
-    let flush = |all_databases| ChunkKind::Flush { all_databases };
+    let flush = |all_databases| ChunkKind::Flush { all_databases, more: RangeSet::default() };
     expect(&format!("RINGKV.FLUSH {LOW} {HIGH} 1"), 1, flush(false));
     expect(&format!("RINGKV.FLUSH {LOW} {HIGH} 1 ALL"), 1, flush(true));
     let all = ScanOptions::default();
@@ -43,4 +44,14 @@ fn parses_chunk_commands() {
     refuse(&format!("RINGKV.COUNT {LOW} {HIGH} x"), "integer");
     refuse(&format!("RINGKV.SCAN {LOW} {HIGH} 5 MATCH"), "syntax");
     refuse(&format!("RINGKV.SCAN {LOW} {HIGH} 5 WHAT x"), "syntax");
+}
+
+#[test]
+fn a_flush_takes_a_bounded_number_of_later_ranges() {
+    let range = |n: usize| RingRange::new(Point(2 * n as u128), Point(2 * n as u128)).unwrap();
+    let parse = |more: &RangeSet| Chunk::parse(Id::RingkvFlush, &flush(range(0), 1, true, more));
+    let more = (1..4).map(range).collect();
+    assert_eq!(parse(&more).unwrap().kind, ChunkKind::Flush { all_databases: true, more });
+    assert!(parse(&range(0).into()).is_err());
+    assert!(parse(&(1..=MAX_FLUSH_RANGES).map(range).collect()).is_err());
 }

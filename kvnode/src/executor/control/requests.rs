@@ -9,10 +9,10 @@ use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
 use commands::collection::PageExtent;
 use handoff::{HandoffId, Version};
-use ring::{PageRange, Point, RangeSet};
+use ring::{DatabaseSet, PageRange, Point, RangeSet};
 use shard_api::router_protocol::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
-use store::{BatchNo, RecordKey};
+use store::{BatchNo, Flushes, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::executor::range_table::Claims;
@@ -76,6 +76,8 @@ pub(crate) enum ControlRequest {
         /// Receives whether a rename has finished since the previous request.
         reported: oneshot::Sender<bool>,
     },
+    /// Concerns the flushes or indexes of databases.
+    Databases(DatabaseRequest),
     /// Runs one step of a snapshot's barrier.
     Barrier(BarrierRequest),
     /// Runs one step of the migration of keys to the slots of their hash tags.
@@ -84,6 +86,23 @@ pub(crate) enum ControlRequest {
         /// Receives the response, and the batch that must be durable before it is sent.
         done: oneshot::Sender<Result<(TagResponse, BatchNo), CommandError>>,
     },
+}
+
+/// A request about flushes or indexes, with the channel for its result.
+#[derive(Debug)]
+pub(crate) enum DatabaseRequest {
+    /// Adds the flushes of ranges that are being received.
+    AdoptFlushes { flushes: Flushes, written: oneshot::Sender<BatchNo> },
+    /// Forgets the flushes whose records have been deleted, unless a handoff still needs them.
+    RetireFlushes {
+        purged: Flushes,
+        /// Receives the other flushes, and a batch by which they are committed.
+        remaining: oneshot::Sender<(Flushes, BatchNo)>,
+    },
+    /// Points the garbage collector to the pages of flushed collections.
+    Nominate { pages: Vec<PageRange>, done: oneshot::Sender<()> },
+    /// Chooses the databases that should have an index, unless the store's format allows none.
+    PlanIndexes { wanted: oneshot::Sender<Option<DatabaseSet>> },
 }
 
 /// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.

@@ -38,7 +38,11 @@ impl Executor {
                 let done =
                     self.try_chunk(session, invocation.database, &Chunk::parse(id, command)?)?;
                 let batch = done.depends_on;
-                Ok(CommandOutcome::Reply(done.into_reply(id), batch))
+                Ok(if done.awaits_sync {
+                    CommandOutcome::ReplyWhenDurable(done.into_reply(id), batch)
+                } else {
+                    CommandOutcome::Reply(done.into_reply(id), batch)
+                })
             }
         }
     }

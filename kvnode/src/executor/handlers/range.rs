@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
-use resp::redis::DATABASES;
+use resp::redis::SCRIPT_DATABASE;
 use ring::{HashTags, Point, RingRange};
-use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE, RangeRefusal};
-use store::{BatchNo, RecordKey};
+use shard_api::router_protocol::RangeRefusal;
+use store::{BatchNo, RecordKey, Scope};
 
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
@@ -24,7 +24,7 @@ pub(crate) struct ChunkResult {
     pub(crate) next: Option<Point>,
     /// Whether `next` lies inside the served range. If so, the lower 64 bits of `next` are zero.
     pub(crate) is_partial: bool,
-    /// How many live keys were counted, found or removed.
+    /// How many live keys were counted, found or removed. A flush in one step counts none.
     pub(crate) n_keys: u64,
     /// How many records were examined, and their size in bytes.
     pub(super) examined: (usize, usize),
@@ -32,6 +32,8 @@ pub(crate) struct ChunkResult {
     pub(crate) keys: Vec<Bytes>,
     /// The newest batch that the reply depends on.
     pub(crate) depends_on: BatchNo,
+    /// Whether that batch must be durable before the reply, in any durability mode.
+    pub(super) awaits_sync: bool,
 }
 
 impl Executor {
@@ -56,12 +58,18 @@ impl Executor {
         let start = chunk.range.start();
         let served_range = check_unblocked(&self.range_table, session.blocked_ranges(), start)
             .map_err(NotRun::Refused)?;
-        if matches!(chunk.kind, ChunkKind::Flush { .. }) {
+        let scope = scope_of(chunk, database);
+        if let ChunkKind::Flush { more, .. } = &chunk.kind {
             // A migrating key could move to a part of the ring that has already been flushed.
             if let HashTags::Migrating(_) = self.range_table.hash_tags {
                 return Err(NotRun::Refused(RangeRefusal::Frozen(served_range)));
             }
             self.check_backlog()?;
+            // Hiding the other reserved databases would break renames and collections.
+            if self.range_table.supports_store_format_13 && database <= SCRIPT_DATABASE {
+                let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
+                return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
+            }
             check_captures(&self.captures, |ranges| {
                 ranges.intersection(&served_range.into()).iter().next()
             })?;
@@ -75,10 +83,7 @@ impl Executor {
             served_range.last().min(blocked_range.and_then(Point::previous).unwrap_or(Point::MAX));
         let range = RingRange::new(start, chunk.range.last().min(last)).unwrap_or(served_range);
         // A colocated database has no keys outside its slot.
-        let slot = match chunk.kind {
-            ChunkKind::Flush { all_databases: true } => None,
-            _ => self.range_table.key_hash(database).database_slot(),
-        };
+        let slot = self.range_table.slot_of(scope);
         let mut done = match range.intersection(&slot.unwrap_or(range)) {
             Some(range) => {
                 let now_ms = self.now_ms();
@@ -90,8 +95,17 @@ impl Executor {
             done.is_partial = true;
         } else if chunk.range.last() > last {
             done.next = last.next();
+        } else if let ChunkKind::Flush { more, .. } = &chunk.kind {
+            done.next = more.iter().next().map(|range| range.start());
         }
         Ok(done)
+    }
+}
+
+const fn scope_of(chunk: &Chunk, selected: u8) -> Scope {
+    match chunk.kind {
+        ChunkKind::Flush { all_databases: true, .. } => Scope::All,
+        _ => Scope::Database(selected),
     }
 }
 
@@ -103,24 +117,17 @@ pub(super) fn scan_chunk(
     chunk: &Chunk,
 ) -> Result<ChunkResult, CommandError> {
     let now_ms = transaction.now_ms();
-    let includes = |database: u8, key: &[u8]| match chunk.kind {
-        // Without its marker, the emptied cluster can be the target of another restore.
-        ChunkKind::Flush { all_databases: true } => {
-            database < DATABASES
-                || (database == MARKER_DATABASE && !key.starts_with(LINEAGE_PREFIX.as_bytes()))
-        }
-        _ => database == selected,
-    };
+    let scope = scope_of(chunk, selected);
     let mut done = ChunkResult::default();
     let mut removals = Vec::new();
-    let (mut n_seen, mut n_other_databases, mut last_upper_half) = (0, 0, None);
+    let (mut n_seen, mut n_skipped, mut last_upper_half) = (0, 0, None);
     let mut n_bytes = 0;
-    let mut scan = transaction.scan(range, None)?;
+    let mut scan = transaction.scan(scope, range, None)?;
     while let Some(entry) = scan.next() {
         let (key, header) = entry?;
         // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
         let upper_half = key.point().0 >> 64;
-        let is_chunk_full = n_seen - n_other_databases >= chunk.limit
+        let is_chunk_full = n_seen - n_skipped >= chunk.limit
             || n_seen >= MAX_CHUNK_RECORDS
             || n_bytes >= MAX_CHUNK_BYTES;
         if is_chunk_full && last_upper_half != Some(upper_half) {
@@ -133,18 +140,17 @@ pub(super) fn scan_chunk(
         // A collection's pages share their upper half, so a chunk could not end among them.
         if let Some((pages, _)) = key.as_page() {
             drop(scan);
-            scan = transaction.scan(range, Some(&RecordKey::page(pages, u64::MAX)))?;
-            n_other_databases += SEEK_RECORDS;
+            scan = transaction.scan(scope, range, Some(&RecordKey::page(pages, u64::MAX)))?;
+            n_skipped += SEEK_RECORDS;
             n_seen += SEEK_RECORDS - 1;
             continue;
         }
         // A damaged record counts as a key, so that it can be listed and flushed.
         let header = header.ok();
-        if header.is_some_and(|header| !header.is_live(now_ms)) {
-            continue;
-        }
-        if !key.database().is_some_and(|database| includes(database, key.key())) {
-            n_other_databases += 1;
+        if header.is_some_and(|header| !header.is_live(now_ms))
+            || !key.database().is_some_and(|database| scope.includes(database, key.key()))
+        {
+            n_skipped += 1;
             continue;
         }
         let kind = header.map(|header| header.kind).unwrap_or_default();

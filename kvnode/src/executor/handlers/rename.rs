@@ -12,8 +12,8 @@ use commands::{CommandError, Entry, Growth, Keyspace as _, Session};
 use renaming::{Content, CurrentRecord, Effect, Intents, Part, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
-use ring::{HashTags, KeyHash, PageRange};
-use store::{Record, RecordKey, StoreError};
+use ring::{HashTags, KeyHash, PageRange, RangeSet};
+use store::{Record, RecordKey, Scope, StoreError};
 
 use crate::executor::keys::Guards;
 use crate::executor::rename_index::INTENTS_DATABASE;
@@ -94,6 +94,23 @@ impl Executor {
             self.renames.set(&record_key, intents);
         }
         Ok(CommandOutcome::ReplyWhenDurable(reply.into_reply(), self.data.writer.last_batch()))
+    }
+
+    /// Aborts the renames to keys that are being flushed. Their routers may already hold the
+    /// values, which would reappear after the flush.
+    pub(super) fn abort_renames(&mut self, scope: Scope, ranges: &RangeSet) {
+        let mut changed = Vec::new();
+        for (key, before) in self.renames.iter().filter(|(key, _)| ranges.contains(key.point())) {
+            let mut intents = before.clone();
+            intents.abort(|rename| scope.includes(rename.database, &rename.target));
+            if intents != *before {
+                changed.push((key.clone(), intents));
+            }
+        }
+        for (key, intents) in changed {
+            store_intents(&mut self.transaction(0), &key, &intents);
+            self.renames.set(&key, intents);
+        }
     }
 
     /// Renames in one step if both keys are on this shard, and there is not too much to copy.

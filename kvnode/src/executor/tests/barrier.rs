@@ -40,7 +40,7 @@ fn every_kind_of_write_is_held_until_the_release() {
             ServerInfo::default
         )));
     }
-    let kind = commands::ChunkKind::Flush { all_databases: true };
+    let kind = commands::ChunkKind::Flush { all_databases: true, more: RangeSet::default() };
     let flush = Chunk { range: RingRange::FULL, limit: 10, kind };
     assert!(is_held(fixture.executor.run_chunk(&mut fixture.client, &flush).unwrap_err()));
     assert_eq!(fixture.executor.data.writer.last_batch(), batch);

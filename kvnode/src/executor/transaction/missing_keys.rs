@@ -1,9 +1,8 @@
 //! Shell. Lets WATCH detect that a missing key was created and then deleted again.
 //!
 //! A missing key has no version, so WATCH gets a token instead, which is valid until the key is
-//! created and then removed. Forgetting a token is always safe: at worst, a transaction is aborted
-//! needlessly. Tokens are therefore kept in memory only, and a restart, failover or handoff drops
-//! them.
+//! written. Forgetting a token is always safe: at worst, a transaction is aborted needlessly.
+//! Tokens are therefore kept in memory only, and a restart, failover or handoff drops them.
 
 use std::collections::HashMap;
 
@@ -45,8 +44,10 @@ impl MissingKeys {
         token
     }
 
-    /// Invalidates the token of a key that is being removed, and so has existed in the meantime.
-    pub(crate) fn removed(&mut self, point: Point) {
+    /// Invalidates the token of a key that is being written. Waiting for its removal would not do,
+    /// because a flush does not visit the keys.
+    #[inline]
+    pub(crate) fn written(&mut self, point: Point) {
         if !self.recent.is_empty() && !planted::is(Bug::WatchMissesRecreation) {
             self.recent.remove(&point);
         }

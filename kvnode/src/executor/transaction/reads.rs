@@ -4,8 +4,8 @@ use bytes::Bytes;
 use commands::{Entry, Keyspace as _};
 use ring::RingRange;
 use store::{
-    BatchNo, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, StoreError, Writer, Written,
-    key_range, next_overlaid,
+    BatchNo, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError, Writer,
+    Written, key_range, next_overlaid,
 };
 
 use super::{OnCold, Transaction};
@@ -82,6 +82,7 @@ impl Transaction<'_> {
     /// scan waits for the disk, so the transaction is not abandoned afterwards.
     pub(in crate::executor) fn scan<'scan>(
         &'scan mut self,
+        scope: Scope,
         range: RingRange,
         after: Option<&RecordKey>,
     ) -> Result<impl Iterator<Item = Scanned> + use<'scan>, StoreError> {
@@ -93,7 +94,7 @@ impl Transaction<'_> {
         let staged = staged.map(|(staged, bounds)| staged.writes.range(bounds));
         let mut staged = staged.unwrap_or_default().peekable();
         let (mut applied, depends_on) =
-            (self.data.writer.scan_from(range, after), &mut self.depends_on);
+            (self.data.writer.scan_scope(scope, range, after), &mut self.depends_on);
         let applied = std::iter::from_fn(move || {
             let entry = applied.next();
             *depends_on = applied.depends_on().max(*depends_on);

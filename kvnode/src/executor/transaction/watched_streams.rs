@@ -40,7 +40,7 @@ impl WatchedStreams {
         }
     }
 
-    /// Must be called before another shard may change any of the streams.
+    /// Must be called at a flush, and before another shard may change any of the streams.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }

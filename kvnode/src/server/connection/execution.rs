@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use resp::commands::Id;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::exec;
@@ -168,7 +169,11 @@ impl Connection {
             CommandOutcome::RunInChunks(id) => {
                 let thread = Rc::clone(&self.thread);
                 let (reply, batch) = walk(&thread, &mut self.session, id, &command).await;
-                self.push_reply(reply, batch);
+                if matches!(id, Id::FlushAll | Id::FlushDb) && reply == Reply::Ok {
+                    self.push_reply_when_durable(reply, batch);
+                } else {
+                    self.push_reply(reply, batch);
+                }
             }
             CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
             CommandOutcome::OpenFeed(id) => self.feed = Some(id),

@@ -182,7 +182,7 @@ impl Driver {
                 }
                 chunk = next_chunk(session.stream.as_mut(), throttle),
                     if is_scanning && session.window.has_room_for_scan() => {
-                    self.send_chunk(session, chunk)?;
+                    self.send_chunk(session, chunk).await?;
                 }
                 () = next_captured(queue.as_deref(), &mut durable), if can_send_captured => {}
                 _ = ticks.tick() => {
@@ -319,7 +319,7 @@ impl Driver {
         true
     }
 
-    fn send_chunk(
+    async fn send_chunk(
         &mut self,
         session: &mut Session,
         chunk: Option<anyhow::Result<Chunk>>,
@@ -339,7 +339,7 @@ impl Driver {
         }
         session.send_watermark();
         if chunk.is_last && self.state == SourceState::Frozen {
-            self.send_end(session);
+            self.send_end(session).await?;
         }
         Ok(())
     }
@@ -369,8 +369,7 @@ impl Driver {
             let queue = capture.queue();
             while self.send_drained(session, &queue, BatchNo::MAX) {}
         }
-        self.send_end(session);
-        Ok(())
+        self.send_end(session).await
     }
 
     /// Persists the freeze. Writes continue meanwhile and are streamed immediately, to minimize
@@ -393,13 +392,20 @@ impl Driver {
         }
     }
 
-    fn send_end(&mut self, session: &mut Session) {
+    /// Ends the stream, once everything that preceded the freeze is durable.
+    async fn send_end(&mut self, session: &mut Session) -> anyhow::Result<()> {
+        let store = self.context.store.clone();
+        let flushes = store_work::run(move || store.flushes()).await?.restrict(&self.terms.ranges);
         let watermark = self.context.clock.last_version();
         self.n_end_frames += 1;
         let point = self.terms.ranges.last_point();
         session.send(&ToTarget::Watermark(Cursor { point, watermark }));
+        if !flushes.is_empty() {
+            session.send(&ToTarget::Flushes(flushes));
+        }
         let (attempt, version_clock) = (self.n_end_frames, watermark);
         session.send(&ToTarget::End(End { attempt, watermark, version_clock }));
+        Ok(())
     }
 
     async fn tick(&mut self, session: &mut Session) -> anyhow::Result<()> {

@@ -143,6 +143,11 @@ impl Driver {
                 }
                 return self.flush_if_due().await;
             }
+            ToTarget::Flushes(_) if !is_receiving => return Ok(()),
+            ToTarget::Flushes(flushes) => {
+                self.apply().await?;
+                return self.adopt_flushes(&flushes).await;
+            }
             ToTarget::End(end) => return self.handle_end(end).await,
             ToTarget::DecideNow => TargetEvent::DecideNow,
             ToTarget::Given => TargetEvent::Given,

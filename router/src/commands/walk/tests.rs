@@ -195,7 +195,7 @@ fn refused_chunks_do_not_end_a_scan() {
     let middle = Point(1 << 127);
     let (number, _) = walk.take_chunk(middle).expect("a chunk");
     walk.on_reply(number, &reply(None, Value::Array(Some(Vec::new()))));
-    for _ in 0..10 * MAX_SCAN_CHUNKS {
+    for _ in 0..=MAX_SCAN_CHUNKS {
         assert_eq!(walk.next_start(), middle.next(), "the refused chunk is retried");
         let (number, _) = walk.take_chunk(Point::MAX).expect("a chunk");
         walk.requeue(number);
@@ -203,4 +203,42 @@ fn refused_chunks_do_not_end_a_scan() {
     let (number, _) = walk.take_chunk(Point::MAX).expect("a chunk");
     walk.on_reply(number, &reply(None, Value::Array(Some(Vec::new()))));
     assert!(walk.is_done());
+}
+
+#[test]
+fn a_scan_goes_on_for_longer_through_empty_ranges_than_through_full_ones() {
+    for (is_partial, limit) in [(false, MAX_SCAN_CHUNKS), (true, MAX_PARTIAL_SCAN_CHUNKS)] {
+        let mut walk = Walk::scan(&Command::new(&["SCAN", "0"])).expect("a scan");
+        for n in 1..=limit as u128 {
+            assert!(!walk.is_done());
+            let last = Point(n << 110);
+            let (number, _) = walk.take_chunk(last).expect("a chunk");
+            let next = is_partial.then_some(last);
+            walk.on_reply(number, &reply(next, Value::Array(Some(Vec::new()))));
+        }
+        assert!(walk.is_done());
+    }
+}
+
+#[test]
+fn a_flush_takes_one_chunk_for_each_shard_and_covers_no_range_twice() {
+    let range = |n: u128| RingRange::new(Point(10 * n), Point(10 * n + 5)).expect("a range");
+    let owned: RangeSet = (0..3).map(range).collect();
+    let mut walk = Walk::flush(false);
+    let (refused, _) = walk.take_flush(&owned).expect("a chunk");
+    let (other, _) = walk.take_flush(&owned.complement()).expect("a chunk");
+    assert_eq!(walk.next_start(), None);
+    walk.on_reply(other, &reply(None, Value::Integer(0)));
+    walk.requeue(refused);
+
+    // The other shard has taken over the whole ring.
+    let (number, frame) = walk.take_flush(&RangeSet::full()).expect("a chunk");
+    let more = [10, 15, 20, 25].map(|point| Point(point).to_string());
+    assert_eq!(args(&frame), (range(0), FLUSH_CHUNK, more.to_vec()));
+    walk.on_reply(number, &reply(Some(Point(20)), Value::Integer(0)));
+    let (number, frame) = walk.take_flush(&RangeSet::full()).expect("a chunk");
+    assert_eq!(args(&frame), (range(2), FLUSH_CHUNK, Vec::new()));
+    walk.on_reply(number, &Bytes::from_static(b"-ERR failed\r\n"));
+    let Value::Error(error) = finish(walk) else { panic!("not an error") };
+    assert!(error.ends_with(b"(a part of the ring was already flushed)"), "{error:?}");
 }

@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use ring::RingRange;
+
 use super::DispatchContext;
 use crate::commands::merge::Gather;
+use crate::commands::walk::Walk;
 use crate::data::client::{ClientState, PipelineSlot, Work, tag_with_database};
 use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::{ResolvedOwner, Worker};
+use crate::routing::table::ShardIndex;
 use crate::routing::wait_reason::WaitReason;
 
 impl ClientState {
@@ -68,10 +73,10 @@ impl ClientState {
             }
             Work::Walk(walk) => {
                 while let Some(start) = walk.next_start() {
-                    let ResolvedOwner { upstream, range, .. } = worker.owner(start, trust_table)?;
-                    let upstream = upstream.connection_for(for_reads);
-                    upstream.check_range(&range)?;
-                    if let Some((part, mut frame)) = walk.take_chunk(range.last()) {
+                    let owner = worker.owner(start, trust_table)?;
+                    let upstream = owner.upstream.connection_for(for_reads);
+                    let chunk = take_chunk(walk, worker, owner.shard, owner.range, &upstream)?;
+                    if let Some((part, mut frame)) = chunk {
                         tag_with_database(&mut frame, *database);
                         upstream.send(&frame, to(part), walk.writes(), now);
                         self.in_flight.add();
@@ -81,6 +86,24 @@ impl ClientState {
             }
         }
     }
+}
+
+/// Takes the walk's next chunk, which starts in `range` and is for `shard`.
+fn take_chunk(
+    walk: &mut Walk,
+    worker: &Worker,
+    shard: ShardIndex,
+    range: RingRange,
+    upstream: &Upstream,
+) -> Result<Option<(u32, Bytes)>, WaitReason> {
+    if walk.writes()
+        && let Some(owned) = worker.flushable_ranges(shard)
+    {
+        owned.iter().try_for_each(|range| upstream.check_range(&range))?;
+        return Ok(walk.take_flush(&owned));
+    }
+    upstream.check_range(&range)?;
+    Ok(walk.take_chunk(range.last()))
 }
 
 type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;

@@ -1,0 +1,106 @@
+//! Shell. The data thread's part in deleting flushed records, and in choosing the databases that
+//! get an index.
+
+use resp::redis::DATABASES;
+use ring::{DatabaseSet, PageRange};
+use shard_api::router_protocol::Stored;
+use store::Flushes;
+
+use super::requests::DatabaseRequest;
+use crate::executor::check::check_point;
+use crate::executor::keys::check_captures;
+use crate::executor::{Admission, Executor};
+
+/// With fewer keys in all databases, a scan is so cheap that no index is built.
+const MIN_KEYS_FOR_INDEX: u64 = 1_024;
+/// A database gets an index once the shard has this many times as many keys.
+const BUILD_RATIO: u64 = 32;
+/// It keeps the index down to this ratio. The gap keeps estimates from causing repeated builds.
+const KEEP_RATIO: u64 = 8;
+
+impl Executor {
+    pub(super) fn control_databases(&mut self, request: DatabaseRequest) {
+        match request {
+            DatabaseRequest::AdoptFlushes { flushes, written } => {
+                let _ = written.send(self.data.writer.add_flushes(&flushes));
+            }
+            DatabaseRequest::RetireFlushes { purged, remaining } => {
+                self.retire_flushes(&purged);
+                let writer = &self.data.writer;
+                let _ = remaining.send((writer.flushes().clone(), writer.last_batch()));
+            }
+            DatabaseRequest::Nominate { pages, done } => {
+                pages.into_iter().for_each(|range| self.nominate_flushed(range));
+                let _ = done.send(());
+            }
+            DatabaseRequest::PlanIndexes { wanted } => {
+                let current = self.data.writer.store().indexed_databases();
+                // A colocated database is contiguous already.
+                let small = small_databases(&self.data.stats.stored, current);
+                let small = small - self.range_table.colocated;
+                let _ = wanted.send(self.range_table.supports_store_format_13.then_some(small));
+            }
+        }
+    }
+
+    /// Forgets flushes whose records have been deleted, except in ranges that are being handed off.
+    /// The target may have received those records, and learns of the flushes only at the end.
+    fn retire_flushes(&mut self, purged: &Flushes) {
+        // After a restart, the handoffs are unknown until the first range table is published.
+        if purged.is_empty() || self.range_table.admission != Admission::Admitted {
+            return;
+        }
+        let frozen = self.range_table.ranges.ranges_where(|claim| claim.frozen);
+        let moving = self.captures.iter().fold(frozen, |all, capture| all.union(&capture.ranges));
+        self.data.writer.remove_flushes(&purged.restrict(&moving.complement()));
+    }
+
+    /// This is only a hint: the collector's full pass also finds the pages.
+    fn nominate_flushed(&mut self, pages: PageRange) {
+        let point = pages.points().start();
+        if check_point(&self.range_table, point).is_ok()
+            && check_captures(&self.captures, |ranges| ranges.range_of(point)).is_ok()
+            && self.check_backlog().is_ok()
+        {
+            commands::collection::nominate(&mut self.transaction(0), pages);
+        }
+    }
+}
+
+/// The databases whose keys are so sparse that an index is worth a second write for each change.
+fn small_databases(stored: &Stored, indexed: DatabaseSet) -> DatabaseSet {
+    let total: u64 = stored.databases.values().map(|(n_keys, _)| n_keys).sum();
+    let is_small = |database: &u8| {
+        let n_keys = stored.databases.get(database).map_or(0, |(n_keys, _)| *n_keys);
+        if indexed.contains(*database) {
+            n_keys <= total / KEEP_RATIO
+        } else {
+            total >= MIN_KEYS_FOR_INDEX && n_keys <= total / BUILD_RATIO
+        }
+    };
+    (0..DATABASES).filter(is_small).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_has_an_index_while_its_share_of_the_keys_is_small() {
+        for (own, others, is_built, is_kept) in [
+            (0, 0, false, true),
+            (1, MIN_KEYS_FOR_INDEX - 2, false, true),
+            (1, MIN_KEYS_FOR_INDEX - 1, true, true),
+            (100, 100 * (BUILD_RATIO - 1), true, true),
+            (101, 100 * (BUILD_RATIO - 1), false, true),
+            (1_000, 1_000 * (KEEP_RATIO - 1), false, true),
+            (1_001, 1_000 * (KEEP_RATIO - 1), false, false),
+            (1, 0, false, false),
+        ] {
+            let stored = Stored { databases: [(0, (own, 0)), (9, (others, 0))].into(), bytes: 0 };
+            let found = [DatabaseSet::EMPTY, DatabaseSet::from_iter([0])]
+                .map(|indexed| small_databases(&stored, indexed).contains(0));
+            assert_eq!(found, [is_built, is_kept], "{own} beside {others}");
+        }
+    }
+}

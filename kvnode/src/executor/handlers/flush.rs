@@ -1,0 +1,33 @@
+//! Shell. Flushes ranges in one step, by recording a version up to which their keys are gone.
+
+use commands::Session;
+use ring::RangeSet;
+use shard_api::router_protocol::RangeRefusal;
+use store::{BatchNo, Flushes, Scope};
+
+use crate::executor::check::check_point;
+use crate::executor::{Executor, NotRun};
+
+impl Executor {
+    /// Flushes all of `ranges`, or nothing if one is not served. Returns the batch of the flush.
+    pub(super) fn flush(
+        &mut self,
+        session: &Session,
+        scope: Scope,
+        ranges: &RangeSet,
+    ) -> Result<BatchNo, NotRun> {
+        let served = self.range_table.ranges.ranges_where(|claim| !claim.frozen);
+        if let Some(unserved) = ranges.subtract(&served).iter().next() {
+            check_point(&self.range_table, unserved.start()).map_err(NotRun::Refused)?;
+        }
+        if let Some(blocked) = ranges.intersection(session.blocked_ranges()).iter().next() {
+            return Err(NotRun::Refused(RangeRefusal::Frozen(blocked)));
+        }
+        let slot = self.range_table.slot_of(scope).map_or_else(RangeSet::full, RangeSet::from);
+        let ranges = ranges.intersection(&slot);
+        self.abort_renames(scope, &ranges);
+        self.data.watched_streams.clear();
+        let flush = Flushes::new(scope, &ranges, self.data.clock.next_version());
+        Ok(self.data.writer.add_flushes(&flush))
+    }
+}
