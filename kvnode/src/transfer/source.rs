@@ -17,7 +17,7 @@ use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::Peers;
 use shell::backoff::Backoff;
-use store::BatchNo;
+use store::{BatchNo, StoreError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -90,9 +90,8 @@ impl Driver {
         });
         while !self.should_exit() {
             let Err(error) = self.run_session().await else { continue };
-            let text = error.to_string();
-            if self.progress.lock().record_error(text.clone(), Instant::now()) {
-                tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
+            if self.progress.lock().record_error(status_text(&error), Instant::now()) {
+                tracing::warn!(%id, peer, %error, "handoff failed; retrying");
             }
             let mut delay = self.backoff.next_delay();
             if self.state == SourceState::Frozen && delay > MAX_FROZEN_BACKOFF {
@@ -236,6 +235,16 @@ impl Driver {
     }
 }
 
+/// Describes an error for the status, which is also visible to users who may not read keys.
+fn status_text(error: &anyhow::Error) -> String {
+    match error.downcast_ref() {
+        Some(StoreError::DamagedKey { cause, .. }) => {
+            format!("{cause}; the log of the source shard names the key and the remedy")
+        }
+        _ => error.to_string(),
+    }
+}
+
 /// Connects to the peer, giving up if its address changes. Connecting to a dead machine hangs until
 /// the timeout, and frozen ranges must not wait for that once the peer has a new leader.
 async fn connect_unless_moved(
@@ -261,6 +270,13 @@ mod tests {
     use std::task::{Poll, Waker};
 
     use super::*;
+
+    #[test]
+    fn the_status_does_not_name_a_damaged_key() {
+        let error = store::RecordKey::new(b"private").name_in(StoreError::Corrupt("bad".into()));
+        let text = status_text(&error.into());
+        assert!(text.contains("damaged: bad") && !text.contains("private"), "{text}");
+    }
 
     #[tokio::test]
     async fn connect_aborts_when_the_target_address_changes() {
