@@ -14,6 +14,7 @@ mod changes;
 mod cursor;
 mod edit;
 mod garbage;
+mod leaves;
 mod node;
 mod search;
 

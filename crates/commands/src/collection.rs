@@ -209,11 +209,31 @@ impl Collection {
     ) -> Result<Vec<T>, CommandError> {
         let n_entries = ranks.end.min(self.len()).saturating_sub(ranks.start);
         let mut all = Vec::with_capacity(ctx.work.reserve(n_entries)?);
-        self.visit(ctx, ranks, direction, |key, value| {
+        let visited = self.visit(ctx, ranks.clone(), direction, |key, value| {
             all.push(convert(key, value)?);
             Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(all)
+        });
+        if visited.is_err() && ctx.keyspace.is_listing_reads() {
+            self.list_reads(ctx.keyspace, ranks)?;
+        }
+        visited.map(|()| all)
+    }
+
+    /// Announces the pages that hold `ranks`. Otherwise each rehearsal would find only one more.
+    #[cold]
+    fn list_reads(
+        &self,
+        keyspace: &mut dyn Keyspace,
+        ranks: Range<u64>,
+    ) -> Result<(), CommandError> {
+        let mut pages = self.pages(keyspace);
+        for number in self.head.tree.leaves(&mut pages, ranks)? {
+            if !pages.keyspace.is_listing_reads() {
+                break;
+            }
+            pages.keyspace.list_read(RecordKey::page(pages.range, number));
+        }
+        Ok(())
     }
 
     /// Sets the value of a key, and returns the previous one. Even if the two are equal, saving

@@ -78,6 +78,13 @@ pub trait Keyspace {
     /// Records that the collection at `key` frees its own pages. Otherwise, replacing or removing
     /// its head [nominates](collection::nominate) them.
     fn forget_pages(&mut self, key: &RecordKey);
+    /// Whether the command has stopped at a record that is not in memory, and should pass the
+    /// others that it will need to [`Self::list_read`].
+    fn is_listing_reads(&self) -> bool {
+        false
+    }
+    /// Has a record read from disk before the command runs again.
+    fn list_read(&mut self, _key: RecordKey) {}
     /// Fails if the command has run for too long. Reading records does this too.
     fn check_time(&mut self) -> Result<(), CommandError>;
     /// Returns a number other than 0 that no collection on this shard's ranges has used before.

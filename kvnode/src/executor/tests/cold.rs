@@ -29,7 +29,13 @@ impl Fixture {
                 CommandOutcome::Hold(Hold::Read) => assert!(!self.executor.has_open_writes()),
                 outcome => return show(&reply_of(outcome).0),
             }
-            let read = cold_reads.first().expect("the rehearsal has found what the command needs");
+            // The pages of a range are listed whether or not they are in memory.
+            let is_cold =
+                |it: &&RecordRead| self.store.header(&it.key, ReadMode::NonBlocking).is_err();
+            let read = cold_reads
+                .iter()
+                .find(is_cold)
+                .expect("the rehearsal has found what the command needs");
             match read.extent {
                 Extent::Header => assert!(self.store.header(&read.key, ReadMode::Prefetch).is_ok()),
                 Extent::Whole => assert!(self.store.read(&read.key, ReadMode::Prefetch).is_ok()),
@@ -83,4 +89,20 @@ fn a_command_that_has_done_much_waits_instead_of_starting_again() {
         let outcome = shard.run(&format!("EXISTS{} cold", " warm".repeat(n_warm)));
         assert_eq!(matches!(outcome, CommandOutcome::Hold(Hold::Read)), is_held);
     }
+}
+
+#[test]
+fn a_range_of_a_collection_takes_one_rehearsal_for_each_level() {
+    let mut shard = Fixture::new();
+    // Each element fills a leaf, so there is one level between the head and the leaves.
+    shard.call(&format!("RPUSH q{}", format!(" {:01000}", 0).repeat(600)));
+    shard.evict();
+    let line = "LRANGE q 100 499";
+    let n_reads = [(); 4].map(|()| {
+        let reads = shard.executor.rehearse(0, &command(line)).cold_reads;
+        reads.iter().for_each(|read| drop(shard.store.read(&read.key, ReadMode::Prefetch)));
+        reads.len()
+    });
+    assert!(matches!(n_reads, [1, 2..10, 400, 0]), "{n_reads:?}");
+    assert!(matches!(shard.run(line), CommandOutcome::Reply(..)));
 }

@@ -7,8 +7,9 @@ use planted::Bug;
 use ring::{DatabaseSet, PageRange};
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
 
-use super::Transaction;
 use super::paged_keys::pages_of;
+use super::reads::{Extent, MAX_COLD_READS, RecordRead};
+use super::{OnCold, Transaction};
 
 impl Keyspace for Transaction<'_> {
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
@@ -41,6 +42,14 @@ impl Keyspace for Transaction<'_> {
 
     fn forget_pages(&mut self, key: &RecordKey) {
         self.data.paged_keys.replace(key.point(), None);
+    }
+
+    fn is_listing_reads(&self) -> bool {
+        self.on_cold == OnCold::Fail && (1..MAX_COLD_READS).contains(&self.cold_reads.len())
+    }
+
+    fn list_read(&mut self, key: RecordKey) {
+        self.cold_reads.push(RecordRead { key, extent: Extent::Whole });
     }
 
     fn check_time(&mut self) -> Result<(), CommandError> {
