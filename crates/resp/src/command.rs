@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use crate::number::parse_integer;
+use crate::reply::read_element;
 use crate::{CommandDecoder, Decoded, Limits, encode};
 
 /// Commands up to this many arguments need no allocation; `SET k v PX 1 NX` has six.
@@ -55,6 +56,18 @@ impl Command {
             Ok(Some(Decoded::Command(command))) => Some(command),
             _ => None,
         }
+    }
+
+    /// Like [`Self::parse`], but shares the frame instead of copying it.
+    pub fn from_frame(frame: &Bytes) -> Option<Self> {
+        let mut position = read_element(frame, &mut 0).ok()??.size;
+        let mut spans = Spans::default();
+        while let rest @ [b'$', ..] = frame.get(position..)? {
+            let start = position + rest.iter().position(|byte| *byte == b'\n')? + 1;
+            position += read_element(rest, &mut 0).ok()??.size;
+            spans.push(Span::new(start, position - 2)?);
+        }
+        (position == frame.len()).then(|| Self { frame: frame.clone(), spans })
     }
 
     /// Builds the frame of a command that consists of `words` followed by the arguments in `frame`.

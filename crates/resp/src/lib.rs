@@ -21,6 +21,7 @@ mod number;
 mod read_ahead;
 pub mod redis;
 mod reply;
+mod rope;
 mod value;
 
 #[cfg(test)]
@@ -33,4 +34,5 @@ pub use error::{LimitExceeded, ProtocolError};
 pub use limits::{Limits, MAX_BULK_BYTES, MAX_PAYLOAD_OVERHEAD_BYTES};
 pub use read_ahead::ReadAhead;
 pub use reply::ReplyDecoder;
+pub use rope::{PIECE_BYTES, Rope};
 pub use value::Value;

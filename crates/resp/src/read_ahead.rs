@@ -42,16 +42,25 @@ impl ReadAhead {
 
     /// Moves the oldest chunk to the end of `buffer`. Returns false if the queue is empty.
     pub fn refill(&mut self, buffer: &mut BytesMut) -> bool {
+        self.refill_at_most(buffer, usize::MAX)
+    }
+
+    /// Like [`Self::refill`], but moves no more than `max_bytes`.
+    pub fn refill_at_most(&mut self, buffer: &mut BytesMut, max_bytes: usize) -> bool {
         if self.is_empty() {
             return false;
         }
-        let next = match self.full.pop_front() {
+        let mut next = match self.full.pop_front() {
             Some(chunk) => {
                 self.full_bytes -= chunk.len();
                 chunk
             }
             None => std::mem::take(&mut self.last),
         };
+        if next.len() > max_bytes {
+            self.full_bytes += next.len() - max_bytes;
+            self.full.push_front(next.split_off(max_bytes));
+        }
         buffer.extend_from_slice(&next);
         true
     }
@@ -70,7 +79,7 @@ mod tests {
         }
         assert_eq!(ahead.len(), sent.len());
         let mut buffer = BytesMut::from(&b"before"[..]);
-        while ahead.refill(&mut buffer) {
+        while ahead.refill_at_most(&mut buffer, 50_000) {
             assert_eq!(buffer.len() - b"before".len(), sent.len() - ahead.len());
         }
         assert!(ahead.is_empty());

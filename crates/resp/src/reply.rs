@@ -1,6 +1,6 @@
 //! Pure. The client-side decoder, which extracts complete replies from a byte stream.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::encode::{MAP, PAIR_MAP, PAIRS};
 use crate::error::ProtocolError;
@@ -25,6 +25,8 @@ pub struct ReplyDecoder {
     scanned: usize,
     /// The number of values still expected by each enclosing aggregate, outermost first.
     open: Vec<u64>,
+    /// Bytes of a string that [`Self::skip`] has yet to discard.
+    skipping: usize,
     failed: Option<ProtocolError>,
 }
 
@@ -39,7 +41,7 @@ pub(crate) struct Element {
 impl ReplyDecoder {
     /// Creates a decoder for a new connection.
     pub fn new(limits: Limits) -> Self {
-        Self { limits, position: 0, scanned: 0, open: Vec::new(), failed: None }
+        Self { limits, position: 0, scanned: 0, open: Vec::new(), skipping: 0, failed: None }
     }
 
     /// Removes the next reply from `buffer`. Returns `None` if more bytes are needed. After an
@@ -59,6 +61,55 @@ impl ReplyDecoder {
                 self.failed = Some(error);
                 Err(error)
             }
+        }
+    }
+
+    /// The size of the whole elements at the start of an incomplete reply, in bytes.
+    pub const fn parsed_bytes(&self) -> usize {
+        self.position
+    }
+
+    /// Removes the [parsed bytes](Self::parsed_bytes) from `buffer`. [`Self::decode`] then returns
+    /// only the rest of the reply, and applies the size limit only to that.
+    pub fn take_parsed(&mut self, buffer: &mut BytesMut) -> Bytes {
+        buffer.split_to(std::mem::take(&mut self.position)).freeze()
+    }
+
+    /// How long `buffer` must become to hold the incomplete element at its end. For a line, whose
+    /// length is not declared, this is a guess. The peer controls the value.
+    pub fn needed_bytes(&self, buffer: &[u8]) -> usize {
+        let declared = string_size(buffer.get(self.position..).unwrap_or_default());
+        declared.map_or(buffer.len() + self.scanned, |size| self.position.saturating_add(size))
+    }
+
+    /// Discards what has arrived of the current reply. Returns true once all of it is gone; until
+    /// then, [`Self::decode`] must not be called.
+    pub fn skip(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
+        loop {
+            if self.skipping > 0 {
+                let n_bytes = self.skipping.min(buffer.len());
+                buffer.advance(n_bytes);
+                self.skipping -= n_bytes;
+                if self.skipping > 0 {
+                    return Ok(false);
+                }
+                if self.end_value() {
+                    return Ok(true);
+                }
+            }
+            if self.decode(buffer)?.is_some() {
+                return Ok(true);
+            }
+            buffer.advance(std::mem::take(&mut self.position));
+            let Some(size) = string_size(buffer) else {
+                if self.scanned == buffer.len() {
+                    // Only the type of a line is needed to find its end.
+                    buffer.truncate(1);
+                    self.scanned = 0;
+                }
+                return Ok(false);
+            };
+            self.skipping = size;
         }
     }
 
@@ -135,6 +186,13 @@ pub(crate) fn read_element(
         }
         _ => Err(ProtocolError::InvalidReply("unknown type of")),
     }
+}
+
+/// The size of the element at the start of `bytes`, if it is a string whose header is complete.
+fn string_size(bytes: &[u8]) -> Option<usize> {
+    let [b'$' | b'=', rest @ ..] = bytes else { return None };
+    let (length, header_size) = read_length(rest, false).ok()??;
+    usize::try_from(length?).ok()?.checked_add(header_size + 2)
 }
 
 /// Returns the length of the line at the start of `bytes`, including its CRLF.

@@ -7,7 +7,7 @@ use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::reply::{Element, TOO_DEEP, read_element};
 
-const NOT_ONE: ProtocolError = ProtocolError::InvalidReply("not exactly one");
+pub(crate) const NOT_ONE: ProtocolError = ProtocolError::InvalidReply("not exactly one");
 
 /// A parsed reply. Its byte strings are slices of the frame it was parsed from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,19 +47,24 @@ pub enum Value {
 impl Value {
     /// Parses exactly one reply. Nesting is limited to the default [`Limits::max_reply_depth`].
     pub fn parse(frame: &Bytes) -> Result<Self, ProtocolError> {
-        let mut rest = frame.clone();
-        let value = parse_value(&mut rest, Limits::default().max_reply_depth)?;
-        if rest.is_empty() { Ok(value) } else { Err(NOT_ONE) }
+        Self::parse_pieces(frame.clone(), &[])
     }
 
-    /// Encodes one reply for `protocol`, like [`Self::parse`] and [`Self::encode`] but without
-    /// building a tree, which takes several times the memory of the reply.
-    pub fn transcode(frame: &Bytes, protocol: Protocol) -> Result<Bytes, ProtocolError> {
-        // Doubles and pairs can grow a little.
-        let mut out = BytesMut::with_capacity(frame.len() + frame.len() / 4);
-        let mut rest = &frame[..];
-        transcode_value(frame, &mut rest, Limits::default().max_reply_depth, &mut out, protocol)?;
-        if rest.is_empty() { Ok(out.freeze()) } else { Err(NOT_ONE) }
+    /// Parses a reply that continues in `more`. Each piece must consist of whole elements.
+    pub(crate) fn parse_pieces(mut rest: Bytes, mut more: &[Bytes]) -> Result<Self, ProtocolError> {
+        let value = parse_value(&mut rest, &mut more, Limits::default().max_reply_depth)?;
+        if rest.is_empty() && more.is_empty() { Ok(value) } else { Err(NOT_ONE) }
+    }
+
+    /// Estimates the bytes that parsing these elements would allocate.
+    pub fn tree_bytes(mut elements: &[u8]) -> usize {
+        let mut count = 0;
+        while let Ok(Some(element)) = read_element(elements, &mut 0) {
+            elements = elements.get(element.size..).unwrap_or_default();
+            count += 1;
+        }
+        // A vector may have twice the capacity that it needs.
+        2 * count * size_of::<Self>()
     }
 
     /// Whether a reply is well framed and contains only RESP2 types. Does not allocate.
@@ -130,14 +135,21 @@ impl Value {
     }
 }
 
-fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolError> {
+fn parse_value(
+    rest: &mut Bytes,
+    more: &mut &[Bytes],
+    depth_left: usize,
+) -> Result<Value, ProtocolError> {
+    if rest.is_empty() {
+        *rest = more.split_off_first().ok_or(NOT_ONE)?.clone();
+    }
     let kind = *rest.first().ok_or(NOT_ONE)?;
     let found = read_element(rest, &mut 0)?.ok_or(NOT_ONE)?;
     let Element { size, values } = found;
     let element = rest.split_to(size);
     let Some(count) = values else { return parse_scalar(kind, &element) };
     let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
-    let mut next = |_| parse_value(rest, depth_left);
+    let mut next = |_| parse_value(rest, more, depth_left);
     // Grow the vectors as values are parsed, because the count in the header is untrusted.
     if matches!(kind, MAP | PAIRS | PAIR_MAP) {
         let pairs = (0..count / 2).map(|n| Ok((next(n)?, next(n)?)));
@@ -155,43 +167,8 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
     })
 }
 
-/// `rest` is the part of `frame` that has not been read yet.
-fn transcode_value(
-    frame: &Bytes,
-    rest: &mut &[u8],
-    depth_left: usize,
-    out: &mut BytesMut,
-    protocol: Protocol,
-) -> Result<(), ProtocolError> {
-    let kind = *rest.first().ok_or(NOT_ONE)?;
-    let Element { size, values } = read_element(rest, &mut 0)?.ok_or(NOT_ONE)?;
-    let element = rest.split_off(..size).ok_or(NOT_ONE)?;
-    let Some(count) = values else {
-        match element {
-            [b'$', b'0'..=b'9', ..] => out.extend_from_slice(element),
-            [b',', text @ .., _, _] => encode::number(out, protocol, kind, text),
-            _ => parse_scalar(kind, &frame.slice_ref(element))?.encode(out, protocol),
-        }
-        return Ok(());
-    };
-    let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
-    let count = usize::try_from(count).map_err(|_| NOT_ONE)?;
-    let is_nested = if matches!(kind, MAP | PAIRS | PAIR_MAP) {
-        encode::pairs_header(out, protocol, kind, count / 2)
-    } else {
-        encode::aggregate_header(out, protocol, kind, count);
-        false
-    };
-    (0..count).try_for_each(|index| {
-        if is_nested && index.is_multiple_of(2) {
-            encode::array_header(out, 2);
-        }
-        transcode_value(frame, rest, depth_left, out, protocol)
-    })
-}
-
 /// Parses `element`, which must be exactly one complete scalar.
-fn parse_scalar(kind: u8, element: &Bytes) -> Result<Value, ProtocolError> {
+pub(crate) fn parse_scalar(kind: u8, element: &Bytes) -> Result<Value, ProtocolError> {
     let invalid = |kind| ProtocolError::InvalidScalar { kind };
     let line = || element.slice(1..element.len() - 2);
     match kind {

@@ -298,8 +298,8 @@ pub fn exec(transaction: &Transaction) -> Command {
 }
 
 /// Returns the key that the router used to choose the shard for this frame.
-pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
-    let command = Command::parse(frame)?;
+pub fn routing_key(frame: &Bytes) -> Option<Bytes> {
+    let command = Command::from_frame(frame)?;
     let command = parse_in(&command).map_or(command, |(_, command)| command);
     if !command.name_is("RINGKV.EXEC") {
         return first_key(&command);

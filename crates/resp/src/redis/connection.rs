@@ -169,6 +169,11 @@ impl Session {
         self.transaction.abort();
     }
 
+    /// The watched keys, and the commands that have been queued since MULTI.
+    pub const fn transaction(&self) -> &Transaction {
+        &self.transaction
+    }
+
     /// The size of the watched keys, queued commands and subscriptions, in bytes.
     pub const fn queued_bytes(&self) -> usize {
         self.transaction.n_bytes() + self.subscriptions.n_bytes()

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{Reply, glob};
 use crate::commands::{CommandSpec, Id};
-use crate::{Command, Protocol, encode};
+use crate::{Command, PIECE_BYTES, Protocol, Rope, Value, encode};
 
 /// Maximum length of a channel's name, in bytes.
 pub(super) const MAX_CHANNEL_BYTES: usize = 4_096;
@@ -102,18 +102,32 @@ pub struct Message {
 impl Message {
     /// Encodes the message for a subscriber of its channel, or of `pattern`.
     pub fn encode(&self, pattern: Option<&Bytes>, protocol: Protocol) -> Bytes {
-        let name: &[u8] = match pattern {
-            Some(_) => b"pmessage",
-            None if self.is_sharded => b"smessage",
-            None => b"message",
-        };
         let mut out = BytesMut::with_capacity(self.channel.len() + self.payload.len() + 64);
         encode::aggregate_header(&mut out, protocol, b'>', 3 + usize::from(pattern.is_some()));
-        encode::bulk(&mut out, name);
+        encode::bulk(&mut out, self.name(pattern));
         for part in pattern.into_iter().chain([&self.channel, &self.payload]) {
             encode::bulk(&mut out, part);
         }
         out.freeze()
+    }
+
+    /// Like [`Self::encode`], but shares a long payload instead of copying it.
+    pub fn to_rope(&self, pattern: Option<&Bytes>, protocol: Protocol) -> Rope {
+        if self.payload.len() <= PIECE_BYTES {
+            return self.encode(pattern, protocol).into();
+        }
+        let name = Bytes::from_static(self.name(pattern));
+        let parts = [&name].into_iter().chain(pattern).chain([&self.channel, &self.payload]);
+        let parts = parts.map(|part| Value::Bulk(Some(part.clone())));
+        Rope::encode(Value::Push(parts.collect()), protocol)
+    }
+
+    const fn name(&self, pattern: Option<&Bytes>) -> &'static [u8] {
+        match pattern {
+            Some(_) => b"pmessage",
+            None if self.is_sharded => b"smessage",
+            None => b"message",
+        }
     }
 }
 

@@ -16,6 +16,8 @@ pub const SCRIPT_DATABASE: u8 = 16;
 const STORED_TTL_SECONDS: &str = "2592000";
 /// Maximum total size of the cached scripts. The oldest are evicted first.
 const MAX_CACHED_BYTES: usize = 16 << 20;
+/// The memory that a cached script takes besides its text.
+const ENTRY_BYTES: usize = 192;
 /// Maximum size of a script that is shared with other processes. Longer ones cannot run anyway.
 const MAX_SHARED_BYTES: usize = 64 << 10;
 /// Maximum size of a transaction's script commands after EVALSHA is rewritten as EVAL. A small
@@ -43,15 +45,35 @@ struct CachedScript {
 }
 
 /// A bounded cache of script sources, keyed by their SHA-1.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct ScriptCache {
     texts: HashMap<Sha, CachedScript>,
     /// Insertion order, oldest first.
     order: VecDeque<Sha>,
     n_bytes: usize,
+    max_bytes: usize,
+}
+
+impl Default for ScriptCache {
+    fn default() -> Self {
+        Self::with_limit(MAX_CACHED_BYTES)
+    }
 }
 
 impl ScriptCache {
+    /// Creates a cache of at most `max_bytes`, and never of more than the default 16 MiB.
+    pub fn with_limit(max_bytes: usize) -> Self {
+        let max_bytes = max_bytes.min(MAX_CACHED_BYTES);
+        Self { texts: HashMap::new(), order: VecDeque::new(), n_bytes: 0, max_bytes }
+    }
+
+    /// The size of the cached script that [`Self::resolve`] would put into this command.
+    pub fn expansion_bytes(&self, command: &Command) -> usize {
+        let is_by_digest = command.name_is("EVALSHA") || command.name_is("EVALSHA_RO");
+        let sha = command.arg(1).filter(|_| is_by_digest).and_then(parse_sha);
+        sha.and_then(|sha| self.texts.get(&sha)).map_or(0, |known| known.text.len())
+    }
+
     /// Caches the script of an EVAL, or rewrites an EVALSHA as EVAL if its script is cached.
     ///
     /// Also returns the script if it should now be shared with other processes. That happens on its
@@ -137,14 +159,15 @@ impl ScriptCache {
     }
 
     fn insert_with_sha(&mut self, sha: Sha, text: &[u8]) {
-        if self.texts.contains_key(&sha) {
+        if self.texts.contains_key(&sha) || text.len() > self.max_bytes {
             return;
         }
-        self.n_bytes += text.len();
-        while self.n_bytes > MAX_CACHED_BYTES
+        self.n_bytes += text.len() + ENTRY_BYTES;
+        while self.n_bytes > self.max_bytes
             && let Some(oldest) = self.order.pop_front()
         {
-            self.n_bytes -= self.texts.remove(&oldest).map_or(0, |known| known.text.len());
+            self.n_bytes -=
+                self.texts.remove(&oldest).map_or(0, |known| known.text.len() + ENTRY_BYTES);
         }
         self.order.push_back(sha);
         self.texts
@@ -176,7 +199,7 @@ impl ScriptCache {
                 Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into())
             }
             (b"flush", 2 | 3) => {
-                *self = Self::default();
+                *self = Self::with_limit(self.max_bytes);
                 Ok(Reply::Ok)
             }
             (b"kill", 2) => Err("NOTBUSY No scripts in execution right now.".into()),

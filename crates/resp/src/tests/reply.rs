@@ -27,6 +27,24 @@ fn check(replies: &[&[u8]]) {
     let (decoded, error) = decode_all(Limits::default(), &replies.concat());
     assert_eq!(error, None);
     assert_eq!(decoded, replies);
+    for step in [1, 3, usize::MAX] {
+        check_skipping(replies, step);
+    }
+}
+
+/// Checks that skipping finds the end of each reply, and keeps no more than a header.
+fn check_skipping(replies: &[&[u8]], step: usize) {
+    let mut decoder = ReplyDecoder::new(Limits::default());
+    let mut buffer = BytesMut::new();
+    for reply in replies {
+        let mut chunks = reply.chunks(step).peekable();
+        while let Some(chunk) = chunks.next() {
+            buffer.extend_from_slice(chunk);
+            assert_eq!(decoder.skip(&mut buffer), Ok(chunks.peek().is_none()));
+            assert!(buffer.len() < 8, "{buffer:?}");
+        }
+        assert!(buffer.is_empty());
+    }
 }
 
 fn check_error(stream: &[u8], expected: &str) {

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::redis::Reply;
-use crate::{Limits, Protocol, ProtocolError, Value, encode};
+use crate::{Limits, PIECE_BYTES, Protocol, ProtocolError, ReplyDecoder, Rope, Value, encode};
 
 /// Also checks that transcoding agrees with parsing.
 fn parse(frame: &[u8]) -> Result<Value, ProtocolError> {
@@ -11,8 +11,9 @@ fn parse(frame: &[u8]) -> Result<Value, ProtocolError> {
     let parsed = Value::parse(&frame);
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let expected = parsed.clone().map(|value| written(|out| value.encode(out, protocol)));
-        let transcoded = Value::transcode(&frame, protocol);
-        assert_eq!(transcoded.map(|bytes| bytes.escape_ascii().to_string()), expected);
+        let text = |rope: Rope| rope.pieces().concat().escape_ascii().to_string();
+        assert_eq!(Rope::from(frame.clone()).transcode(protocol).map(text), expected);
+        assert_eq!(parsed.clone().map(|value| text(Rope::encode(value, protocol))), expected);
     }
     parsed
 }
@@ -139,5 +140,31 @@ fn encoders() {
         ),
     ] {
         assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_reply_in_pieces_is_converted_without_copying_its_long_strings() {
+    let pair = |len| (Value::Bulk(Some(vec![b'x'; len].into())), Value::Double("1.5".into()));
+    let lengths = [1, PIECE_BYTES - 20, 100, 3 * PIECE_BYTES, 2];
+    let value = Value::Pairs(lengths.map(pair).into());
+    let mut frame = BytesMut::new();
+    value.encode(&mut frame, Protocol::Resp3WithResp2Nulls);
+    let mut decoder = ReplyDecoder::new(Limits::default());
+    let mut buffer = BytesMut::new();
+    let pieces = frame.chunks(1_000).map(|chunk| {
+        buffer.extend_from_slice(chunk);
+        decoder.decode(&mut buffer).unwrap().unwrap_or_else(|| decoder.take_parsed(&mut buffer))
+    });
+    let rope = Rope::Pieces(pieces.filter(|piece| !piece.is_empty()).collect());
+    let longest = |rope: &Rope| rope.pieces().iter().max_by_key(|it| it.len()).unwrap().clone();
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        let mut expected = BytesMut::new();
+        value.encode(&mut expected, protocol);
+        let encoded = Rope::encode(rope.parse().unwrap(), protocol);
+        for converted in [encoded, rope.clone().transcode(protocol).unwrap()] {
+            assert_eq!(converted.pieces().concat(), expected);
+            assert!(longest(&rope).as_ptr_range().contains(&longest(&converted).as_ptr()));
+        }
     }
 }

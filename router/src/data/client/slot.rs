@@ -121,7 +121,7 @@ impl PipelineSlot {
     pub(crate) fn command(&self) -> Option<Command> {
         match &self.work {
             Work::One { frame, .. } => {
-                let command = Command::parse(frame)?;
+                let command = Command::from_frame(frame)?;
                 let command = parse_in(&command).map_or(command, |(_, command)| command);
                 let is_exec = command.name_is("RINGKV.EXEC");
                 Some(if is_exec { Command::new(&["EXEC"]) } else { command })
@@ -288,5 +288,6 @@ fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
     if !may_differ {
         return reply;
     }
-    Value::transcode(&reply, protocol).unwrap_or(reply)
+    let converted = resp::Rope::from(reply.clone()).transcode(protocol);
+    converted.map_or(reply, |rope| rope.pieces().concat().into())
 }
