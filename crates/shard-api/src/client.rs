@@ -230,12 +230,15 @@ impl ShardClient {
         body: Bytes,
     ) -> Result<Response<Bytes>, ClientError> {
         let url = url_of(format_args!("{address}/{path}"));
-        let mut http = self.http.clone();
-        if let Some(token) = &self.token {
-            http = http.with_authorization(token.primary().bearer());
-        }
-        let response = http.send(method, &url, body, self.timeout).await;
+        let response = self.authorized().send(method, &url, body, self.timeout).await;
         response.map_err(|cause| ClientError::Unreachable { address: address.to_owned(), cause })
+    }
+
+    /// Returns a client that presents the current token.
+    fn authorized(&self) -> HttpClient {
+        let http = self.http.clone();
+        let Some(token) = &self.token else { return http };
+        http.with_authorization(token.primary().bearer())
     }
 }
 

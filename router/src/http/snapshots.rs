@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
+use axum::response::Response;
 use barrier::{Cut, Step};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -17,7 +18,7 @@ use resp::commands::Role;
 use ring::RangeSet;
 use shard_api::{
     ClientError, ClusterSnapshot, Confirmation, HoldRequest, PageQuery, Problem, ShardClient,
-    ShardSnapshot, SnapshotId, SnapshotPage, SnapshotRequest,
+    ShardSnapshot, SnapshotId, SnapshotRequest,
 };
 use shell::clock::{Clock as _, SystemClock};
 use shell::rng::{OsRng, Rng as _};
@@ -162,18 +163,19 @@ async fn hold_and_release(
     Ok(Some(confirmation))
 }
 
+/// Passes a page on as it arrives, because it may be as large as two values.
 async fn page(
     State(api): State<Api>,
     path: Result<Path<(SnapshotId, String)>, PathRejection>,
     query: Result<Query<PageQuery>, QueryRejection>,
-) -> Result<SnapshotPage, Problem> {
+) -> Result<Response, Problem> {
     let Path((id, shard)) = path.map_err(|error| malformed(&error))?;
     let Query(query) = query.map_err(|error| malformed(&error))?;
     let table = known_table(&api)?;
     let address = table.admin_addresses.get(&shard).ok_or_else(|| {
         Problem::snapshot_gone(format_args!("the cluster has no shard named {shard:?}"))
     })?;
-    let page = api.0.shards.snapshot_page(address, id, &shard, query).await;
+    let page = api.0.shards.stream_snapshot_page(address, id, &shard, query).await;
     page.map_err(|error| problem_of(&shard, error))
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -92,6 +93,29 @@ impl HttpClient {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Response<Bytes>, HttpError> {
+        let exchange = async {
+            let (head, body) = self.request(method, url, body).await?.into_parts();
+            let body = Limited::new(body, self.max_response_bytes).collect().await;
+            let body = body.map_err(|error| unreachable(&*error))?.to_bytes();
+            Ok(Response::from_parts(head, body))
+        };
+        let result = tokio::time::timeout(timeout, exchange).await;
+        result.unwrap_or(Err(HttpError::Timeout(timeout)))
+    }
+
+    /// Sends a GET request, and returns the response as soon as its headers arrive. Neither the
+    /// timeout nor the size limit applies to its body.
+    pub async fn stream(&self, url: &str, timeout: Duration) -> Result<Response<Body>, HttpError> {
+        let response = tokio::time::timeout(timeout, self.request(Method::GET, url, Bytes::new()));
+        response.await.unwrap_or(Err(HttpError::Timeout(timeout)))
+    }
+
+    async fn request(
+        &self,
+        method: Method,
+        url: &str,
+        body: Bytes,
+    ) -> Result<Response<Body>, HttpError> {
         let mut request = Request::builder()
             .method(method)
             .uri(url)
@@ -101,16 +125,8 @@ impl HttpClient {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
-        let exchange = async {
-            let response =
-                self.pool(url)?.request(request).await.map_err(|error| unreachable(&error))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, self.max_response_bytes).collect().await;
-            let body = body.map_err(|error| unreachable(&*error))?.to_bytes();
-            Ok(Response::from_parts(head, body))
-        };
-        let result = tokio::time::timeout(timeout, exchange).await;
-        result.unwrap_or(Err(HttpError::Timeout(timeout)))
+        let response = self.pool(url)?.request(request).await;
+        Ok(response.map_err(|error| unreachable(&error))?.map(Body::new))
     }
 
     fn pool(&self, url: &str) -> Result<&Pool, HttpError> {

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
+use axum::body::{Body, to_bytes};
+use axum::http::{Method, Response};
 use bytes::Bytes;
+use net::http::url_of;
 use ring::RangeSet;
 
 use super::{ClientError, ShardClient, encode, protocol_error, refusal};
@@ -71,14 +73,9 @@ impl ShardClient {
         shard: &str,
         query: PageQuery,
     ) -> Result<SnapshotPage, ClientError> {
-        let http = self.http.clone().with_max_response_bytes(MAX_PAGE_BYTES);
-        let client = Self { http, timeout: self.timeout.max(PAGE_TIMEOUT), ..self.clone() };
-        let path = path(id, &format!("/pages/{shard}?{query}"));
-        let response = client.exchange(address, Method::GET, &path, Bytes::new()).await?;
-        let (head, fragment) = response.into_parts();
-        if !head.status.is_success() {
-            return Err(refusal(address, head.status, &fragment));
-        }
+        let response = self.stream_snapshot_page(address, id, shard, query).await?;
+        let (head, body) = response.into_parts();
+        let fragment = read_body(address, body).await?;
         let header = |name| head.headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let n_keys = header(KEYS_HEADER).and_then(|text| text.parse().ok());
         let next = header(NEXT_HEADER).map(str::parse).transpose().ok();
@@ -88,6 +85,33 @@ impl ShardClient {
         };
         Ok(SnapshotPage { fragment, n_keys, next, next_offset })
     }
+
+    /// Like [`Self::snapshot_page`], but returns the successful response with its body unread.
+    pub async fn stream_snapshot_page(
+        &self,
+        address: &str,
+        id: SnapshotId,
+        shard: &str,
+        query: PageQuery,
+    ) -> Result<Response<Body>, ClientError> {
+        let path = path(id, &format!("/pages/{shard}?{query}"));
+        let url = url_of(format_args!("{address}/{path}"));
+        let response = self.authorized().stream(&url, self.timeout.max(PAGE_TIMEOUT)).await;
+        let response = response
+            .map_err(|cause| ClientError::Unreachable { address: address.to_owned(), cause })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let body = read_body(address, response.into_body()).await?;
+        Err(refusal(address, status, &body))
+    }
+}
+
+async fn read_body(address: &str, body: Body) -> Result<Bytes, ClientError> {
+    let read = tokio::time::timeout(PAGE_TIMEOUT, to_bytes(body, MAX_PAGE_BYTES)).await;
+    let read = read.map_err(|error| protocol_error(address, &error))?;
+    read.map_err(|error| protocol_error(address, &error))
 }
 
 fn path(id: SnapshotId, rest: &str) -> String {
