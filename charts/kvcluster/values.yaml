@@ -116,7 +116,7 @@ router:
   # Maximum number of concurrent Redis clients per router. Defaults to 10000.
   maxClients: null
   # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
-  # the router's memory limit, between 64 MiB and 1 GiB.
+  # the router's memory limit, up to 1 GiB.
   maxClientsBytes: null
   service:
     type: ClusterIP

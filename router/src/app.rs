@@ -8,7 +8,6 @@ use anyhow::Context;
 use net::http::{address_of, url_of};
 use net::{Sharing, StdListener, listen};
 use shard_api::ShardClient;
-use shell::budget::Budget;
 use shell::clock::{Clock, SystemClock};
 use shell::drain::{self, Drain, DrainToken};
 use shell::open_files::{self, Purpose};
@@ -24,6 +23,7 @@ use crate::data::thread::Thread;
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::{Inspector, KubernetesSource};
+use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
@@ -120,14 +120,14 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     (config.resp_address, config.http_address) = (resp_address, http_address);
 
     let config = Arc::new(config);
-    let clients_memory = Budget::new(config.clients_bytes_max, config.unread_timeout);
+    let clients_memory = Budget::new(config.clients_bytes_max, config.slow_client_grace);
     let metrics = Arc::new(Metrics::new(config.threads, clients_memory)?);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (tables, published) = watch::channel(Arc::new(Table::default()));
     // Shutdown has two phases: `leave` only fails `/readyz`; `drain` stops accepting clients.
     let (leave, leaving) = drain::channel();
     let (drain, token) = drain::channel();
-    let (scripts, new_scripts) = SharedScripts::new();
+    let (scripts, new_scripts) = SharedScripts::new(config.script_bytes_max());
     let mut new_scripts = Some(new_scripts);
     let (mut data, mut senders) = (Vec::new(), Vec::new());
     for (number, listener) in listeners.into_iter().enumerate() {

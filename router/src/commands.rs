@@ -3,6 +3,7 @@
 
 pub(crate) mod blocked_clients;
 pub(crate) mod blocking;
+pub(crate) mod footprint;
 pub(crate) mod merge;
 pub(crate) mod route;
 pub(crate) mod scripts;

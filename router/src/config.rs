@@ -62,20 +62,17 @@ pub struct Config {
     pub ahead_bytes_max: usize,
     /// A client with a full read-ahead buffer is disconnected if it reads no reply for this long.
     pub unread_timeout: Duration,
-    /// Bytes of unsent replies above which a client is disconnected.
-    pub output_bytes_max: usize,
-    /// Limit on pending commands and unread replies over all clients, in bytes. When it is
-    /// exceeded, the largest client is disconnected, preferring those with unread replies.
+    /// The memory budget for all requests and replies, in bytes. Work waits while it is in use.
     pub clients_bytes_max: usize,
+    /// How far a client that holds memory may fall behind while other work waits for it, before it
+    /// is disconnected. The limits on waiting for memory are multiples of this.
+    pub slow_client_grace: Duration,
     /// Bytes of unsent commands per shard connection at which further commands have to wait.
     pub upstream_queue_bytes_max: usize,
     /// Maximum size of a value, in bytes, over both RESP and HTTP.
     pub value_bytes_max: usize,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
-    /// Maximum size of a shard's reply, in bytes. A larger reply closes a connection that clients
-    /// share, so this must exceed any limit that a shard can be configured with.
-    pub reply_bytes_max: usize,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
     pub keys_reply_bytes_max: usize,
     /// Timeout for connecting to a shard, and for its next reply.
@@ -108,12 +105,11 @@ impl Config {
             output_bytes_pause: 4 * MIB,
             ahead_bytes_max: 128 * MIB,
             unread_timeout: Duration::from_secs(30),
-            output_bytes_max: 256 * MIB,
             clients_bytes_max: 1024 * MIB,
+            slow_client_grace: Duration::from_secs(1),
             upstream_queue_bytes_max: 64 * MIB,
             value_bytes_max: 16 * MIB,
             instance: None,
-            reply_bytes_max: resp::MAX_BULK_BYTES + MIB,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),
             retry_timeout: Duration::from_secs(10),
@@ -123,9 +119,8 @@ impl Config {
         }
     }
 
-    /// Shrinks the buffers whose defaults do not fit into a memory limit of `n_bytes`, so that
-    /// clients are slowed down, or at worst disconnected, before the process is killed. Four
-    /// values of the maximum size always fit.
+    /// Sizes the budget and the queues for a memory limit of `n_bytes`. The budget gets at most
+    /// half, which leaves the rest to connections, the script cache and the allocator.
     #[must_use]
     pub fn fit_into(self, n_bytes: u64) -> Self {
         let limit = usize::try_from(n_bytes).unwrap_or(usize::MAX);
@@ -135,12 +130,27 @@ impl Config {
             pipeline_bytes_max: fit(self.pipeline_bytes_max, 512, MIB / 4),
             upstream_queue_bytes_max: fit(self.upstream_queue_bytes_max, 64, MIB),
             clients_bytes_max: fit(
-                self.clients_bytes_max,
+                self.clients_bytes_max.max(self.value_bytes_max.saturating_mul(8)),
                 2,
-                self.value_bytes_max.saturating_mul(4),
+                MIB,
             ),
             ..self
         }
+    }
+
+    /// The size of the largest command or transaction that fits into the budget beside its copy.
+    pub(crate) const fn request_bytes_max(&self) -> usize {
+        self.clients_bytes_max / 8 * 3
+    }
+
+    /// The size of the largest reply, which fits into the part of the budget that requests leave.
+    pub(crate) const fn reply_bytes_max(&self) -> usize {
+        self.clients_bytes_max / 2
+    }
+
+    /// The size of the script cache, in bytes.
+    pub(crate) const fn script_bytes_max(&self) -> usize {
+        self.clients_bytes_max / 16
     }
 }
 
@@ -156,7 +166,7 @@ mod tests {
             let config = config.fit_into(limit_mib << 20);
             [config.pipeline_bytes_max, config.upstream_queue_bytes_max, config.clients_bytes_max]
         };
-        assert_eq!(sizes(32), [MIB / 4, MIB, 64 * MIB]);
+        assert_eq!(sizes(32), [MIB / 4, MIB, 16 * MIB]);
         assert_eq!(sizes(256), [MIB / 2, 4 * MIB, 128 * MIB]);
         assert_eq!(sizes(65_536), [32 * MIB, 64 * MIB, 1_024 * MIB]);
     }

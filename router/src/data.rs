@@ -19,6 +19,7 @@ use self::client::SubmittedPipeline;
 use self::stall_clock::TICK_INTERVAL;
 use self::thread::Thread;
 use self::worker::Worker;
+use crate::memory::{Account, MAX_ALLOWANCE_BYTES, Usage};
 use crate::routing::table::Table;
 
 mod admission;
@@ -39,8 +40,8 @@ mod worker;
 
 /// Work from the HTTP server.
 pub(crate) enum Request {
-    /// A database, a command, and the channel for its reply.
-    Command(u8, Command, oneshot::Sender<Bytes>),
+    /// A database, a command, and the channel for its reply and the account that holds it.
+    Command(u8, Command, oneshot::Sender<(Bytes, Account)>),
     /// A pipeline. The permit counts it against the router's limit until it has ended.
     Pipeline { pipeline: Box<SubmittedPipeline>, deadline: Instant, permit: OwnedSemaphorePermit },
 }
@@ -140,8 +141,13 @@ async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker
             match request {
                 Request::Command(database, command, reply) => {
                     let bytes = client_task::submit(database, command, &worker).await;
+                    let mut account = worker.thread.metrics.clients_memory.account();
+                    let replies = bytes.as_ref().map_or(0, Bytes::len);
+                    if replies > MAX_ALLOWANCE_BYTES {
+                        account.set(Usage { replies, ..Usage::default() });
+                    }
                     // The HTTP client may have gone away, in which case nobody needs the reply.
-                    bytes.map(|bytes| reply.send(bytes));
+                    bytes.map(|bytes| reply.send((bytes, account)));
                 }
                 Request::Pipeline { pipeline, deadline, permit } => {
                     client_task::run_pipeline(pipeline, deadline, &worker).await;

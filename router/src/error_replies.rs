@@ -35,6 +35,42 @@ pub(crate) fn reply_lost(shard: &str) -> Bytes {
     ))
 }
 
+/// The error for a read during which its shard has failed twice. It is not TRYAGAIN, which some
+/// client libraries retry by themselves.
+pub(crate) fn may_have_crashed(shard: &str) -> Bytes {
+    error_reply(&format!(
+        "{OUTCOME_UNKNOWN}: connection to {shard} was lost twice during this read, so it was not \
+         sent again; if it reads much data, it may have crashed the shard: read less at a time"
+    ))
+}
+
+/// How to raise the limits that follow from the memory budget.
+pub(crate) const MORE_MEMORY: &str = "give the router more memory (--max-clients-bytes)";
+
+/// The error for a reply that can never fit into the budget.
+pub(crate) fn reply_too_large(limit: usize, writes: bool) -> Bytes {
+    let code = if writes {
+        format!("{OUTCOME_UNKNOWN}: the command ran, but its")
+    } else {
+        "ERR".to_owned()
+    };
+    error_reply(&format!(
+        "{code} reply is over the limit of {limit} bytes; read less, or {MORE_MEMORY}"
+    ))
+}
+
+/// The error for a reply that has waited too long for memory.
+pub(crate) fn no_memory_for_reply(writes: bool) -> Bytes {
+    let code = if writes {
+        format!("{OUTCOME_UNKNOWN}: the command ran, but")
+    } else {
+        "TRYAGAIN".to_owned()
+    };
+    error_reply(&format!(
+        "{code} the router had no memory for the reply; read less at a time, or {MORE_MEMORY}"
+    ))
+}
+
 /// The error for a write that may or may not have been applied.
 pub(crate) fn outcome_unknown(shard: &str) -> Bytes {
     error_reply(&format!(

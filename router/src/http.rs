@@ -23,11 +23,13 @@ use self::routes::Routes;
 use crate::accounts::Accounts;
 use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
+use crate::memory::Account;
 use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
 use crate::{Access, Config};
 
+mod body;
 pub(crate) mod conditions;
 mod console;
 mod forward;
@@ -71,6 +73,7 @@ struct Inner {
     access: Access,
     accounts: Accounts,
     value_bytes_max: usize,
+    request_bytes_max: usize,
     security: Security,
     memory: status::Memory,
 }
@@ -116,6 +119,7 @@ impl Api {
             accounts: Accounts::new(config),
             memory: status::Memory::new(config),
             value_bytes_max: config.value_bytes_max,
+            request_bytes_max: config.request_bytes_max(),
             security: Security {
                 internal: config.access.tls.clone(),
                 clients: Some(config.client_tls.clone()),
@@ -143,13 +147,13 @@ impl Api {
         })
     }
 
-    /// Executes a command on a data thread and returns its reply.
-    async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
-        self.execute_in(0, command).await
+    /// Executes a command whose reply is short.
+    async fn execute_in(&self, database: u8, command: Command) -> Result<Bytes, HttpError> {
+        self.execute(database, command).await.map(|(reply, _)| reply)
     }
 
-    /// Like [`Self::execute`], but in any database.
-    async fn execute_in(&self, database: u8, command: Command) -> Result<Bytes, HttpError> {
+    /// Executes a command on a data thread. Returns its reply, and the account that holds it.
+    async fn execute(&self, database: u8, command: Command) -> Result<(Bytes, Account), HttpError> {
         let (sender, reply) = oneshot::channel();
         self.submit(DataRequest::Command(database, command, sender))?;
         reply.await.map_err(|_| {
@@ -163,13 +167,12 @@ impl Api {
     }
 }
 
-/// The routes that need a login. Values are limited to `max_value_bytes`.
-fn guarded_routes(max_value_bytes: usize) -> Routes {
+/// The routes that need a login.
+fn guarded_routes() -> Routes {
     Routes::default()
         .route(Method::GET, "/kv/{*key}", Role::Read, kv::get)
         .route(Method::PUT, "/kv/{*key}", Role::Write, kv::put)
         .route(Method::DELETE, "/kv/{*key}", Role::Write, kv::delete)
-        .limit_bodies(max_value_bytes)
         // A pipeline reaches the reserved databases, and writes while a restore is in progress.
         .route(Method::POST, "/pipeline", Role::Admin, pipeline::post)
         .merge(status::routes().merge(overview::routes()).no_store())
@@ -179,7 +182,7 @@ fn guarded_routes(max_value_bytes: usize) -> Routes {
 
 /// The method, path and role of every route that needs a login, for tests.
 pub fn guarded_route_list() -> Vec<(Method, &'static str, Role)> {
-    guarded_routes(0).list
+    guarded_routes().list
 }
 
 /// Serves HTTP until the drain starts, then waits up to `drain_timeout` for requests in progress.
@@ -195,7 +198,7 @@ pub(crate) async fn serve(
         tokio::spawn(Arc::clone(inspector).run());
     }
     let security = api.0.security.clone();
-    let routes = guarded_routes(api.0.value_bytes_max)
+    let routes = guarded_routes()
         .router
         .route_layer(from_fn_with_state(api.clone(), login::check))
         .merge(console::routes())

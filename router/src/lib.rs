@@ -14,6 +14,7 @@ pub mod fuzzing;
 mod http;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+mod memory;
 mod metrics;
 mod routing;
 mod shard_connection;

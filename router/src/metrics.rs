@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
 use shard_api::router_protocol::RangeRefusal;
-use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 
 use self::errors::ErrorCounters;
@@ -26,6 +25,7 @@ use self::logins::FailedLogins;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
+use crate::memory::Budget;
 use crate::routing::table::Table;
 
 mod errors;

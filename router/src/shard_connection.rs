@@ -17,6 +17,8 @@ use crate::routing::table::ShardInfo;
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
+/// The room behind a long string in its buffer, for the short elements that usually follow.
+pub(crate) const SPARE_BYTES: usize = 1024;
 /// How long a shard may be unreachable without a warning, as it is during a planned restart.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
 
@@ -76,15 +78,36 @@ impl ShardConnection {
         }
     }
 
-    /// Reads available input. EOF is an error.
-    pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.input.reserve(READ_BYTES);
+    /// Reads available input. EOF is an error. A buffer that `is_sized` for a long string does not
+    /// grow.
+    pub(crate) fn poll_read(
+        &mut self,
+        is_sized: bool,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !is_sized {
+            reserve_read(&mut self.input, READ_BYTES);
+        }
         let read = std::pin::pin!(self.stream.read_buf(&mut self.input));
         match read.poll(cx) {
             Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             read => read.map_ok(|_| ()),
         }
     }
+}
+
+/// Makes room for a read of about `n_bytes`. While decoded frames keep the buffer alive, it is
+/// replaced only when most of it is used, or each short frame could hold a buffer of its own.
+pub(crate) fn reserve_read(buffer: &mut BytesMut, n_bytes: usize) {
+    if !buffer.try_reclaim(n_bytes) && buffer.capacity() - buffer.len() < n_bytes / 4 {
+        reallocate(buffer, buffer.len() + n_bytes);
+    }
+}
+
+/// Moves the contents of a buffer to a new one of exactly this capacity.
+pub(crate) fn reallocate(buffer: &mut BytesMut, capacity: usize) {
+    let old = std::mem::replace(buffer, BytesMut::with_capacity(capacity));
+    buffer.extend_from_slice(&old);
 }
 
 /// The kinds of failure that have been logged since the last successful connection. The text of an

@@ -2386,7 +2386,7 @@ spec:
                   maxClientsBytes:
                     description: |-
                       Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
-                      quantity). Defaults to half of the router's memory limit, between 64 MiB and 1 GiB.
+                      quantity). Defaults to half of the router's memory limit, up to 1 GiB.
                     format: int64
                     maximum: 1099511627776.0
                     minimum: 33554432.0

@@ -41,8 +41,8 @@ pub(crate) struct RouterArgs {
     /// Maximum number of connected Redis clients
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory limit for all client buffers; above it, the client that uses the most is disconnected
-    /// [default: half of the memory limit, between 64 MiB and 1 GiB]
+    /// Memory budget for requests and replies; work waits while it is in use [default: half of the
+    /// memory limit, up to 1 GiB]
     #[arg(long, value_name = "BYTES", value_parser = size::any::<usize>)]
     max_clients_bytes: Option<usize>,
     /// Maximum size of a value; shards enforce their own limit too

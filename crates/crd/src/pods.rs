@@ -51,7 +51,7 @@ pub struct RouterSettings {
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_clients: Option<i64>,
     /// Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
-    /// quantity). Defaults to half of the router's memory limit, between 64 MiB and 1 GiB.
+    /// quantity). Defaults to half of the router's memory limit, up to 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
     pub max_clients_bytes: Option<i64>,

@@ -99,6 +99,15 @@ impl CommandDecoder {
         }
     }
 
+    /// The memory for the positions of the arguments of the incomplete command, in bytes.
+    #[inline]
+    pub fn index_bytes(&self) -> usize {
+        match &self.frame.spans {
+            Spans::Inline { .. } => 0,
+            Spans::Heap(spans) => spans.capacity() * size_of::<Span>(),
+        }
+    }
+
     /// Replaces the limits, starting with the next command.
     pub fn set_limits(&mut self, limits: Limits) {
         let max_command_bytes = limits.max_command_bytes.min(u32::MAX as usize);

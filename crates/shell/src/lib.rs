@@ -5,7 +5,6 @@
 
 pub mod backoff;
 pub mod blocking;
-pub mod budget;
 pub mod busy;
 pub mod clock;
 pub mod drain;

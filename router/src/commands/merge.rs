@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use resp::commands::{CommandSpec, Keys, Kind, Spread};
 use resp::redis::{Reply, Session, Transaction, WatchedKey};
-use resp::{Command, Protocol, Value};
+use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::feed::point_of;
 use shard_api::router_protocol::{exec, first_key};
@@ -13,8 +13,8 @@ use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 
 pub(crate) const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
 
-/// Maximum combined size of all shards' replies to one read.
-const MAX_MERGED_BYTES: usize = 256 << 20;
+/// The memory that a [`Gather`] takes for each key, besides the command.
+pub(crate) const KEY_BYTES: usize = 128;
 
 /// The index of a key within a [`Gather`].
 pub(crate) type KeyIndex = u32;
@@ -44,7 +44,6 @@ pub(crate) struct Gather {
     parts: Vec<Vec<KeyIndex>>,
     in_flight: usize,
     n_applied_keys: usize,
-    n_reply_bytes: usize,
     sum: i64,
     /// One element per key, if the reply is an array.
     elements: Vec<Value>,
@@ -121,7 +120,6 @@ impl Gather {
             parts: Vec::new(),
             in_flight: 0,
             n_applied_keys: 0,
-            n_reply_bytes: 0,
             sum: 0,
             error: None,
         }
@@ -142,6 +140,11 @@ impl Gather {
 
     pub(crate) fn writes(&self) -> bool {
         self.writes
+    }
+
+    /// How many parts have been sent and have no reply.
+    pub(crate) const fn in_flight(&self) -> usize {
+        self.in_flight
     }
 
     pub(crate) const fn is_transaction(&self) -> bool {
@@ -212,15 +215,9 @@ impl Gather {
     }
 
     /// Records the reply to a part, or an error that the router generated for it.
-    pub(crate) fn on_reply(&mut self, part: u32, reply: &Bytes) {
+    pub(crate) fn on_reply(&mut self, part: u32, reply: &Rope) {
         let keys = self.take_part(part);
-        self.n_reply_bytes += reply.len();
-        if self.n_reply_bytes > MAX_MERGED_BYTES && !self.writes {
-            let text =
-                format!("ERR reply is over the limit of {MAX_MERGED_BYTES} bytes; read less");
-            return merge_error(&mut self.error, text.into());
-        }
-        match Value::parse(reply) {
+        match reply.parse() {
             Ok(Value::Error(error)) => return merge_error(&mut self.error, error),
             Ok(Value::Simple(_)) if self.spread() == Spread::Ok => {}
             Ok(Value::Integer(n)) if self.spread() == Spread::Sum => self.sum += n,

@@ -45,10 +45,17 @@ impl ScriptRequest {
 }
 
 impl SharedScripts {
-    /// Creates an empty cache, and a receiver for the scripts to store in the cluster.
-    pub(crate) fn new() -> (Self, mpsc::Receiver<Bytes>) {
+    /// Creates a cache of `max_bytes`, and a receiver for the scripts to store in the cluster.
+    pub(crate) fn new(max_bytes: usize) -> (Self, mpsc::Receiver<Bytes>) {
         let (to_store, receiver) = mpsc::channel(MAX_PENDING_STORES);
-        (Self { texts: Arc::default(), to_store }, receiver)
+        let texts = Arc::new(Mutex::new(ScriptCache::with_limit(max_bytes)));
+        (Self { texts, to_store }, receiver)
+    }
+
+    /// How many bytes [`Self::resolve_all`] would add to these commands.
+    pub(crate) fn expansion_bytes(&self, commands: &[Command]) -> usize {
+        let texts = self.texts.lock();
+        commands.iter().map(|command| texts.expansion_bytes(command)).sum()
     }
 
     /// Returns the commands that must run first, to fetch the scripts that are not cached and to

@@ -15,20 +15,24 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Session, SlowCommand};
+use resp::{PIECE_BYTES, Rope};
 use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
 use shard_api::router_protocol::attempt::WaiterId;
-use shell::budget::{MemoryUsage, Share};
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
 use crate::data::thread::Thread;
+use crate::error_replies::may_have_crashed;
+use crate::memory::Usage;
 use crate::routing::wait_reason::WaitReason;
 
 mod connection;
 mod in_flight;
+mod memory;
 mod pipeline;
+mod replies;
 mod retry;
 mod slot;
 mod submitted;
@@ -36,13 +40,17 @@ mod submitted;
 use connection::Connection;
 pub(crate) use connection::Sink;
 use in_flight::InFlight;
+use memory::Memory;
 use pipeline::Pipeline;
+use replies::Arrivals;
+pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
 use retry::Retry;
 pub(crate) use slot::{PipelineSlot, Timing, Work, tag_with_database};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
-/// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
-const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
+/// Once the first command has taken this long, the replies that wait for it are copied, so that
+/// they do not keep whole read buffers alive.
+const DETACH_AFTER_MICROS: u64 = 10_000;
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
 /// output.
 const WAKE_OUTPUT_BYTES: usize = 64 * 1024;
@@ -53,9 +61,13 @@ const MAX_SUBSCRIBER_BYTES: usize = 32 << 20;
 #[derive(Debug)]
 pub(crate) enum RequestOutcome {
     /// The request completed with this reply.
-    Reply(Bytes),
+    Reply(Rope),
     /// The request is safe to resend, because it was not applied or is read-only.
     Retry(WaitReason),
+    /// The reply to a read, of this many bytes, was dropped for lack of memory.
+    Dropped(usize),
+    /// The connection of a read has ended without notice, as it does when its shard crashes.
+    Crashed { shard: Arc<str>, connected_at: Instant },
 }
 
 /// A client served by one data thread.
@@ -83,11 +95,8 @@ pub(crate) struct ClientState {
     pub(crate) bypasses_refusals: bool,
     /// Set from the first attempt of a blocking command until its reply.
     pub(crate) waiter: Option<Waiter>,
-    /// This client's share of the memory budget for all clients.
-    memory_share: Share,
-    /// Size of the unwritten replies, in bytes, that triggers the next
-    /// [`ClientState::check_memory`].
-    check_memory_at: usize,
+    pub(crate) memory: Memory,
+    pub(crate) arrivals: Arrivals,
 }
 
 /// Where a blocked client is registered.
@@ -123,8 +132,8 @@ impl Client {
             key_hash: thread.key_hash.get(),
             bypasses_refusals: false,
             waiter: None,
-            memory_share: thread.metrics.clients_memory.share(),
-            check_memory_at: MEMORY_CHECK_BYTES,
+            memory: Memory::new(thread.metrics.clients_memory.account(), thread.allowance.get()),
+            arrivals: Arrivals::default(),
         };
         let waker = RefCell::new(Waker::noop().clone());
         Rc::new(Self { state: RefCell::new(state), waker, is_flush_queued: Cell::new(false) })
@@ -138,26 +147,30 @@ impl Client {
     /// flush.
     pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: RequestOutcome) -> bool {
         let mut state = self.state.borrow_mut();
-        let was_full = state.is_full();
+        let was_full = state.is_at_limit();
         state.in_flight.remove();
         if state.connection.is_closed() {
             return false;
         }
+        let is_retried = !matches!(outcome, RequestOutcome::Reply(_));
         state.apply_outcome(sequence, part, outcome);
-        let has_room = was_full && !state.is_full();
-        if state.may_retry() || has_room || state.reply_bytes() > state.check_memory_at {
+        if state.memory.account.is_counted() {
+            state.finish_reply(sequence, is_retried);
+        }
+        let has_room = was_full && !state.is_at_limit();
+        if state.may_retry() || has_room {
             self.wake();
         }
         !state.connection.output.is_empty() && !self.is_flush_queued.replace(true)
     }
 
     /// Queues a published message, or disconnects the client if it reads too slowly.
-    pub(crate) fn deliver(&self, message: &Bytes) {
+    pub(crate) fn deliver(&self, message: &Rope) {
         let state = &mut *self.state.borrow_mut();
         if !state.connection.is_open() {
             return;
         }
-        if state.reply_bytes() > MAX_SUBSCRIBER_BYTES {
+        if state.reply_bytes() > MAX_SUBSCRIBER_BYTES.min(state.thread.config.reply_bytes_max()) {
             let client = state.session.client_address();
             tracing::warn!(client, "disconnected a subscriber that reads its messages too slowly");
             state.thread.counters.clients_disconnected.add(1);
@@ -238,7 +251,7 @@ impl Client {
         if state.connection.is_closed()
             || is_large
             || is_finished
-            || state.memory_share.is_counted()
+            || state.memory.account.is_counted()
         {
             waker.wake_by_ref();
         }
@@ -248,54 +261,95 @@ impl Client {
 impl ClientState {
     fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
         let position = self.pipeline.position_of(sequence);
-        let Some(slot) = self.pipeline.slot(position) else { return };
         match outcome {
-            RequestOutcome::Reply(reply) => {
-                let writes = slot.writes();
-                let reply = slot.on_reply(part, reply, &mut self.session);
-                if let Some(wait) = slot.take_wait_record(reply.is_some()) {
-                    self.retry.reset_backoff();
-                    if wait.includes_handoff && writes {
-                        self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
-                    }
-                }
-                if let Some(reply) = reply {
-                    if let Some(waiter) = &mut self.waiter {
-                        waiter.shard = None;
-                    }
-                    self.complete(position, reply);
-                } else {
-                    self.continue_after_lookup(position);
-                }
+            RequestOutcome::Reply(reply) => self.apply_reply(position, part, reply),
+            RequestOutcome::Retry(reason) => self.requeue(position, part, reason),
+            RequestOutcome::Dropped(n_bytes) => {
+                let Some(slot) = self.pipeline.slot(position) else { return };
+                slot.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
+                self.requeue(position, part, WaitReason::Memory);
             }
-            RequestOutcome::Retry(reason) if let Work::Blocking(blocking) = &mut slot.work => {
-                blocking.on_failure(reason);
-            }
-            RequestOutcome::Retry(reason) => {
+            RequestOutcome::Crashed { shard, connected_at } => {
+                let Some(slot) = self.pipeline.slot(position) else { return };
                 let now = self.thread.now();
-                if let Some(reply) = slot.requeue(part, &mut self.session) {
-                    return self.complete(position, reply);
-                }
-                slot.record_wait(reason, now);
-                // A command that runs exclusively keeps its client stalled throughout, but must
-                // still back off between retries.
-                if !self.retry.is_stalled() || slot.is_exclusive() {
-                    self.retry.refused(now);
+                let wait = slot.record_wait(WaitReason::ConnectionLost, now);
+                // Connections that were open at the first crash may have ended for the same reason.
+                if *wait.crashed_at.get_or_insert(now) >= connected_at {
+                    self.requeue(position, part, WaitReason::ConnectionLost);
+                } else if let Work::Blocking(_) = slot.work {
+                    self.complete(position, may_have_crashed(&shard).into());
+                } else {
+                    self.apply_reply(position, part, may_have_crashed(&shard).into());
                 }
             }
         }
     }
 
+    #[inline]
+    fn apply_reply(&mut self, position: usize, part: u32, mut reply: Rope) {
+        if position > 0
+            && let Some(first) = self.pipeline.slot(0)
+            && first.timing.read_at_micros + DETACH_AFTER_MICROS
+                < self.thread.stall_clock.elapsed_micros()
+            && let Rope::Whole(bytes) = &mut reply
+            && bytes.len() < PIECE_BYTES
+        {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        let writes = slot.writes();
+        let is_kept = matches!(slot.work, Work::Gather(_) | Work::Walk(_))
+            && reply.n_bytes() > SHORT_REPLY_BYTES;
+        let kept_bytes = if is_kept {
+            reply.pieces().iter().map(|piece| piece.len() + slot.tree_bytes(piece)).sum()
+        } else {
+            0
+        };
+        let reply = slot.on_reply(part, reply, &mut self.session);
+        if let Some(wait) = slot.take_wait_record(reply.is_some()) {
+            self.retry.reset_backoff();
+            if wait.includes_handoff && writes {
+                self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
+            }
+        }
+        if let Some(reply) = reply {
+            if let Some(waiter) = &mut self.waiter {
+                waiter.shard = None;
+            }
+            self.complete(position, reply);
+        } else {
+            self.pipeline.resize_partial(position, 0, kept_bytes);
+            self.continue_after_lookup(position);
+        }
+    }
+
+    fn requeue(&mut self, position: usize, part: u32, reason: WaitReason) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        if let Work::Blocking(blocking) = &mut slot.work {
+            return blocking.on_failure(reason);
+        }
+        let now = self.thread.now();
+        if let Some(reply) = slot.requeue(part, &mut self.session) {
+            return self.complete(position, reply);
+        }
+        slot.record_wait(reason, now);
+        // A command that runs exclusively keeps its client stalled throughout, but must still back
+        // off between retries.
+        if !self.retry.is_stalled() || slot.is_exclusive() {
+            self.retry.refused(now);
+        }
+    }
+
     /// Ends the command at this position with its reply, and records its latency.
-    pub(crate) fn complete(&mut self, position: usize, reply: Bytes) {
+    pub(crate) fn complete(&mut self, position: usize, reply: Rope) {
         if let Some(slot) = self.pipeline.slot(position)
             && let Timing { command: Some(command), read_at_micros } = slot.timing
         {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
             self.thread.counters.latencies.record(command, micros);
         }
-        if reply.starts_with(b"-") && !self.is_internal() {
-            self.thread.counters.errors.observe(&reply);
+        if reply.start().starts_with(b"-") && !self.is_internal() {
+            self.thread.counters.errors.observe(reply.start());
         }
         self.pipeline.complete(position, reply, &mut self.connection.output);
     }
@@ -310,7 +364,7 @@ impl ClientState {
         let Some(slot) = self.pipeline.slot(position) else { return };
         let mut out = BytesMut::new();
         reply.encode(&mut out, slot.protocol);
-        self.complete(position, out.freeze());
+        self.complete(position, out.freeze().into());
     }
 
     /// Queues an immediate reply behind the replies to all earlier commands.
@@ -326,7 +380,7 @@ impl ClientState {
         }
         let mut reply = BytesMut::new();
         writer(&mut reply);
-        self.pipeline.push_reply(self.session.protocol(), reply.freeze());
+        self.pipeline.push_reply(self.session.protocol(), reply.freeze().into());
     }
 
     /// Writes as much output as the socket accepts.
@@ -340,14 +394,22 @@ impl ClientState {
 
     /// Disconnects the client, and drops its commands and replies.
     pub(crate) fn close(&mut self) {
+        let requests = if self.in_flight.count() > 0 { self.usage().requests } else { 0 };
         self.connection.close();
         self.pipeline = Pipeline::default();
+        self.session.reject_command();
+        self.memory.account.release();
+        self.memory.abandoned_bytes = requests;
+        if requests > 0 {
+            self.memory.account.set(Usage { requests, ..Usage::default() });
+        }
     }
 
     /// Whether the last reply has been written and no further command can arrive.
     pub(crate) fn is_finished(&self) -> bool {
         !self.connection.is_open()
             && !self.retry.is_stalled()
+            && self.memory.denied.is_none()
             && self.pipeline.is_empty()
             && self.connection.is_flushed()
     }
@@ -363,7 +425,15 @@ impl ClientState {
     }
 
     /// Whether a limit keeps the client from accepting another command.
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
+        self.is_at_limit()
+            || self.pipeline.memory_bytes() + self.reply_bytes() >= self.memory.pipeline_window
+    }
+
+    /// Whether the client would be full even with memory to spare.
+    #[inline]
+    pub(crate) fn is_at_limit(&self) -> bool {
         let config = &self.thread.config;
         self.pipeline.len() >= config.pipeline_commands_max
             || self.pipeline.command_bytes() >= config.pipeline_bytes_max
@@ -372,49 +442,19 @@ impl ClientState {
 
     /// Whether newly read input must wait before it is decoded.
     pub(crate) fn is_paused(&self) -> bool {
-        self.retry.is_stalled() || self.is_full()
+        self.retry.is_stalled() || self.is_full() || self.memory.delays_request()
     }
 
     /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
     /// router still reads ahead, because many clients send a whole pipeline before reading any
     /// reply. It also reads ahead during a blocking command, to notice a disconnection.
     pub(crate) fn may_read(&self) -> bool {
-        let may_read_ahead =
-            || (self.has_unread_backlog() || self.waiter.is_some()) && !self.is_read_ahead_full();
+        let may_read_ahead = || {
+            let awaits_memory = self.memory.denied.is_some() && !self.connection.output.is_empty();
+            (self.has_unread_backlog() || awaits_memory || self.waiter.is_some())
+                && !self.is_read_ahead_full()
+        };
         self.connection.is_open() && (!self.is_paused() || may_read_ahead())
-    }
-
-    /// Reports the client's memory to the shared budget, and disconnects it if that is too much.
-    /// Returns the deadline by which the client must read some output, if there is one.
-    pub(crate) fn check_memory(
-        &mut self,
-        now: Instant,
-        cx: &Context<'_>,
-    ) -> Result<Option<Instant>, Disconnected> {
-        let output_bytes_max = self.thread.config.output_bytes_max;
-        self.check_memory_at = self.reply_bytes() + MEMORY_CHECK_BYTES;
-        let usage = MemoryUsage {
-            bytes: self.connection.input().len()
-                + self.connection.ahead_bytes()
-                + self.connection.submitted_bytes()
-                + self.pipeline.command_bytes()
-                + self.session.queued_bytes()
-                + self.reply_bytes(),
-            unread_bytes: self.connection.output.len(),
-            must_read: self.has_unread_backlog() && self.is_read_ahead_full(),
-        };
-        let reason = match self.memory_share.update(usage, || now, cx.waker()) {
-            Err(excess) => excess.to_string(),
-            Ok(_) if self.reply_bytes() > output_bytes_max => {
-                format!("its replies are over the limit of {output_bytes_max} bytes")
-            }
-            Ok(until) => return Ok(until),
-        };
-        let client = self.session.client_address();
-        tracing::warn!(client, ?usage, reason, "disconnected a client");
-        self.thread.counters.clients_disconnected.add(1);
-        self.close();
-        Err(Disconnected)
     }
 
     fn has_unread_backlog(&self) -> bool {
@@ -422,7 +462,8 @@ impl ClientState {
     }
 
     fn is_read_ahead_full(&self) -> bool {
-        self.connection.ahead_bytes() >= self.thread.config.ahead_bytes_max
+        let config = &self.thread.config;
+        self.connection.ahead_bytes() >= config.ahead_bytes_max.min(config.request_bytes_max())
     }
 
     /// Bytes of the replies that have not been written.

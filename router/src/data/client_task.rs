@@ -17,6 +17,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::data::client::{Client, ClientState, Disconnected, Sink, SubmittedPipeline};
 use crate::data::dispatch::DispatchContext;
+use crate::data::thread::Thread;
 use crate::data::worker::Worker;
 
 /// Maximum number of reads before the task yields.
@@ -72,19 +73,28 @@ pub(crate) async fn run_pipeline(
 
 /// Executes one command outside any RESP connection. Returns `None` if it gets no reply.
 pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(database, worker, |state, ctx| state.accept(command, ctx)).await
+    run_once(database, worker, |state, ctx| state.accept(command, ctx)).await.0
 }
 
-/// Like [`submit`], but for one step of a rename.
-pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
-    run_once(request.rename.database, worker, |state, ctx| state.accept_step(request, ctx)).await
+/// Like [`submit`], but for one step of a rename, which has reserved memory for a reply of
+/// `reserved_bytes`. Also returns the size of a reply that has failed because it is larger.
+pub(crate) async fn submit_step(
+    request: &Request,
+    reserved_bytes: usize,
+    worker: &Rc<Worker>,
+) -> (Option<Bytes>, Option<usize>) {
+    let accept = |state: &mut ClientState, ctx: &DispatchContext| {
+        state.arrivals.reserved_bytes = Some(reserved_bytes);
+        state.accept_step(request, ctx);
+    };
+    run_once(request.rename.database, worker, accept).await
 }
 
 async fn run_once(
     database: u8,
     worker: &Rc<Worker>,
     accept: impl FnOnce(&mut ClientState, &DispatchContext),
-) -> Option<Bytes> {
+) -> (Option<Bytes>, Option<usize>) {
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
     {
@@ -94,7 +104,8 @@ async fn run_once(
         accept(&mut state, &DispatchContext { client: &client, worker, now: worker.thread.now() });
     }
     run(&client, worker).await;
-    reply.await.ok()
+    let exceeding_bytes = client.state.borrow().arrivals.exceeding_bytes;
+    (reply.await.ok(), exceeding_bytes)
 }
 
 async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
@@ -135,22 +146,24 @@ fn poll(
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
         let was_full = state.is_full();
+        let was_at_limit = was_full && state.is_at_limit();
         if !state.connection.awaits_exec {
             state.flush(cx);
         }
         if state.connection.is_closed() {
             return Poll::Ready(true);
         }
-        if was_full && !state.is_full() {
+        if (was_full && !state.is_full()) || (was_at_limit && !state.is_at_limit()) {
             // Buffered commands may have been waiting for this room.
             continue;
         }
         if state.is_finished() {
             return Poll::Ready(true);
         }
-        if state.may_read() {
-            let is_paused = state.is_paused();
-            if state.connection.poll_read(is_paused, &state.thread.counters, cx).is_ready() {
+        let is_paused = state.is_paused();
+        if state.may_read() && (!is_paused || state.admit_read_ahead()) {
+            let Thread { allowance, counters, .. } = &*state.thread;
+            if state.connection.poll_read(is_paused, allowance.get(), counters, cx).is_ready() {
                 (has_read, *has_yielded) = (true, false);
                 continue;
             }

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
 use resp::redis::{
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 
 use self::transaction::plan;
 use crate::commands::blocking::BlockingCommand;
-use crate::commands::merge::Gather;
+use crate::commands::merge::{Gather, KEY_BYTES};
 use crate::commands::route::{Route, route};
 use crate::commands::scripts::ScriptRequest;
 use crate::commands::walk::Walk;
@@ -42,9 +43,22 @@ pub(crate) struct DispatchContext<'a> {
 impl ClientState {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
-        while !self.connection.is_closed() && self.retry_waiting(ctx) && !self.is_full() {
-            match self.connection.decode() {
+        self.memory.start_round();
+        while !self.connection.is_closed()
+            && self.retry_waiting(ctx)
+            && (!self.is_full() || self.widen_pipeline())
+        {
+            match self.connection.decode(self.thread.allowance.get()) {
+                Ok(None) if self.grow_input() => {}
                 Ok(None) => break,
+                Ok(Some(Decoded::Command(command))) if self.needs_admission(&command) => {
+                    match self.admit(command) {
+                        Some(command) => self.accept(command, ctx),
+                        None if self.memory.delays_request() => break,
+                        None => {}
+                    }
+                    self.finish_request();
+                }
                 Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
                 Ok(Some(Decoded::Rejected(refusal))) => {
                     self.session.reject_command();
@@ -87,7 +101,9 @@ impl ClientState {
             return true;
         }
         // A blocking command keeps its own schedule, and also reacts to other events.
-        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now) || self.waiter.is_some();
+        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now)
+            || self.waiter.is_some()
+            || self.memory.delays_repeat();
         if !is_due && !routing_changed {
             return false;
         }
@@ -117,6 +133,9 @@ impl ClientState {
         }
         if let Work::Blocking(_) = slot.work {
             return self.step_blocking(position, ctx);
+        }
+        if let Some(n_bytes @ 1..) = slot.wait.as_ref().map(|wait| wait.dropped_bytes) {
+            return self.repeat(position, n_bytes, ctx);
         }
         // Checking here also covers a command that arrived before the first routing table. The
         // restore itself writes through `POST /pipeline`.
@@ -168,6 +187,27 @@ impl ClientState {
         SendResult::Stalled
     }
 
+    /// Sends a read again once there is room for its reply of `n_bytes`, which was dropped.
+    fn repeat(&mut self, position: usize, n_bytes: usize, ctx: &DispatchContext) -> SendResult {
+        if self.connection.write_failed()
+            && !self.memory.delays_repeat()
+            && self.pipeline.slot(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
+        {
+            // The client has gone.
+            self.complete(position, Bytes::new().into());
+            return SendResult::Advanced;
+        }
+        if !self.admit_repeat(position, n_bytes, ctx.now) {
+            return SendResult::Stalled;
+        }
+        // Waiting for memory does not count toward the timeout.
+        if let Some(wait) = self.pipeline.slot(position).and_then(|slot| slot.wait.as_mut()) {
+            wait.dropped_bytes = 0;
+            wait.since = ctx.now;
+        }
+        self.try_send(position, ctx)
+    }
+
     pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
         // The router polls the markers, which must not look like traffic.
         self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
@@ -181,7 +221,7 @@ impl ClientState {
                     return self.reply_with(&reply, false);
                 }
                 self.accept_script_request(Id::Exec, ScriptRequest::Transaction(transaction), ctx);
-                self.connection.awaits_exec = self.in_flight.count() > 0;
+                self.connection.awaits_exec = self.may_hold_back_output();
                 return;
             }
             if let Some(reply) = self.session.intercept(&command) {
@@ -328,6 +368,9 @@ impl ClientState {
             tag_with_database(frame, database);
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
+        } else if let Work::Gather(gather) = &work {
+            // The parts are copies.
+            len = 2 * len + gather.unsent().len() * KEY_BYTES;
         }
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let command = command.filter(|_| self.session.database() < DATABASES);

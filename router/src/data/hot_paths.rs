@@ -9,7 +9,6 @@ use bytes::{Bytes, BytesMut};
 use resp::commands::Role;
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value};
 use ring::{HashTags, KeyHash, Point, Ring, RingDocument};
-use shell::budget::Budget;
 use shell::clock::SystemClock;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -21,6 +20,7 @@ use crate::data::dispatch::DispatchContext;
 use crate::data::thread::Thread;
 use crate::data::upstream::Upstream;
 use crate::data::worker::Worker;
+use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::{Config, Source};
@@ -60,9 +60,10 @@ impl Relay {
         let address = ([127, 0, 0, 1], 0).into();
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         let config = Arc::new(Config { threads: 1, ..config });
-        let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_timeout));
+        let metrics =
+            Metrics::new(1, Budget::new(config.clients_bytes_max, config.slow_client_grace));
         let metrics = Arc::new(metrics.expect("valid histogram bounds"));
-        let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new().0);
+        let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new(usize::MAX).0);
         let worker = Worker::new(
             Thread::new(0, config, metrics, clock, scripts),
             crate::data::rename::spawn,

@@ -55,6 +55,8 @@ pub(crate) struct Messaging {
     last_sync: Cell<u64>,
     waiters: RefCell<BTreeMap<u64, Rc<Client>>>,
     last_waiter: Cell<u64>,
+    /// The size of the messages that a feed has queued for subscribers since it last yielded.
+    delivered_bytes: Cell<usize>,
     /// When to give up on the owner of a range that no known shard claims.
     unclaimed_until: Cell<Option<Instant>>,
 }
@@ -70,6 +72,7 @@ impl Messaging {
             confirmations: RefCell::default(),
             last_sync: Cell::default(),
             waiters: RefCell::default(),
+            delivered_bytes: Cell::default(),
             last_waiter: Cell::default(),
             unclaimed_until: Cell::default(),
         })
@@ -258,7 +261,9 @@ impl Messaging {
             for client in clients.values().filter(|it| it.state.borrow().connection.is_open()) {
                 let protocol = client.state.borrow().session.protocol();
                 let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
-                client.deliver(encoded.get_or_insert_with(|| message.encode(pattern, protocol)));
+                let encoded = encoded.get_or_insert_with(|| message.to_rope(pattern, protocol));
+                client.deliver(encoded);
+                self.delivered_bytes.update(|n_bytes| n_bytes + encoded.n_bytes());
                 self.thread.counters.messages_delivered.add(1);
             }
         }
@@ -282,7 +287,7 @@ impl Messaging {
             due.extend(queue.drain(..n_due));
         }
         for Confirmation { to, reply, .. } in due {
-            if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply)) {
+            if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply.into())) {
                 to.client.flush();
             }
         }

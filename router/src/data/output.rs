@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
+use resp::{PIECE_BYTES, Rope};
 use tokio::io::AsyncWrite;
 
 /// Chunks up to this length are copied, which is cheaper than another entry in a `writev`.
@@ -22,6 +23,8 @@ pub(crate) struct Output {
     sealed: VecDeque<Bytes>,
     tail: BytesMut,
     len: usize,
+    /// The written bytes of the first sealed chunk, which are freed only with the rest of it.
+    written_bytes: usize,
 }
 
 impl Output {
@@ -33,6 +36,19 @@ impl Output {
         self.len == 0
     }
 
+    /// The memory that the queue holds, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.len + self.written_bytes
+    }
+
+    #[inline]
+    pub(crate) fn push_rope(&mut self, rope: &Rope) {
+        match rope {
+            Rope::Whole(chunk) => self.push(chunk),
+            Rope::Pieces(chunks) => chunks.iter().for_each(|chunk| self.push(chunk)),
+        }
+    }
+
     /// Appends a chunk, without copying it if it is large.
     pub(crate) fn push(&mut self, chunk: &Bytes) {
         let is_long = chunk.len() > MAX_COPY_BYTES;
@@ -41,7 +57,13 @@ impl Output {
         }
         self.len += chunk.len();
         if is_long {
-            self.sealed.push_back(chunk.clone());
+            // Behind a backlog, a slice of a read buffer would keep all of it alive for long.
+            let is_copied = self.len > MAX_TAIL_BYTES && chunk.len() < PIECE_BYTES / 2;
+            self.sealed.push_back(if is_copied {
+                Bytes::copy_from_slice(chunk)
+            } else {
+                chunk.clone()
+            });
         } else {
             self.tail.extend_from_slice(chunk);
         }
@@ -67,10 +89,12 @@ impl Output {
             };
             if front.len() > n {
                 front.advance(n);
+                self.written_bytes += n;
                 break;
             }
             n -= front.len();
             self.sealed.pop_front();
+            self.written_bytes = 0;
         }
         if self.len == 0 {
             self.tail.clear();
@@ -81,10 +105,20 @@ impl Output {
         self.sealed.clear();
         self.tail.clear();
         self.len = 0;
+        self.written_bytes = 0;
     }
 
-    /// Removes all queued bytes and returns them as one buffer.
+    /// Removes all queued chunks.
+    pub(crate) fn take_chunks(&mut self) -> VecDeque<Bytes> {
+        self.seal_tail();
+        std::mem::take(self).sealed
+    }
+
+    /// Removes all queued bytes and returns them as one buffer. A single chunk is not copied.
     pub(crate) fn take(&mut self) -> Bytes {
+        if self.sealed.len() == 1 && self.tail.is_empty() {
+            return self.take_chunks().pop_front().unwrap_or_default();
+        }
         let mut all = BytesMut::with_capacity(self.len);
         self.chunks().for_each(|chunk| all.extend_from_slice(chunk));
         self.clear();

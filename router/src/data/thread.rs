@@ -44,6 +44,8 @@ pub(crate) struct Thread {
     pub(crate) supports_databases: Cell<bool>,
     /// Whether the newest table says that the cluster is being restored.
     pub(crate) is_restoring: Cell<bool>,
+    /// The bytes that a client may use without asking the budget.
+    pub(crate) allowance: Cell<usize>,
     next_client: Cell<u64>,
     pub(crate) is_draining: Cell<bool>,
 }
@@ -62,6 +64,7 @@ impl Thread {
             accounts: Accounts::new(&config),
             config,
             counters: metrics.threads.get(number).cloned().unwrap_or_default(),
+            allowance: Cell::new(metrics.clients_memory.allowance(0)),
             metrics,
             clock,
             scripts,
@@ -94,13 +97,15 @@ impl Thread {
 
     /// The decoder limits for a client, which are tighter before it authenticates.
     pub(crate) fn limits_for(&self, session: &Session) -> Limits {
-        let limits = Limits::for_values(self.config.value_bytes_max);
+        let mut limits = Limits::for_values(self.config.value_bytes_max);
+        limits.max_command_bytes = limits.max_command_bytes.min(self.config.request_bytes_max());
         if session.is_locked() { limits_before_auth(limits) } else { limits }
     }
 
-    /// The decoder limits for shard replies.
+    /// The decoder limits for shard replies. An oversized one would close a connection that
+    /// clients share, so their size is checked against the budget instead.
     pub(crate) fn reply_limits(&self) -> Limits {
-        Limits { max_reply_bytes: self.config.reply_bytes_max, ..Limits::default() }
+        Limits { max_reply_bytes: usize::MAX, ..Limits::default() }
     }
 
     pub(crate) fn next_client_id(&self) -> u64 {
@@ -115,12 +120,19 @@ impl Thread {
         let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
         if has_room {
             self.counters.clients_accepted.add(1);
+            self.update_allowance();
         } else {
             self.counters.clients_refused.add(1);
             self.counters.errors.observe(TOO_MANY_CLIENTS);
             self.unregister_client();
         }
         has_room
+    }
+
+    /// Adapts the allowance to the number of clients.
+    pub(crate) fn update_allowance(&self) {
+        let n_clients = usize::try_from(self.metrics.clients.load(Relaxed)).unwrap_or(usize::MAX);
+        self.allowance.set(self.metrics.clients_memory.allowance(n_clients));
     }
 
     /// Releases a client's share of the client limit.

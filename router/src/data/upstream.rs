@@ -4,21 +4,18 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use resp::ReplyDecoder;
-use resp::redis::SLOW_THRESHOLD;
+use bytes::Bytes;
 use ring::{Point, RingRange};
-use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;
 use tokio::io::AsyncWrite as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::Config;
 use crate::data::client::{Client, RequestOutcome};
@@ -28,8 +25,11 @@ use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
 use crate::shard_connection::{LoggedFailures, ShardConnection, is_tls_failure};
 
+mod incoming;
 mod queue;
+mod replies;
 
+use incoming::Incoming;
 pub(crate) use queue::Destination;
 use queue::{PendingRequest, Queue};
 
@@ -37,6 +37,8 @@ use queue::{PendingRequest, Queue};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Timeout for replies from a shard's old address after the shard has moved.
 const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often a reply that waits for memory tries again.
+const MEMORY_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Maximum rounds of reading and writing before the task yields.
 const MAX_ROUNDS: usize = 8;
 
@@ -46,6 +48,8 @@ pub(crate) struct Upstream {
     cluster_id: Arc<str>,
     thread: Rc<Thread>,
     queue: RefCell<Queue>,
+    /// The reply that is arriving, if it needs memory from the budget.
+    incoming: RefCell<Option<Incoming>>,
     waker: RefCell<Option<Waker>>,
     connected: Cell<bool>,
     /// Why the latest connection attempt failed, if TLS was the cause.
@@ -79,6 +83,7 @@ impl Upstream {
             cluster_id,
             queue: RefCell::new(Queue::new(thread.now())),
             thread,
+            incoming: RefCell::default(),
             waker: RefCell::default(),
             connected: Cell::new(false),
             tls_failure: RefCell::default(),
@@ -173,7 +178,7 @@ impl Upstream {
         self.retired.set(true);
         self.has_moved.set(has_moved);
         if !self.connected.get() {
-            self.on_disconnected();
+            self.on_disconnected(None);
         }
         self.wake();
     }
@@ -208,7 +213,7 @@ impl Upstream {
         }
         let error = error_replies::unreachable(&self.shard, self.tls_failure().as_deref());
         for request in expired {
-            self.finish(request, RequestOutcome::Reply(error.clone()));
+            self.finish(request, RequestOutcome::Reply(error.clone().into()));
         }
         self.flush_clients();
     }
@@ -235,6 +240,7 @@ impl Upstream {
                     backoff.reset();
                     logged = LoggedFailures::default();
                     self.on_connected(&connection);
+                    let connected_at = self.thread.now();
                     let end = self.drive(&mut connection).await;
                     self.connected.set(false);
                     if let Err(error) = &end
@@ -243,7 +249,9 @@ impl Upstream {
                         let shard = &*self.shard.name;
                         tracing::warn!(shard, %error, "lost the connection to a shard");
                     }
-                    self.on_disconnected();
+                    let is_expected =
+                        end.is_ok() || self.timed_out.get() || self.queue.borrow().is_leaving();
+                    self.on_disconnected((!is_expected).then_some(connected_at));
                     if end.is_ok() && connection.awaits_upgrade(&access.tls) {
                         continue;
                     }
@@ -259,7 +267,7 @@ impl Upstream {
                 sleep(backoff.next_jittered(&OsRng)).await;
             }
         }
-        self.on_disconnected();
+        self.on_disconnected(None);
     }
 
     fn on_connected(&self, connection: &ShardConnection) {
@@ -290,26 +298,43 @@ impl Upstream {
     async fn drive(&self, connection: &mut ShardConnection) -> io::Result<()> {
         // More input may have arrived together with the handshake reply.
         self.process_replies(&mut connection.decoder, &mut connection.input)?;
+        let mut timer = pin!(sleep(Duration::ZERO));
         // Opt out of tokio's cooperative budget, which would cut reads short while many clients are
         // being flushed. `poll` yields on its own.
-        tokio::task::unconstrained(poll_fn(|cx| self.poll(connection, cx))).await
+        tokio::task::unconstrained(poll_fn(|cx| self.poll(connection, timer.as_mut(), cx))).await
     }
 
-    fn poll(&self, connection: &mut ShardConnection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll(
+        &self,
+        connection: &mut ShardConnection,
+        mut timer: Pin<&mut Sleep>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         for _ in 0..MAX_ROUNDS {
-            if self.timed_out.take() {
+            if self.timed_out.get() {
                 return Poll::Ready(Err(io::Error::other("timed out")));
             }
             let now = self.thread.now();
             // Read before writing: the shard may have announced that it accepts no more commands.
-            let reading = match connection.poll_read(cx) {
+            let input = match &*self.incoming.borrow() {
+                Some(incoming) if incoming.is_waiting() => Poll::Ready(Ok(())),
+                incoming => {
+                    connection.poll_read(incoming.as_ref().is_some_and(Incoming::is_sized), cx)
+                }
+            };
+            let reading = match input {
                 Poll::Ready(read) => {
                     read?;
                     self.queue.borrow_mut().made_progress(now);
                     let ShardConnection { decoder, input, .. } = connection;
                     self.process_replies(decoder, input)?;
                     self.queue.borrow_mut().resume(now);
-                    true
+                    let is_waiting =
+                        self.incoming.borrow().as_ref().is_some_and(Incoming::is_waiting);
+                    if is_waiting {
+                        timer.as_mut().reset(Instant::now() + MEMORY_RETRY_DELAY);
+                    }
+                    !is_waiting || timer.as_mut().poll(cx).is_ready()
                 }
                 Poll::Pending => false,
             };
@@ -343,69 +368,24 @@ impl Upstream {
         }
     }
 
-    /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
-    pub(crate) fn process_replies(
-        &self,
-        decoder: &mut ReplyDecoder,
-        input: &mut BytesMut,
-    ) -> io::Result<()> {
-        while let Some(reply) = decoder.decode(input).map_err(io::Error::other)? {
-            if reply.starts_with(b">") {
-                let mut queue = self.queue.borrow_mut();
-                if let Some(n_overtaken) = overtaking::parse_notice(&reply) {
-                    queue.on_overtaking(n_overtaken);
-                } else if &reply[..] == BYE {
-                    queue.on_bye();
-                } else {
-                    queue.on_leaving();
-                }
-                continue;
-            }
-            let Some(request) = self.queue.borrow_mut().pop() else {
-                return Err(io::Error::other("the shard sent an unsolicited reply"));
-            };
-            if request.destination.is_none() {
-                if !reply.starts_with(b"+") {
-                    return Err(io::Error::other("the shard failed to resume a range"));
-                }
-                continue;
-            }
-            let refusal = if reply.starts_with(b"-") { RangeRefusal::parse(&reply) } else { None };
-            let outcome = match refusal {
-                None => {
-                    let took = self.queue.borrow().latency(&request);
-                    if let Some(to) =
-                        request.destination.as_ref().filter(|_| took >= SLOW_THRESHOLD)
-                    {
-                        to.client.record_slow(to.sequence, took);
-                    }
-                    RequestOutcome::Reply(reply)
-                }
-                Some(refusal) => {
-                    self.queue.borrow_mut().refused(refusal.range(), request.number);
-                    self.thread.counters.refusals(&refusal).add(1);
-                    RequestOutcome::Retry(refusal.into())
-                }
-            };
-            self.finish(request, outcome);
-        }
-        self.flush_clients();
-        Ok(())
-    }
-
     /// Handles a lost connection by retrying each pending request if that is safe, and failing it
-    /// otherwise.
-    fn on_disconnected(&self) {
+    /// otherwise. If the shard may have crashed, `crashed_after` is when the connection was opened.
+    fn on_disconnected(&self, crashed_after: Option<Instant>) {
+        if let Some(mut incoming) = self.incoming.take() {
+            incoming.release();
+        }
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let retryable = lost.retryable_reads();
         for (request, retryable) in lost.sent.into_iter().zip(retryable) {
             let outcome = if request.writes {
                 self.thread.counters.outcomes_unknown.add(1);
-                RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name))
+                RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name).into())
+            } else if retryable && let Some(connected_at) = crashed_after {
+                RequestOutcome::Crashed { shard: Arc::clone(&self.shard.name), connected_at }
             } else if retryable {
                 RequestOutcome::Retry(WaitReason::ConnectionLost)
             } else {
-                RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name))
+                RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name).into())
             };
             self.finish(request, outcome);
         }

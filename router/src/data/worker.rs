@@ -200,6 +200,7 @@ impl Worker {
             }
         }
         self.messaging.tick(now);
+        self.thread.update_allowance();
         let Thread { metrics, clock, .. } = &*self.thread;
         let commands = metrics.sum(|of| &of.commands);
         let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);

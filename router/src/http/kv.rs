@@ -1,12 +1,12 @@
 //! Shell. The HTTP key-value API at `/kv/{key}`, with versions as ETags for compare-and-set.
 
-use axum::extract::{FromRequest, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use resp::redis::{ErrorKind, SYNTAX_ERROR};
 use resp::{Command, Value};
 
+use super::body::{self, ReadError};
 use super::conditions::{Conditions, Guard};
 use super::{Api, HttpError};
 
@@ -25,7 +25,8 @@ pub(super) async fn get(
 ) -> Result<Response, HttpError> {
     let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
-    match execute(&api, &[b"RINGKV.GET", &key]).await? {
+    let (reply, account) = api.execute(0, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
+    match checked(Value::parse(&reply).map_err(|_| unexpected_reply())?)? {
         Value::Array(Some(parts)) => {
             let [value, version, ttl_ms] = &parts[..] else { return Err(unexpected_reply()) };
             let value = value.as_bytes().cloned().ok_or_else(unexpected_reply)?;
@@ -34,7 +35,7 @@ pub(super) async fn get(
                 return Err(precondition_failed(Some(&version)));
             }
             let response = if conditions.none_match_holds(Some(&version)) {
-                value.into_response()
+                body::respond([value].into(), account)
             } else {
                 StatusCode::NOT_MODIFIED.into_response()
             };
@@ -57,13 +58,16 @@ pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Resp
     if request.headers().contains_key(header::CONTENT_RANGE) {
         return Err(bad_request("PUT requires a whole value; Content-Range is not supported"));
     }
-    let limit = api.0.value_bytes_max;
-    let value = Bytes::from_request(request, &api).await.map_err(|error| {
-        if error.status() == StatusCode::PAYLOAD_TOO_LARGE {
+    let limit = api.0.value_bytes_max.min(api.0.request_bytes_max);
+    let mut account = api.0.metrics.clients_memory.account();
+    let value = body::read(request.into_body(), limit, &mut account, |n_bytes| 2 * n_bytes).await;
+    let value = value.map_err(|error| match error {
+        ReadError::TooLarge => {
             let detail = format!("a value may be at most {limit} bytes long");
-            return HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "value too large", detail);
+            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "value too large", detail)
         }
-        bad_request(error.body_text())
+        ReadError::Broken(cause) => bad_request(format!("cannot read the body: {cause}")),
+        ReadError::NoMemory => body::no_memory(),
     })?;
     let mut args: Vec<&[u8]> = vec![b"RINGKV.PUT", &key, &value];
     if let Some(ms) = &ttl_ms {
@@ -153,7 +157,7 @@ async fn execute(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
 }
 
 async fn call(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
-    let reply = api.execute(Command::new(args)).await?;
+    let reply = api.execute_in(0, Command::new(args)).await?;
     Value::parse(&reply).map_err(|_| unexpected_reply())
 }
 

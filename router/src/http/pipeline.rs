@@ -6,19 +6,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody as _};
+use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use bytes::BytesMut;
-use futures_util::StreamExt as _;
 use resp::{CommandDecoder, Decoded, Limits};
 use serde::Deserialize;
 use shell::clock::{Clock as _, SystemClock};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::body::{self, ReadError};
 use super::{Api, HttpError, stopping};
 use crate::data::Request;
 use crate::data::client::{RepliesTooLarge, SubmittedPipeline};
@@ -29,9 +29,10 @@ pub(super) const MAX_PIPELINES: usize = 16;
 const MAX_COMMANDS: usize = 65_536;
 /// The maximum time for receiving and running a pipeline.
 const MAX_DURATION: Duration = Duration::from_secs(120);
-/// How much a body, or its replies, may exceed the largest element. This is also the most that is
-/// allocated on the word of a Content-Length header.
+/// How much a body, or its replies, may exceed the largest element.
 const MAX_OVERHEAD_BYTES: usize = 2 << 20;
+/// The assumed size of a command, for estimating how many a body holds.
+const SHORT_COMMAND_BYTES: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -56,10 +57,16 @@ pub(super) async fn post(
     let max_value_bytes = api.0.value_bytes_max.max(Limits::default().max_bulk_bytes);
     let max_bytes = max_value_bytes + MAX_OVERHEAD_BYTES;
     // One element of a hash is a field and a value, and each may have the largest size.
-    let max_body_bytes = max_bytes + max_value_bytes;
+    let max_body_bytes = (max_bytes + max_value_bytes).min(api.0.request_bytes_max);
+    let mut account = api.0.metrics.clients_memory.account();
     let receive = async {
         let permit = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
-        Ok::<_, HttpError>((permit, read(body, max_body_bytes).await?))
+        match body::read(body, max_body_bytes, &mut account, memory_for).await {
+            Ok(body) => Ok((permit, body)),
+            Err(ReadError::TooLarge) => Err(too_large(max_body_bytes, "bytes")),
+            Err(ReadError::Broken(cause)) => Err(malformed(cause)),
+            Err(ReadError::NoMemory) => Err(body::no_memory()),
+        }
     };
     let received = timeout_at(deadline, receive).await.ok().filter(|_| Instant::now() < deadline);
     let (permit, body) = received.ok_or_else(|| {
@@ -71,19 +78,15 @@ pub(super) async fn post(
         let detail = "pipelines are available once every shard has been upgraded";
         return Err(HttpError::new(StatusCode::CONFLICT, "shards too old", detail));
     }
-    let n_bytes = body.len();
     let commands = decode(body, Limits::for_values(api.0.value_bytes_max))?;
     let (sender, replies) = oneshot::channel();
-    let pipeline = SubmittedPipeline::new(commands, n_bytes, max_bytes, sender);
+    let pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
     api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permit })?;
     let replies = replies.await;
     // This is how a backup, a restore or an import records its state.
     api.0.memory.invalidate_records();
     let (status, title, cause) = match replies {
-        Ok(Ok(replies)) => {
-            let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
-            return Ok((content_type, replies).into_response());
-        }
+        Ok(Ok((replies, account))) => return Ok(body::respond(replies, account)),
         Ok(Err(RepliesTooLarge)) => {
             let cause = format!("the replies are over the limit of {max_bytes} bytes; read less");
             (StatusCode::UNPROCESSABLE_ENTITY, "replies too large", cause)
@@ -100,18 +103,11 @@ pub(super) async fn post(
     Err(HttpError::new(status, title, format!("{cause}; some commands may have been applied")))
 }
 
-async fn read(body: Body, max_bytes: usize) -> Result<BytesMut, HttpError> {
-    let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let mut input = BytesMut::with_capacity(declared.min(MAX_OVERHEAD_BYTES));
-    let mut chunks = body.into_data_stream();
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(malformed)?;
-        if input.len() + chunk.len() > max_bytes {
-            return Err(too_large(max_bytes, "bytes"));
-        }
-        input.extend_from_slice(&chunk);
-    }
-    Ok(input)
+/// The memory for a body of `n_bytes`: the body, and either copies of long commands or the decoded
+/// form of short ones.
+fn memory_for(n_bytes: usize) -> usize {
+    let n_commands = (n_bytes / SHORT_COMMAND_BYTES).min(MAX_COMMANDS);
+    n_bytes + n_bytes.max(n_commands * size_of::<Decoded>())
 }
 
 /// Decodes the whole body before any of it runs, so that a damaged one changes nothing.

@@ -19,6 +19,8 @@ pub(crate) enum WaitReason {
     Busy(String),
     /// The connection was lost before the command was sent, or before a read got its reply.
     ConnectionLost,
+    /// The reply to a read was dropped, because there was no memory for it.
+    Memory,
 }
 
 impl From<RangeRefusal> for WaitReason {
@@ -52,6 +54,7 @@ impl WaitReason {
             Self::Unowned(None) => "no shard serves the key's range".to_owned(),
             Self::Busy(shard) => format!("shard {shard} is overloaded"),
             Self::ConnectionLost => "the connection to the key's shard was lost".to_owned(),
+            Self::Memory => "the router has no memory for the reply".to_owned(),
         };
         let remedy = match self {
             Self::Unowned(_) => "; if this persists, check the cluster's status",

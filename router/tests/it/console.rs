@@ -78,7 +78,7 @@ fn the_overview_omits_the_ring_and_the_samples_that_the_page_has() {
     let since = &first["history"][0]["at_ms"];
     let path = format!("/overview?ring={version}&since={since}");
     let second = world.get(&path).json();
-    assert_eq!((&second["ring"], &second["router"]), (&Value::Null, &first["router"]));
+    assert_eq!((&second["ring"], &second["router"]["id"]), (&Value::Null, &first["router"]["id"]));
     assert_ne!(&second["history"][0]["at_ms"], since);
     world.hand_off(0, 1, part(0, 4), 2);
     until("the ring changes", || world.get(&path).json()["ring"]["ranges"][0][1] == 1);

@@ -32,6 +32,21 @@ fn a_write_that_may_have_been_applied_is_never_sent_again() {
 }
 
 #[test]
+fn a_read_that_may_have_crashed_its_shard_is_repeated_only_once() {
+    let world = World::start(1);
+    let mut client = world.client();
+    for command in ["GET a", "MGET a b"] {
+        (0..2).for_each(|_| world.shards[0].cut_at(command, Cut::Unexecuted));
+        let reply = client.call(command);
+        assert!(reply.contains("connection to kv-0 was lost twice"), "{reply}");
+    }
+    for cut in [Cut::Bye, Cut::Unexecuted, Cut::Bye, Cut::Bye] {
+        world.shards[0].cut_at("GET a", cut);
+    }
+    assert_eq!(client.call("GET a"), "nil", "planned restarts do not count");
+}
+
+#[test]
 fn commands_pending_at_bye_are_resent() {
     let world = World::start(1);
     let mut client = world.client();

@@ -19,6 +19,7 @@ mod keys;
 mod kubernetes;
 mod local;
 mod loss;
+mod memory;
 mod pipeline;
 mod pressure;
 mod restoring;

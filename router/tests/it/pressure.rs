@@ -52,19 +52,6 @@ fn a_client_that_keeps_sending_and_never_reads_is_disconnected() {
 }
 
 #[test]
-fn a_client_whose_replies_exceed_the_limit_is_disconnected() {
-    let world = start(|config| {
-        config.output_bytes_max = 100_000;
-        config.output_bytes_pause = usize::MAX;
-    });
-    let (mut client, _, commands) = begin(&world);
-    // The router may disconnect the client before it has sent everything.
-    let _ = client.try_send_raw(&commands);
-    world.until_metrics("clients_disconnected_total 1");
-    assert_eq!(world.client().call("PING"), "PONG");
-}
-
-#[test]
 fn a_slow_reader_is_not_disconnected() {
     let world = start(|config| config.ahead_bytes_max = 100_000);
     let (mut client, value, commands) = begin(&world);
@@ -73,20 +60,6 @@ fn a_slow_reader_is_not_disconnected() {
     client.expect(std::iter::repeat_n(&value, N_COMMANDS));
     writing.join().expect("no panic").expect("all input was sent");
     world.until_metrics("clients_disconnected_total 0");
-}
-
-#[test]
-fn clients_share_one_memory_budget() {
-    let world = start(|config| config.clients_bytes_max = 12_000_000);
-    let (mut greedy, _, commands) = begin(&world);
-    let (mut modest, value, _) = begin(&world);
-    let few = &commands[..commands.len() / 4];
-    modest.send_raw(few);
-    // Each client stays below its read-ahead limit, but together they exceed the budget.
-    while greedy.try_send_raw(few).is_ok() {}
-    world.until_metrics("clients_disconnected_total 1");
-    modest.expect(std::iter::repeat_n(&value, N_COMMANDS / 4));
-    world.until_metrics("clients_memory_bytes 0");
 }
 
 #[test]

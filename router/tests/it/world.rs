@@ -57,6 +57,7 @@ fn config(source: Source) -> Config {
         shard_timeout: TIMEOUT,
         retry_timeout: TIMEOUT,
         unread_timeout: TIMEOUT,
+        slow_client_grace: TIMEOUT,
         drain_timeout: TIMEOUT,
         // Tests count the requests that reach the shards.
         health_interval: None,

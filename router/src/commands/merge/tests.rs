@@ -25,7 +25,7 @@ impl Case {
 
     fn on_reply(&mut self, part: u32, reply: &'static str) {
         assert!(!self.gather.is_done());
-        self.gather.on_reply(part, &Bytes::from_static(reply.as_bytes()));
+        self.gather.on_reply(part, &Bytes::from_static(reply.as_bytes()).into());
     }
 
     fn finish(self) -> Value {
@@ -155,7 +155,7 @@ fn of_two_sets() -> Gather {
 fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
     for (key, reply) in gather.take_unsent().into_iter().zip(replies) {
         let part = gather.record_sent(vec![key]);
-        gather.on_reply(part, &reply);
+        gather.on_reply(part, &reply.into());
     }
     let mut session = Session::new(1, String::new(), String::new(), 0);
     let Value::Error(text) = gather.finish(&mut session) else { panic!("no error") };
@@ -168,13 +168,4 @@ fn execabort_is_returned_only_if_no_shard_applied_its_part() {
     assert!(error_after(of_two_sets(), [aborted(), aborted()]).starts_with("EXECABORT "));
     let partial = error_after(of_two_sets(), ["*1\r\n+OK\r\n".into(), aborted()]);
     assert!(partial.starts_with("ERR one shard's part was discarded because"), "{partial}");
-}
-
-#[test]
-fn the_combined_size_of_all_replies_is_bounded() {
-    let spec = resp::commands::lookup(b"MGET").unwrap();
-    let mut gather = Gather::new(spec, Command::new(&["MGET", "a", "b"]), KeyHash::default());
-    let reply = Bytes::from("*1\r\n$1\r\nv\r\n");
-    gather.n_reply_bytes = MAX_MERGED_BYTES - reply.len();
-    assert!(error_after(gather, [reply.clone(), reply]).starts_with("ERR reply is over the limit"));
 }

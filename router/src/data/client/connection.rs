@@ -5,20 +5,19 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use net::{Stream, canonical};
-use resp::{CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
+use resp::{Command, CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::oneshot;
 
 use super::submitted::SubmittedPipeline;
 use crate::data::output::Output;
 use crate::metrics::Counters;
+use crate::shard_connection::{SPARE_BYTES, reallocate, reserve_read};
 
 /// Initial and maximum read size. A long argument may exceed the maximum.
 const MIN_MAX_READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
-/// Maximum buffer space reserved at a time for a long argument.
-const LONG_READ_BYTES: usize = 1024 * 1024;
 
 /// Where a client's replies go.
 pub(crate) enum Sink {
@@ -57,6 +56,12 @@ pub(crate) struct Connection {
     lifecycle: Lifecycle,
     decoder: CommandDecoder,
     input: BytesMut,
+    /// The size of `input` while it is a buffer for one long command, and otherwise 0.
+    long_bytes: usize,
+    /// A decoded command that waits for memory. It comes before `input`.
+    deferred: Option<Box<Command>>,
+    /// The bytes that were read or written since the client's pace was last checked.
+    pub(super) transferred_bytes: usize,
     /// Input that was read while no command could be accepted. It is decoded after `input`.
     read_ahead: ReadAhead,
     next_read_size: usize,
@@ -75,6 +80,9 @@ impl Connection {
             lifecycle: Lifecycle::Open,
             decoder: CommandDecoder::new(limits),
             input: BytesMut::new(),
+            long_bytes: 0,
+            deferred: None,
+            transferred_bytes: 0,
             read_ahead: ReadAhead::default(),
             next_read_size: MIN_MAX_READ_BYTES.0,
             write_failed: false,
@@ -111,7 +119,9 @@ impl Connection {
     /// Stops reading, and drops the input that has not been decoded.
     pub(crate) fn discard_input(&mut self) {
         self.stop_reading();
-        self.input.clear();
+        self.input = BytesMut::new();
+        self.long_bytes = 0;
+        self.deferred = None;
         self.read_ahead = ReadAhead::default();
         if let Sink::Pipeline(pipeline) = &mut self.sink {
             pipeline.discard_commands();
@@ -137,17 +147,89 @@ impl Connection {
         self.decoder.set_limits(limits);
     }
 
-    /// Decodes the next command. Returns `None` until it has arrived in full.
+    /// Decodes the next command. Returns `None` until it has arrived in full. One that is longer
+    /// than `allowance` stops arriving until it has the buffer it [wants](Self::wanted_bytes).
     #[inline]
-    pub(crate) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
+    pub(crate) fn decode(&mut self, allowance: usize) -> Result<Option<Decoded>, ProtocolError> {
+        if let Some(command) = self.deferred.take() {
+            return Ok(Some(Decoded::Command(*command)));
+        }
         while self.is_open() || !self.input.is_empty() || !self.read_ahead.is_empty() {
-            match self.decoder.decode(&mut self.input) {
-                Ok(None) if self.read_ahead.refill(&mut self.input) => {}
+            let decoded = if self.long_bytes > 0 {
+                self.decode_long()
+            } else {
+                self.decoder.decode(&mut self.input)
+            };
+            match decoded {
+                Ok(None) if !self.read_ahead.is_empty() && self.refill(allowance) => {}
                 decoded => return decoded,
             }
         }
         let Sink::Pipeline(pipeline) = &mut self.sink else { return Ok(None) };
         Ok(pipeline.next_command())
+    }
+
+    /// Decodes from the buffer of a long command, which no other command may keep alive.
+    #[cold]
+    fn decode_long(&mut self) -> Result<Option<Decoded>, ProtocolError> {
+        let decoded = self.decoder.decode(&mut self.input);
+        if self.input.capacity() < self.long_bytes {
+            self.input = BytesMut::from(&self.input[..]);
+            self.long_bytes = 0;
+        }
+        decoded
+    }
+
+    fn refill(&mut self, allowance: usize) -> bool {
+        let room =
+            if self.long_bytes > 0 { self.long_bytes - self.input.len() } else { usize::MAX };
+        self.wanted_bytes(allowance).is_none()
+            && self.read_ahead.refill_at_most(&mut self.input, room)
+    }
+
+    /// The size of the buffer that the incomplete command needs, if it has outgrown its own.
+    #[inline]
+    pub(super) fn wanted_bytes(&self, allowance: usize) -> Option<usize> {
+        if self.input.is_empty() {
+            return None;
+        }
+        let needed = self.input.len() + self.decoder.missing_bytes(&self.input).max(1);
+        let available = if self.long_bytes > 0 { self.long_bytes } else { allowance };
+        // The command keeps its unused capacity alive, so the buffer grows in small steps.
+        (needed > available)
+            .then(|| needed.max(self.long_bytes + self.long_bytes / 4) + SPARE_BYTES)
+    }
+
+    /// Moves the incomplete command to a buffer of `n_bytes`.
+    pub(super) fn grow_input(&mut self, n_bytes: usize) {
+        reallocate(&mut self.input, n_bytes);
+        self.long_bytes = self.input.capacity();
+    }
+
+    /// Makes this the next command to be decoded.
+    pub(super) fn defer(&mut self, command: Command) {
+        self.deferred = Some(Box::new(command));
+    }
+
+    /// Whether a long command is arriving, or a command is waiting for memory.
+    pub(super) fn has_partial_request(&self) -> bool {
+        self.long_bytes > 0 || self.deferred.is_some()
+    }
+
+    /// The memory of the input that has not been dispatched, without what was read ahead.
+    pub(super) fn input_bytes(&self) -> usize {
+        let deferred = self.deferred.as_ref().map_or(0, |command| command.raw().len());
+        self.input.len().max(self.long_bytes) + self.decoder.index_bytes() + deferred
+    }
+
+    /// Frees the buffers that are empty.
+    pub(super) fn shrink(&mut self) {
+        if self.input.is_empty() {
+            self.input = BytesMut::new();
+        }
+        if self.output.is_empty() {
+            self.output = Output::default();
+        }
     }
 
     /// Whether all output has reached the socket or been dropped. TLS keeps some bytes back while
@@ -160,6 +242,7 @@ impl Connection {
     /// Whether nothing is buffered in either direction, not even a part of a command.
     pub(super) fn is_idle(&self) -> bool {
         self.is_flushed()
+            && self.deferred.is_none()
             && self.read_ahead.is_empty()
             && self.decoder.is_between_commands(&self.input)
     }
@@ -179,9 +262,10 @@ impl Connection {
     }
 
     pub(super) fn submitted_bytes(&self) -> usize {
-        if let Sink::Pipeline(pipeline) = &self.sink { pipeline.n_bytes() } else { 0 }
+        if let Sink::Pipeline(pipeline) = &self.sink { pipeline.reply_bytes() } else { 0 }
     }
 
+    #[cfg(feature = "testing")]
     pub(crate) fn input(&mut self) -> &mut BytesMut {
         &mut self.input
     }
@@ -190,20 +274,30 @@ impl Connection {
     pub(crate) fn poll_read(
         &mut self,
         is_paused: bool,
+        allowance: usize,
         counters: &Counters,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         let Sink::Stream(stream) = &mut self.sink else { return Poll::Pending };
         // Treat a reset like EOF, so that the commands already received are still executed.
-        let mut read =
-            |to: &mut BytesMut| pin!(stream.read_buf(to)).poll(cx).map(|n| n.unwrap_or(0));
+        let mut read = |to: &mut BytesMut, max_bytes: usize| {
+            let mut to = to.limit(max_bytes);
+            pin!(stream.read_buf(&mut to)).poll(cx).map(|n| n.unwrap_or(0))
+        };
+        let missing = self.decoder.missing_bytes(&self.input);
         let n = if is_paused {
-            ready!(read(self.read_ahead.write_buffer()))
+            let polled = read(self.read_ahead.write_buffer(), usize::MAX);
+            if self.read_ahead.is_empty() {
+                // Most blocked clients send nothing, and need no buffer.
+                self.read_ahead = ReadAhead::default();
+            }
+            ready!(polled)
+        } else if self.long_bytes > 0 {
+            ready!(read(&mut self.input, missing + MIN_MAX_READ_BYTES.1))
         } else {
-            let missing = self.decoder.missing_bytes(&self.input).min(LONG_READ_BYTES);
-            let capacity = missing.max(self.next_read_size);
-            self.input.reserve(capacity);
-            let n = ready!(read(&mut self.input));
+            let capacity = missing.max(self.next_read_size).min(allowance);
+            reserve_read(&mut self.input, capacity);
+            let n = ready!(read(&mut self.input, usize::MAX));
             // A read that filled the buffer suggests that more is waiting, so read more next time.
             if self.input.len() >= capacity.min(self.input.capacity()) {
                 self.next_read_size = (self.next_read_size * 2).min(MIN_MAX_READ_BYTES.1);
@@ -211,6 +305,7 @@ impl Connection {
             n
         };
         counters.input_bytes.add(n);
+        self.transferred_bytes += n;
         if n == 0 {
             self.stop_reading();
         }
@@ -227,6 +322,7 @@ impl Connection {
                     match self.output.poll_write(stream, cx) {
                         Poll::Ready(Ok(n)) => {
                             counters.output_bytes.add(n);
+                            self.transferred_bytes += n;
                             self.output.advance(n);
                         }
                         Poll::Ready(Err(_)) => {

@@ -33,7 +33,9 @@ impl InFlight {
 
     /// Records a key of a multi-key request, until nothing is in flight.
     pub(crate) fn add_key(&mut self, point: Point, writes: bool) {
-        *self.keys.entry(point).or_default() |= writes;
+        if self.keys.len() < MAX_KEYS {
+            *self.keys.entry(point).or_default() |= writes;
+        }
     }
 
     pub(super) fn remove(&mut self) {

@@ -2,14 +2,16 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-use resp::Protocol;
 use resp::commands::Id;
+use resp::{Protocol, Rope};
 use ring::KeyHash;
 
 use super::slot::{PipelineSlot, Timing, Work};
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
+
+/// The memory that a command takes in this queue and in that of its shard, besides its frame.
+pub(super) const SLOT_BYTES: usize = 256;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
 /// never changes; its *position* is its index from the front of the queue.
@@ -38,13 +40,42 @@ impl Pipeline {
         self.command_bytes
     }
 
-    /// Total size of the replies that are waiting for an earlier command, in bytes.
+    /// The memory that the queued commands take, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.command_bytes + self.slots.len() * SLOT_BYTES
+    }
+
+    /// Replaces `old` bytes of the partial reply at this position with `new` bytes.
+    pub(super) fn resize_partial(&mut self, position: usize, old: usize, new: usize) {
+        if let Some(slot) = self.slots.get_mut(position) {
+            slot.partial_bytes = slot.partial_bytes - old + new;
+            self.reply_bytes = self.reply_bytes - old + new;
+        }
+    }
+
+    /// Whether a command before this position is in flight.
+    pub(super) fn awaits_reply_before(&self, position: usize) -> bool {
+        self.slots.iter().take(position).any(|slot| slot.awaited_replies() > 0)
+    }
+
+    /// Whether an unfinished command at or after this position writes.
+    pub(super) fn writes_from(&self, position: usize) -> bool {
+        self.slots.iter().skip(position).any(PipelineSlot::writes)
+    }
+
+    /// Frees the capacity that a deep pipeline has left behind, beyond `n_bytes`.
+    pub(super) fn shrink_to(&mut self, n_bytes: usize) {
+        self.slots.shrink_to(n_bytes / SLOT_BYTES);
+    }
+
+    /// Total size of the replies that are partial or wait for an earlier command, in bytes.
     pub(super) fn reply_bytes(&self) -> usize {
         self.reply_bytes
     }
 
+    /// The position of a command. It is out of bounds if the command has left the queue.
     pub(super) fn position_of(&self, sequence: u64) -> usize {
-        usize::try_from(sequence - self.first_sequence).unwrap_or(usize::MAX)
+        usize::try_from(sequence.wrapping_sub(self.first_sequence)).unwrap_or(usize::MAX)
     }
 
     pub(crate) fn sequence_of(&self, position: usize) -> u64 {
@@ -85,14 +116,9 @@ impl Pipeline {
     }
 
     /// Moves a published message to `output`, or queues it behind the reply that it must follow.
-    pub(super) fn push_message(
-        &mut self,
-        protocol: Protocol,
-        message: &Bytes,
-        output: &mut Output,
-    ) {
+    pub(super) fn push_message(&mut self, protocol: Protocol, message: &Rope, output: &mut Output) {
         if self.messages_behind.is_none_or(|sequence| sequence < self.first_sequence) {
-            return output.push(message);
+            return output.push_rope(message);
         }
         self.hold_messages_behind(self.len());
         self.push_reply(protocol, message.clone());
@@ -112,20 +138,29 @@ impl Pipeline {
         timing: Timing,
     ) {
         self.command_bytes += len;
-        self.slots.push_back(PipelineSlot { protocol, database, len, work, timing, wait: None });
+        self.slots.push_back(PipelineSlot {
+            protocol,
+            database,
+            len,
+            partial_bytes: 0,
+            work,
+            timing,
+            wait: None,
+        });
     }
 
     /// Appends a reply that is already known. The queue must not be empty.
-    pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Bytes) {
-        self.reply_bytes += reply.len();
+    pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Rope) {
+        self.reply_bytes += reply.n_bytes();
         self.push(protocol, 0, 0, Work::Done(reply), Timing::default());
     }
 
     /// Records a command's reply, and moves the replies that are now in order to `output`.
-    pub(super) fn complete(&mut self, position: usize, reply: Bytes, output: &mut Output) {
+    pub(super) fn complete(&mut self, position: usize, reply: Rope, output: &mut Output) {
         if position > 0 {
-            self.reply_bytes += reply.len();
+            self.reply_bytes += reply.n_bytes();
             if let Some(slot) = self.slots.get_mut(position) {
+                self.reply_bytes -= std::mem::take(&mut slot.partial_bytes);
                 slot.work = Work::Done(reply);
             }
             return;
@@ -133,12 +168,13 @@ impl Pipeline {
         if let Some(slot) = self.slots.pop_front() {
             self.first_sequence += 1;
             self.command_bytes -= slot.len;
+            self.reply_bytes -= slot.partial_bytes;
         }
-        output.push(&reply);
+        output.push_rope(&reply);
         while let Some(PipelineSlot { work: Work::Done(reply), len, .. }) = self.slots.front() {
-            self.reply_bytes -= reply.len();
+            self.reply_bytes -= reply.n_bytes();
             self.command_bytes -= len;
-            output.push(reply);
+            output.push_rope(reply);
             self.slots.pop_front();
             self.first_sequence += 1;
         }

@@ -5,17 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, Session};
-use resp::{Command, Protocol, Value};
+use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{first_key, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
 use crate::commands::blocking::BlockingCommand;
-use crate::commands::merge::{Gather, encoded};
+use crate::commands::merge::Gather;
 use crate::commands::scripts::ScriptRequest;
 use crate::commands::walk::Walk;
-use crate::error_replies::error_reply;
+use crate::error_replies::{UNEXPECTED_REPLY, error_reply};
 use crate::routing::wait_reason::WaitReason;
 
 /// Timeout for a script lookup. It can be short, because the client resends a script that is not
@@ -28,6 +28,8 @@ pub(crate) struct PipelineSlot {
     pub(crate) database: u8,
     /// Size of the command, in bytes.
     pub(crate) len: usize,
+    /// The memory of the parts of the reply that have arrived, in bytes.
+    pub(crate) partial_bytes: usize,
     pub(crate) work: Work,
     pub(crate) timing: Timing,
     /// Boxed to keep slots cheap to move, since most commands never wait.
@@ -51,12 +53,16 @@ pub(crate) struct WaitRecord {
     pub(crate) includes_handoff: bool,
     /// When the command was last sent.
     pub(crate) last_sent_at: Instant,
+    /// When the command first lost a connection in a way that a crash would explain.
+    pub(crate) crashed_at: Option<Instant>,
+    /// The size of the replies that were dropped for lack of memory, in bytes.
+    pub(crate) dropped_bytes: usize,
     /// The value of [`Walk::progress`] when the wait began.
     progress: u128,
 }
 
 pub(crate) enum Work {
-    Done(Bytes),
+    Done(Rope),
     /// A request for one shard. With `multi_key`, it may touch other keys colocated with `point`.
     One {
         frame: Bytes,
@@ -150,6 +156,25 @@ impl PipelineSlot {
         }
     }
 
+    /// How many replies must arrive at the same time before the command can finish.
+    pub(super) fn awaited_replies(&self) -> usize {
+        match &self.work {
+            Work::One { sent, .. } => usize::from(*sent),
+            Work::Gather(gather) | Work::Lookup { gather, .. } => gather.in_flight(),
+            _ => 0,
+        }
+    }
+
+    /// The memory that these elements of a reply take, besides their bytes, until the reply is
+    /// merged. For a plain multi-key command, that is part of the size of the command.
+    pub(super) fn tree_bytes(&self, elements: &[u8]) -> usize {
+        match &self.work {
+            Work::Gather(gather) if gather.is_transaction() => Value::tree_bytes(elements),
+            Work::Walk(_) => Value::tree_bytes(elements),
+            _ => 0,
+        }
+    }
+
     /// Whether the command must wait for earlier multi-key requests.
     pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
@@ -186,18 +211,21 @@ impl PipelineSlot {
         }
     }
 
-    pub(crate) fn record_wait(&mut self, reason: WaitReason, now: Instant) {
+    pub(crate) fn record_wait(&mut self, reason: WaitReason, now: Instant) -> &mut WaitRecord {
         let (includes_handoff, progress) = (reason.is_handoff(), self.progress());
         let new = WaitRecord {
             since: now,
             reason: WaitReason::ConnectionLost,
             includes_handoff,
             last_sent_at: now,
+            crashed_at: None,
+            dropped_bytes: 0,
             progress,
         };
         let wait = self.wait.get_or_insert_with(|| Box::new(new));
         wait.includes_handoff |= includes_handoff;
         wait.reason = reason;
+        wait
     }
 
     /// Ends the wait if the command is done, or if it is a [`Walk`] that has advanced. The timeout
@@ -205,6 +233,8 @@ impl PipelineSlot {
     pub(crate) fn take_wait_record(&mut self, is_done: bool) -> Option<Box<WaitRecord>> {
         self.wait.as_ref()?;
         let progress = self.progress();
+        // Each attempt of a blocking command has a wait of its own.
+        let is_done = is_done || matches!(self.work, Work::Blocking(_));
         self.wait.take_if(|wait| is_done || wait.progress != progress)
     }
 
@@ -216,24 +246,27 @@ impl PipelineSlot {
     pub(crate) fn on_reply(
         &mut self,
         part: u32,
-        reply: Bytes,
+        reply: Rope,
         session: &mut Session,
-    ) -> Option<Bytes> {
+    ) -> Option<Rope> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => return Some(reply),
             Work::Blocking(blocking) => {
-                return blocking.on_reply(reply).map(|reply| for_protocol(reply, self.protocol));
+                // A reply that does not end the wait is one line, and so one piece.
+                blocking.on_reply(reply.pieces().first()?.clone())?;
+                return Some(for_protocol(reply, self.protocol));
             }
             Work::One { .. } => return Some(for_protocol(reply, self.protocol)),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
-            Work::Walk(walk) => walk.on_reply(part, &reply),
+            // The copy keeps a few matching keys from holding on to a whole read buffer.
+            Work::Walk(walk) => walk.on_reply(part, &reply.pieces().concat().into()),
         }
         self.finish_if_done(session)
     }
 
     /// Requeues a part that was not executed. Returns the final reply if the command has already
     /// failed and this was its last outstanding part.
-    pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
+    pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Rope> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
             Work::One { sent, .. } => *sent = false,
@@ -244,18 +277,18 @@ impl PipelineSlot {
     }
 
     /// Fails the unsent parts. Returns the final reply if the command is now done.
-    pub(crate) fn fail(&mut self, error: String, session: &mut Session) -> Option<Bytes> {
+    pub(crate) fn fail(&mut self, error: String, session: &mut Session) -> Option<Rope> {
         match &mut self.work {
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.fail_unsent(error.into()),
             Work::Walk(walk) => walk.fail(error.into()),
-            _ => return Some(error_reply(&error)),
+            _ => return Some(error_reply(&error).into()),
         }
         self.finish_if_done(session)
     }
 
     /// Takes a finished script lookup, together with the command that was waiting for it.
     pub(crate) fn take_lookup(&mut self) -> Option<(Gather, ScriptRequest)> {
-        match std::mem::replace(&mut self.work, Work::Done(Bytes::new())) {
+        match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((*gather, *then)),
             other => {
                 self.work = other;
@@ -265,8 +298,8 @@ impl PipelineSlot {
     }
 
     /// Builds the final reply of a multi-part command if all its parts are done.
-    fn finish_if_done(&mut self, session: &mut Session) -> Option<Bytes> {
-        let value = match std::mem::replace(&mut self.work, Work::Done(Bytes::new())) {
+    fn finish_if_done(&mut self, session: &mut Session) -> Option<Rope> {
+        let value = match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
             Work::Gather(gather) if gather.is_done() => gather.finish(session),
             Work::Walk(walk) if walk.is_done() => walk.finish(),
             unfinished => {
@@ -274,20 +307,22 @@ impl PipelineSlot {
                 return None;
             }
         };
-        Some(encoded(&value, self.protocol))
+        Some(Rope::encode(value, self.protocol))
     }
 }
 
 /// Converts a reply to the client's protocol. Shards use RESP3 types but RESP2 nulls.
-fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
-    let may_differ = match reply.as_ref() {
+#[inline]
+fn for_protocol(reply: Rope, protocol: Protocol) -> Rope {
+    let may_differ = match reply.start() {
         [b'$', b'-', ..] => protocol == Protocol::Resp3,
         [b'$' | b'+' | b'-' | b':', ..] => false,
-        _ => protocol == Protocol::Resp3 || !Value::is_resp2(&reply),
+        _ => protocol == Protocol::Resp3 || !reply.pieces().iter().all(|it| Value::is_resp2(it)),
     };
     if !may_differ {
         return reply;
     }
-    let converted = resp::Rope::from(reply.clone()).transcode(protocol);
-    converted.map_or(reply, |rope| rope.pieces().concat().into())
+    reply
+        .transcode(protocol)
+        .unwrap_or_else(|_| Rope::encode(Value::Error(UNEXPECTED_REPLY), protocol))
 }

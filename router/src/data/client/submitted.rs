@@ -1,33 +1,44 @@
-//! Pure. A pipeline that arrived over HTTP: its remaining commands, and the replies so far.
+//! Shell. A pipeline that arrived over HTTP: its remaining commands, and the replies so far.
 
-use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+
+use bytes::Bytes;
 use resp::Decoded;
 use tokio::sync::oneshot;
 
 use crate::data::output::Output;
+use crate::memory::{Account, Usage};
 
 /// The replies to a pipeline exceed their limit.
 #[derive(Debug)]
 pub(crate) struct RepliesTooLarge;
 
+/// The replies to a pipeline, and the account that they are charged to.
+type Replies = (VecDeque<Bytes>, Account);
+
 /// Takes the place of a client's socket. If it is dropped early, its sender reports that.
 pub(crate) struct SubmittedPipeline {
     commands: std::vec::IntoIter<Decoded>,
-    body_bytes: usize,
-    replies: BytesMut,
+    replies: Output,
     max_reply_bytes: usize,
-    sender: Option<oneshot::Sender<Result<Bytes, RepliesTooLarge>>>,
+    submitter: Option<(oneshot::Sender<Result<Replies, RepliesTooLarge>>, Account)>,
 }
 
 impl SubmittedPipeline {
+    /// `account` has reserved the memory of the commands.
     pub(crate) fn new(
         commands: Vec<Decoded>,
-        body_bytes: usize,
+        account: Account,
         max_reply_bytes: usize,
-        sender: oneshot::Sender<Result<Bytes, RepliesTooLarge>>,
+        sender: oneshot::Sender<Result<Replies, RepliesTooLarge>>,
     ) -> Self {
-        let (commands, replies) = (commands.into_iter(), BytesMut::new());
-        Self { commands, body_bytes, replies, max_reply_bytes, sender: Some(sender) }
+        let submitter = Some((sender, account));
+        Self {
+            commands: commands.into_iter(),
+            replies: Output::default(),
+            max_reply_bytes,
+            submitter,
+        }
     }
 
     pub(super) fn next_command(&mut self) -> Option<Decoded> {
@@ -38,24 +49,25 @@ impl SubmittedPipeline {
         self.commands = std::vec::IntoIter::default();
     }
 
-    /// The memory that the pipeline holds, in bytes.
-    pub(super) fn n_bytes(&self) -> usize {
-        self.body_bytes + self.replies.len()
+    /// The size of the replies so far, in bytes.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.replies.len()
     }
 
     /// Takes the replies in `output`. `is_complete` says that every command that was started has
     /// its reply. After the last one, hands all replies to the submitter, who may have gone away.
     pub(super) fn collect(&mut self, output: &mut Output, is_complete: bool) {
-        let Some(sender) = self.sender.take() else { return output.clear() };
+        let Some((sender, mut account)) = self.submitter.take() else { return output.clear() };
         if self.replies.len() + output.len() > self.max_reply_bytes {
             self.discard_commands();
             let _ = sender.send(Err(RepliesTooLarge));
         } else {
-            output.chunks().for_each(|chunk| self.replies.extend_from_slice(chunk));
+            output.take_chunks().iter().for_each(|chunk| self.replies.push(chunk));
             if is_complete && self.commands.as_slice().is_empty() {
-                let _ = sender.send(Ok(self.replies.split().freeze()));
+                account.set(Usage { replies: self.replies.len(), ..Usage::default() });
+                let _ = sender.send(Ok((self.replies.take_chunks(), account)));
             } else {
-                self.sender = Some(sender);
+                self.submitter = Some((sender, account));
             }
         }
         output.clear();

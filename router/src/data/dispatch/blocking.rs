@@ -32,7 +32,7 @@ impl ClientState {
                 // As in Redis, the connection closes without a reply, and later commands never run.
                 self.connection.discard_input();
                 self.stop_waiting(ctx.worker);
-                self.complete(position, Bytes::new());
+                self.complete(position, Bytes::new().into());
                 return SendResult::Advanced;
             }
             if let Err(error) = blocking.check_role(self.session.role()) {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use resp::Command;
-use resp::commands::CommandSpec;
+use resp::commands::{CommandSpec, Id};
 use resp::redis::{Reply, Subscriptions};
 use shard_api::router_protocol::feed::{NOT_UPGRADED, point_of};
 
@@ -11,6 +11,7 @@ use super::{DispatchContext, SendResult};
 use crate::data::client::{ClientState, Work};
 use crate::data::upstream::Destination;
 use crate::data::worker::Worker;
+use crate::error_replies::MORE_MEMORY;
 use crate::routing::wait_reason::WaitReason;
 
 const NEEDS_CONNECTION: &str = "ERR subscriptions need a RESP connection; use a Redis client";
@@ -33,6 +34,12 @@ impl ClientState {
     ) {
         if let Err(reply) = self.check_messaging(ctx.worker) {
             return self.reply_with(&reply, false);
+        }
+        if matches!(spec.id, Id::Subscribe | Id::PSubscribe | Id::SSubscribe)
+            && !self.admit_subscriptions(&command)
+        {
+            let error = format!("TRYAGAIN no memory is free for subscriptions; {MORE_MEMORY}");
+            return self.reply_with(&Reply::Error(error.into()), false);
         }
         let len = command.raw().len();
         let work = if !Subscriptions::are_changed_by(spec.id) {
@@ -66,7 +73,7 @@ impl ClientState {
         let (id, Some(command)) = (*id, command.take()) else { return Ok(SendResult::Sent) };
         match self.session.subscriptions.execute(id, &command, slot.protocol) {
             Err(error) => self.complete_with(position, &Reply::Error(error.into())),
-            Ok(change) if change.topics.is_empty() => self.complete(position, change.reply),
+            Ok(change) if change.topics.is_empty() => self.complete(position, change.reply.into()),
             Ok(change) => {
                 let to = Destination { client: Rc::clone(ctx.client), sequence, part: 0 };
                 ctx.worker.messaging.change(self.session.id(), change, to);

@@ -9,19 +9,22 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use resp::PIECE_BYTES;
 use shard_api::router_protocol::feed::{self, Event, Request};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;
 use tokio::io::AsyncWrite as _;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::Messaging;
 use super::coverage::Coverage;
 use crate::data::output::Output;
+use crate::data::thread::Thread;
+use crate::memory::{Account, Denied, Need, Usage};
 use crate::routing::table::ShardInfo;
-use crate::shard_connection::{ShardConnection, unexpected_reply};
+use crate::shard_connection::{ShardConnection, reallocate, unexpected_reply};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -122,7 +125,13 @@ impl Feed {
                 self.send(&Request::Sync(messaging.last_sync.get()).encode());
             }
         };
-        let events = poll_fn(|cx| match self.poll(connection, messaging, cx) {
+        let mut room = Room {
+            account: thread.metrics.clients_memory.account(),
+            is_sized: false,
+            has_backlog: false,
+            retry: None,
+        };
+        let events = poll_fn(|cx| match self.poll(connection, &mut room, messaging, cx) {
             Poll::Ready(Err(error)) => Poll::Ready(error),
             Poll::Ready(Ok(())) => {
                 heard_at.set(thread.now());
@@ -143,6 +152,7 @@ impl Feed {
     fn poll(
         &self,
         connection: &mut ShardConnection,
+        room: &mut Room,
         messaging: &Messaging,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
@@ -158,10 +168,69 @@ impl Feed {
         if connection.stream.needs_flush() {
             let _ = Pin::new(&mut connection.stream).poll_flush(cx);
         }
-        std::task::ready!(connection.poll_read(cx))?;
+        std::task::ready!(room.poll(connection, &messaging.thread, cx))?;
+        if !std::mem::take(&mut room.has_backlog) {
+            std::task::ready!(connection.poll_read(room.is_sized, cx))?;
+        }
+        messaging.delivered_bytes.set(0);
         let ShardConnection { decoder, input, .. } = connection;
         while let Some(frame) = decoder.decode(input).map_err(io::Error::other)? {
             messaging.on_event(self, Event::parse(&frame).ok_or_else(|| unexpected_reply(&frame))?);
+            if std::mem::take(&mut room.is_sized) {
+                *input = BytesMut::from(&input[..]);
+            }
+            // Many subscribers multiply one read, and the budget learns of that only when they run.
+            if messaging.delivered_bytes.get() > messaging.thread.config.clients_bytes_max / 32 {
+                room.has_backlog = true;
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// A feed's memory for incoming messages. Without it, they wait in the shard.
+struct Room {
+    account: Account,
+    /// Whether the input buffer holds exactly one long message.
+    is_sized: bool,
+    /// Whether the input buffer may hold events that have not been decoded.
+    has_backlog: bool,
+    retry: Option<Pin<Box<Sleep>>>,
+}
+
+impl Room {
+    /// Waits until there is memory for the next read.
+    fn poll(
+        &mut self,
+        connection: &mut ShardConnection,
+        thread: &Thread,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.is_sized {
+            return Poll::Ready(Ok(()));
+        }
+        let n_bytes = connection.decoder.needed_bytes(&connection.input);
+        if n_bytes > thread.config.reply_bytes_max() {
+            return Poll::Ready(Err(io::Error::other("a message exceeds the memory budget")));
+        }
+        let is_long = n_bytes > PIECE_BYTES && n_bytes > connection.input.len();
+        let need = if is_long {
+            Need::Reply { may_queue: true, is_urgent: false }
+        } else {
+            Need::Messages
+        };
+        if self.retry.take().is_none() {
+            // The subscribers have been charged for the previous messages by now.
+            self.account.release();
+        }
+        while let Err(Denied::Wait(delay)) = self.account.ask(Usage::default(), need, n_bytes) {
+            std::task::ready!(self.retry.insert(Box::pin(sleep(delay))).as_mut().poll(cx));
+        }
+        self.retry = None;
+        if is_long {
+            reallocate(&mut connection.input, n_bytes);
+            self.is_sized = true;
         }
         Poll::Ready(Ok(()))
     }

@@ -34,11 +34,19 @@ pub(crate) struct PendingRequest {
     pub(crate) destination: Option<Destination>,
     /// Whether the request may modify data.
     pub(crate) writes: bool,
+    /// Whether the reply must be dropped, because an earlier read of the client will be repeated.
+    pub(crate) is_dropped: bool,
     queued_at: Instant,
     /// How many requests were queued before this one.
     pub(crate) number: u64,
     /// The offset in the connection's byte stream at which the request ends.
     end_offset: u64,
+}
+
+impl PendingRequest {
+    fn is_from(&self, client: &Rc<Client>) -> bool {
+        self.destination.as_ref().is_some_and(|to| Rc::ptr_eq(&to.client, client))
+    }
 }
 
 /// A refused range.
@@ -155,6 +163,7 @@ impl Queue {
         self.pending.push_back(PendingRequest {
             destination,
             writes,
+            is_dropped: false,
             queued_at: now,
             number: self.n_queued,
             end_offset: self.queued_bytes,
@@ -188,6 +197,22 @@ impl Queue {
     /// Records that the next reply overtakes this many requests.
     pub(crate) fn on_overtaking(&mut self, n_overtaken: usize) {
         self.n_overtaken = n_overtaken;
+    }
+
+    /// The request that the next reply belongs to.
+    pub(crate) fn peek(&self) -> Option<&PendingRequest> {
+        self.pending.get(self.n_overtaken)
+    }
+
+    /// When the oldest pending request of another client was queued.
+    pub(crate) fn oldest_of_others(&self, client: &Rc<Client>) -> Option<Instant> {
+        self.pending.iter().find(|request| !request.is_from(client)).map(|it| it.queued_at)
+    }
+
+    /// Drops the replies to all of the client's pending requests. If only the first were repeated,
+    /// it could return a newer value than a later one.
+    pub(crate) fn drop_replies(&mut self, client: &Rc<Client>) {
+        self.pending.iter_mut().for_each(|request| request.is_dropped |= request.is_from(client));
     }
 
     /// Removes the request that the next reply belongs to.

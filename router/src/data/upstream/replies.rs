@@ -1,0 +1,107 @@
+//! Shell. Matches the replies on a shard connection with their requests, and delivers them.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use resp::redis::SLOW_THRESHOLD;
+use resp::{PIECE_BYTES, ReplyDecoder};
+use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
+
+use super::Upstream;
+use super::incoming::{Incoming, Source};
+use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
+
+impl Upstream {
+    /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
+    /// Stops at a reply for which there is no memory.
+    pub(crate) fn process_replies(
+        &self,
+        decoder: &mut ReplyDecoder,
+        input: &mut BytesMut,
+    ) -> io::Result<()> {
+        let mut is_between_replies =
+            self.incoming.borrow().is_none() || self.receive(decoder, input)?;
+        while is_between_replies {
+            match decoder.decode(input).map_err(io::Error::other)? {
+                Some(notice) if notice.starts_with(b">") => self.on_notice(&notice),
+                Some(reply) if reply.len() <= SHORT_REPLY_BYTES || self.has_room_for(&reply) => {
+                    self.deliver(RequestOutcome::Reply(reply.into()))?;
+                }
+                None if input.is_empty() || decoder.needed_bytes(input) <= PIECE_BYTES => break,
+                whole => {
+                    let to = self.queue.borrow().peek().and_then(|it| it.destination.clone());
+                    self.incoming.replace(Some(Incoming::new(to.ok_or_else(unsolicited)?, whole)));
+                    is_between_replies = self.receive(decoder, input)?;
+                }
+            }
+        }
+        self.flush_clients();
+        Ok(())
+    }
+
+    fn on_notice(&self, notice: &[u8]) {
+        let mut queue = self.queue.borrow_mut();
+        if let Some(n_overtaken) = overtaking::parse_notice(notice) {
+            queue.on_overtaking(n_overtaken);
+        } else if notice == BYE {
+            queue.on_bye();
+        } else {
+            queue.on_leaving();
+        }
+    }
+
+    /// Whether the next reply can be delivered without asking the budget. A refusal always can,
+    /// because its range would never be resumed if it were dropped.
+    fn has_room_for(&self, reply: &Bytes) -> bool {
+        let queue = self.queue.borrow();
+        let to = queue.peek().and_then(|request| request.destination.as_ref());
+        to.is_some_and(|to| to.client.state.borrow().has_room_for_reply(reply.len()))
+            || RangeRefusal::parse(reply).is_some()
+    }
+
+    /// Continues the incoming reply. Returns whether it has ended.
+    #[cold]
+    fn receive(&self, decoder: &mut ReplyDecoder, input: &mut BytesMut) -> io::Result<bool> {
+        let outcome = {
+            let queue = &mut *self.queue.borrow_mut();
+            let Some(incoming) = &mut *self.incoming.borrow_mut() else { return Ok(true) };
+            let mut source = Source { decoder, input, queue, now: self.thread.now() };
+            incoming.advance(&mut source).map_err(io::Error::other)?
+        };
+        let Some(outcome) = outcome else { return Ok(false) };
+        self.incoming.take();
+        self.deliver(outcome).map(|()| true)
+    }
+
+    #[inline]
+    fn deliver(&self, mut outcome: RequestOutcome) -> io::Result<()> {
+        let request = self.queue.borrow_mut().pop().ok_or_else(unsolicited)?;
+        if let RequestOutcome::Reply(reply) = &outcome {
+            let start = reply.start();
+            let Some(to) = &request.destination else {
+                let failed = || io::Error::other("the shard failed to resume a range");
+                return if start.starts_with(b"+") { Ok(()) } else { Err(failed()) };
+            };
+            if start.starts_with(b"-")
+                && let Some(refusal) = RangeRefusal::parse(start)
+            {
+                self.queue.borrow_mut().refused(refusal.range(), request.number);
+                self.thread.counters.refusals(&refusal).add(1);
+                outcome = RequestOutcome::Retry(refusal.into());
+            } else if request.is_dropped {
+                outcome = RequestOutcome::Dropped(reply.n_bytes());
+            } else {
+                let took = self.queue.borrow().latency(&request);
+                if took >= SLOW_THRESHOLD {
+                    to.client.record_slow(to.sequence, took);
+                }
+            }
+        }
+        self.finish(request, outcome);
+        Ok(())
+    }
+}
+
+fn unsolicited() -> io::Error {
+    io::Error::other("the shard sent an unsolicited reply")
+}
