@@ -10,6 +10,7 @@
 mod collector;
 mod compaction;
 mod flusher;
+mod migrator;
 mod pace;
 mod replica;
 mod scrubber;

@@ -7,6 +7,7 @@
 
 mod estimate;
 mod flush;
+mod migrate;
 mod open;
 mod rewrite;
 mod sweep;
@@ -41,6 +42,8 @@ pub(super) use verify::Verifier;
 /// The key in [`ColumnFamily::Meta`] that exists once a blob has been written. From then on, the
 /// blob tree must exist too.
 const HAS_BLOBS_KEY: &[u8] = b"has blobs";
+/// The value of [`HAS_BLOBS_KEY`] once no reference is left to [`migrate`]. Until then it is empty.
+const HAS_SUMMARIES: &[u8] = b"with summaries";
 /// Number of level 0 SSTs that triggers a compaction. A higher value lowers write amplification,
 /// but reads must check more Bloom filters.
 const L0_TRIGGER: u8 = 8;
@@ -59,6 +62,7 @@ pub(super) struct Tables {
     /// Holds the large values of [`ColumnFamily::Records`].
     blobs: AnyTree,
     has_blobs: AtomicBool,
+    has_bare_references: AtomicBool,
     /// The references to all blobs below this ID have been flushed.
     next_blob: AtomicU64,
     /// The IDs of the blobs that the flush in progress has registered.

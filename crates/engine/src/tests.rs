@@ -8,6 +8,7 @@ mod model;
 mod recovery;
 mod snapshot;
 mod space;
+mod summaries;
 mod unreadable;
 mod verify;
 mod wal;

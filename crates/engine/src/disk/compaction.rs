@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::collector::Collector;
+use super::migrator::Migrator;
 use super::sweeper::Sweeper;
 use super::{BackgroundState, Shared};
 use crate::StoreError;
@@ -29,6 +30,15 @@ enum CompactionScope {
     Nothing,
 }
 
+impl CompactionScope {
+    const fn narrowed(self) -> Self {
+        match self {
+            Self::All => Self::Level0,
+            Self::Level0 | Self::Nothing => Self::Nothing,
+        }
+    }
+}
+
 impl BackgroundState {
     /// Returns the number of level 0 runs at which flushes stall.
     pub(super) const fn max_l0_runs(&self) -> usize {
@@ -45,12 +55,14 @@ impl Shared {
         let (mut scope, mut paused_until, mut pass) =
             (CompactionScope::All, Instant::now(), ReclaimPass::default());
         let (mut collector, mut sweeper) = (Collector::new(self), Sweeper::default());
+        let mut migrator = Migrator::default();
         loop {
             let is_idle = |work: &mut BackgroundState| {
                 work.stop_reason.is_none() && !std::mem::take(&mut work.needs_compaction)
             };
             let mut work = self.background.lock();
-            let due = sweeper.paused_until.into_iter().fold(collector.deadline(), Instant::min);
+            let pauses = sweeper.paused_until.into_iter().chain(migrator.paused_until);
+            let due = pauses.fold(collector.deadline(), Instant::min);
             let until_due = due.saturating_duration_since(Instant::now());
             self.changed.wait_while_for(&mut work, is_idle, until_due.min(RETRY_DELAY));
             if work.stop_reason.is_some() {
@@ -81,7 +93,10 @@ impl Shared {
                 }
             };
             let compacted = match compacted {
-                Ok(any) => sweeper.step(self, is_full).map(|swept| swept || any),
+                Ok(any) => sweeper.step(self, is_full).and_then(|swept| {
+                    let is_blocked = any || is_full || scope != CompactionScope::All;
+                    Ok(migrator.step(self, is_blocked)? || swept || any)
+                }),
                 // Dead blobs may hold the space that the compaction needs.
                 Err(error) if error.is_no_space() => sweeper.step(self, true).and(Err(error)),
                 failed => failed,
@@ -90,11 +105,7 @@ impl Shared {
                 && !error.is_fatal()
             {
                 self.read_failures.record(error);
-                scope = if scope == CompactionScope::All {
-                    CompactionScope::Level0
-                } else {
-                    CompactionScope::Nothing
-                };
+                scope = scope.narrowed();
                 paused_until = Instant::now() + RETRY_DELAY;
             } else if self.recover_from_no_space(compacted)? == Some(false) {
                 continue;

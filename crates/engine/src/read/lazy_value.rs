@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::failures::ReadFailures;
 use super::run::{Run, resolve};
-use crate::packing::{is_tagged, stored_summary};
+use crate::packing::{BlobId, is_tagged, referenced_blob, stored_summary};
 use crate::{ReadMode, StoreError, Summary};
 
 /// A value that a scan has found. It keeps the blob files of that scan from being deleted. If it
@@ -40,6 +40,12 @@ impl LazyValue {
             Some(summary) => Ok(summary),
             None => blobs.load(key, self.stored.clone()).map(|value| Summary::of(&value)),
         }
+    }
+
+    /// Returns the ID of the value's blob, if the reference to it has no summary.
+    pub(crate) fn bare_reference(&self) -> Option<BlobId> {
+        self.source.as_ref()?;
+        referenced_blob(&self.stored).filter(|_| stored_summary(&self.stored).is_none())
     }
 
     /// Returns the whole value, waiting for the disk if necessary. Fails if it is damaged.

@@ -8,7 +8,7 @@ use std::thread;
 use bytes::Bytes;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
-use super::{HAS_BLOBS_KEY, NEWEST, Tables};
+use super::{HAS_BLOBS_KEY, HAS_SUMMARIES, NEWEST, Tables};
 use crate::format::Generation;
 use crate::memtable::{Entries, Key, Memtable};
 use crate::packing::{BlobId, bare_reference, blob_key, pack, pack_blob, reference};
@@ -69,7 +69,7 @@ impl Tables {
         })
     }
 
-    fn register(&self, cf: ColumnFamily, tables: &[Table]) -> lsm_tree::Result<()> {
+    pub(super) fn register(&self, cf: ColumnFamily, tables: &[Table]) -> lsm_tree::Result<()> {
         if !tables.is_empty() {
             let tree = &self.trees[cf as usize];
             tree.lsm.register_tables(tables, None, None, &[], NEWEST)?;
@@ -110,12 +110,21 @@ impl Tables {
             *unsettled = Some(first..first + records.len() as u64);
         }
         if !self.has_blobs.load(Ordering::Relaxed) {
-            let marker = entry(HAS_BLOBS_KEY, Some(Bytes::new()), number);
-            let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;
-            self.register(ColumnFamily::Meta, &tables)?;
-            self.has_blobs.store(true, Ordering::Relaxed);
+            self.mark_blobs(generation, number)?;
         }
         Ok(Layout::Packed { generation, first_blob: Some(first) })
+    }
+
+    /// Durably records that there are blobs, and the generation of the oldest references to them.
+    pub(super) fn mark_blobs(&self, oldest: Generation, number: SeqNo) -> lsm_tree::Result<()> {
+        let are_bare = oldest < Generation::Summaries;
+        let value = if are_bare { Bytes::new() } else { Bytes::from_static(HAS_SUMMARIES) };
+        let marker = entry(HAS_BLOBS_KEY, Some(value), number);
+        let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;
+        self.register(ColumnFamily::Meta, &tables)?;
+        self.has_blobs.store(true, Ordering::Relaxed);
+        self.has_bare_references.store(are_bare, Ordering::Relaxed);
+        Ok(())
     }
 }
 

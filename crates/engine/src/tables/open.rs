@@ -11,7 +11,7 @@ use lsm_tree::{AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, Seque
 use parking_lot::RwLock;
 use shell::open_files::{self, Purpose};
 
-use super::{HAS_BLOBS_KEY, Tables};
+use super::{HAS_BLOBS_KEY, HAS_SUMMARIES, Tables};
 use crate::format::Generation;
 use crate::packing::parse_blob_key;
 use crate::read::cache::ReadCache;
@@ -53,7 +53,11 @@ impl Tables {
         let meta = tree(ColumnFamily::Meta, None)?;
         let marker = Lookup::new(ColumnFamily::Meta, HAS_BLOBS_KEY);
         let marker = meta.tables().get(marker, &cache, ReadMode::Blocking);
-        let has_blobs = marker.map_err(|it| OpenError::corrupt(dir, it.to_string()))?.is_some();
+        let marker = marker.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
+        let has_blobs = marker.is_some();
+        // A checkpoint may be ahead of the format of the store that has received it.
+        let has_summaries = marker.is_some_and(|marker| marker == HAS_SUMMARIES);
+        let generation = if has_summaries { Generation::Summaries } else { Generation::Plain };
         if has_blobs {
             require_tree(&dir.join(BLOBS_DIR))?;
         }
@@ -71,10 +75,11 @@ impl Tables {
             trees,
             blobs,
             has_blobs: has_blobs.into(),
+            has_bare_references: (has_blobs && !has_summaries).into(),
             next_blob: next_blob.into(),
             unsettled_blobs: None.into(),
             dropped_blob_tables_end: 0.into(),
-            generation: Generation::Plain.into(),
+            generation: generation.into(),
             cache,
             seqnos,
             // Small SSTs keep each compaction short.

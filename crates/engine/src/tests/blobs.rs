@@ -90,6 +90,10 @@ proptest! {
             let live = model.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
             prop_assert!(all_of(&tables).eq(live), "after step {}", number);
             for (key, value) in &model {
+                let summary = tables.summary(ColumnFamily::Records, key, ReadMode::Blocking);
+                let summary = summary.unwrap().map(|it| (Summary::of(&it.prefix), it.n_bytes));
+                let summary = summary.map(|(start, n_bytes)| Summary { n_bytes, ..start });
+                prop_assert_eq!(summary, value.as_deref().map(Summary::of));
                 prop_assert_eq!(&tables.get(ColumnFamily::Records, key).unwrap(), value);
             }
         }
