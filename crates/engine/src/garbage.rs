@@ -16,6 +16,8 @@ pub(super) struct Garbage {
     pub(super) dead_bytes: u64,
     /// The size of all tables.
     pub(super) total_bytes: u64,
+    /// Whether a flush would make a damaged blob dead, so that its SST can be replaced.
+    pub(super) has_damaged_blob: bool,
 }
 
 impl Garbage {
@@ -29,7 +31,7 @@ impl Garbage {
         config: &StoreConfig,
         since_full_memtable: Option<Duration>,
     ) -> bool {
-        let Self { dead_bytes, total_bytes } = self;
+        let Self { dead_bytes, total_bytes, .. } = self;
         let min_dead_bytes = if is_busy(config, since_full_memtable) {
             (total_bytes / 3 * 2).max(4 * config.memtable_bytes)
         } else {
@@ -66,7 +68,11 @@ mod tests {
     fn a_busy_store_tolerates_more_garbage_than_a_quiet_one() {
         let config = StoreConfig::small(Durability::Always);
         let is_worth = |dead_mib: u64, total_mib: u64, seconds| {
-            let garbage = Garbage { dead_bytes: dead_mib << 20, total_bytes: total_mib << 20 };
+            let garbage = Garbage {
+                dead_bytes: dead_mib << 20,
+                total_bytes: total_mib << 20,
+                ..Garbage::default()
+            };
             garbage.is_worth_collecting(&config, Some(Duration::from_secs(seconds)))
         };
         assert!(is_worth(200, 1_000, 30) && !is_worth(199, 1_000, 30));

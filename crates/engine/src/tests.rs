@@ -9,6 +9,7 @@ mod recovery;
 mod snapshot;
 mod space;
 mod summaries;
+mod sweep;
 mod unreadable;
 mod verify;
 mod wal;

@@ -101,6 +101,9 @@ impl Collector {
         let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
         let pause = pause.max(shared.read_budget.charge(ESTIMATE_BYTES, since_boot()));
         self.next_estimate = Instant::now() + pause;
+        if garbage.has_damaged_blob {
+            shared.flush_active()?;
+        }
         let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
         if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
             self.awaited_wal = None;

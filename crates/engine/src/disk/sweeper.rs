@@ -10,14 +10,17 @@ use crate::tables::Swept;
 
 /// Ratio of the pause after a step that has freed nothing to its duration.
 const PAUSE_FACTOR: u32 = 20;
+/// Small SSTs of blobs are merged while there are more than this. Every flush lists all of them in
+/// a new manifest.
+const MAX_BLOB_TABLES: usize = 1_024;
 
 #[derive(Default)]
 pub(super) struct Sweeper {
     /// The last key that the current pass has examined, or `None` between passes.
     after: Option<UserKey>,
-    /// The manifest number of the records and the threshold when the last pass started. Another
-    /// pass would find nothing until one of them changes.
-    last_pass: Option<(u64, u64)>,
+    /// The manifest number of the records, the threshold and the number of damaged SSTs when the
+    /// last pass started. Another pass would find nothing until one of them changes.
+    last_pass: Option<(u64, u64, usize)>,
     /// When [`Sweeper::step`] is due even if no table has changed.
     pub(super) paused_until: Option<Instant>,
 }
@@ -30,13 +33,14 @@ impl Sweeper {
         let Some(manifest) = shared.tables.manifest_if_has_blobs() else { return Ok(false) };
         let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
         let percent = dead_blob_percent(&shared.config, since_full_memtable, is_full);
-        let pass = Some((manifest, percent));
+        let pass = Some((manifest, percent, shared.tables.n_damaged_blob_tables()));
         if self.paused_until.is_some()
             || self.after.is_none() && std::mem::replace(&mut self.last_pass, pass) == pass
         {
             return Ok(false);
         }
-        match shared.tables.sweep_blobs(&mut self.after, percent) {
+        let max_tables = if is_full { usize::MAX } else { MAX_BLOB_TABLES };
+        match shared.tables.sweep_blobs(&mut self.after, percent, max_tables) {
             Ok(Swept::Freed) => return Ok(true),
             Ok(Swept::Nothing) => {}
             Err(error) if error.is_fatal() => {

@@ -15,7 +15,10 @@ use lsm_tree::table::block::decoder::ParsedItem as _;
 use lsm_tree::table::block::{BlockType, Header};
 use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{CompressionType, GlobalTableId, InternalValue, KeyRange, SeqNo, Table, TreeId};
+use lsm_tree::{
+    CompressionType, GlobalTableId, InternalValue, KeyRange, SeqNo, Table, TreeId, UserKey,
+};
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::cache::ReadCache;
@@ -36,6 +39,15 @@ pub(crate) struct TableReader {
     /// `None` if the index is unreadable.
     index: OnceLock<Option<Index>>,
     cache: Arc<ReadCache>,
+    pub(crate) damage: Mutex<Option<Damage>>,
+}
+
+/// What is known about an SST that a read has failed on.
+#[derive(Clone, Debug)]
+pub(crate) enum Damage {
+    Unlocated,
+    /// The entry with this key is unreadable.
+    At(UserKey),
 }
 
 struct Index {
@@ -51,7 +63,7 @@ struct Index {
 impl TableReader {
     pub(crate) fn new(tree: TreeId, table: Table, is_pinned: bool, cache: &Arc<ReadCache>) -> Self {
         let (id, cache) = ((tree, table.id()).into(), Arc::clone(cache));
-        Self { table, id, is_pinned, index: OnceLock::new(), cache }
+        Self { table, id, is_pinned, index: OnceLock::new(), cache, damage: Mutex::default() }
     }
 
     pub(crate) fn keys(&self) -> &KeyRange {
@@ -150,7 +162,9 @@ impl TableReader {
         self.unreadable(describe(error))
     }
 
+    /// Marks the SST as damaged, and returns an error that names it.
     pub(crate) fn unreadable(&self, detail: String) -> StoreError {
+        self.damage.lock().get_or_insert(Damage::Unlocated);
         StoreError::Unreadable { path: self.table.path.to_path_buf(), detail }
     }
 }

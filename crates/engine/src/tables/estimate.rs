@@ -6,7 +6,7 @@ use super::Tables;
 use crate::garbage::Garbage;
 use crate::packing::parse_blob_key;
 use crate::read::row_cache::Lookup;
-use crate::read::table_reader::TableReader;
+use crate::read::table_reader::{Damage, TableReader};
 use crate::{ColumnFamily, ReadMode, StoreError};
 
 /// Number of samples across all trees. The standard error is below 5 percentage points.
@@ -31,9 +31,13 @@ impl Tables {
             }
             // Other dead blobs are freed without a flush or a compaction.
             for table in list.blob_tables() {
-                sample(&mut garbage, table, step, |key| {
-                    Ok(parse_blob_key(key).1.is_some_and(|key| is_in_memory(cf, key)))
-                })?;
+                let is_shadowed =
+                    |key: &[u8]| parse_blob_key(key).1.is_some_and(|key| is_in_memory(cf, key));
+                // A failure marks the SST for the sweep, and must not keep other garbage in place.
+                let _ = sample(&mut garbage, table, step, |key| Ok(is_shadowed(key)));
+                let damage = table.damage.lock().clone();
+                garbage.has_damaged_blob |=
+                    matches!(damage, Some(Damage::At(key)) if is_shadowed(&key));
             }
         }
         Ok(garbage)

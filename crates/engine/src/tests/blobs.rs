@@ -34,7 +34,8 @@ pub(super) fn removals(keys: std::ops::Range<usize>) -> Vec<Change> {
 pub(super) fn sweep(tables: &Tables, dead_percent: u64) -> bool {
     let (mut after, mut has_freed) = (None, false);
     loop {
-        has_freed |= tables.sweep_blobs(&mut after, dead_percent).unwrap() == Swept::Freed;
+        has_freed |=
+            tables.sweep_blobs(&mut after, dead_percent, usize::MAX).unwrap() == Swept::Freed;
         if after.is_none() {
             return has_freed;
         }
@@ -169,7 +170,7 @@ fn a_crash_between_the_copy_and_the_drop_leaves_no_duplicate() {
     // The flush wrote manifest 1. Manifest 2 registers the copy, and manifest 3 drops the original.
     let obstacle = dir.path().join("blobs/v3");
     fs::create_dir(&obstacle).unwrap();
-    assert!(tables.sweep_blobs(&mut None, 20).is_err());
+    assert!(tables.sweep_blobs(&mut None, 20, usize::MAX).is_err());
     drop(tables);
     fs::remove_dir(obstacle).unwrap();
     let tables = packing_tables(dir.path());
