@@ -37,6 +37,9 @@ const MAX_EXPANSION: usize = 255;
 /// Identifies a value in the blob tree. IDs increase with every flush.
 pub(super) type BlobId = u64;
 
+/// The longest record key whose [`blob_key`] lsm-tree accepts.
+pub(super) const MAX_BLOB_KEY_BYTES: usize = u16::MAX as usize - size_of::<BlobId>() - 1;
+
 /// A stored value cannot be unpacked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a value is malformed")]

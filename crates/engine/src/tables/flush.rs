@@ -11,18 +11,22 @@ use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueTyp
 use super::{HAS_BLOBS_KEY, HAS_SUMMARIES, NEWEST, Tables};
 use crate::format::Generation;
 use crate::memtable::{Entries, Key, Memtable};
-use crate::packing::{BlobId, bare_reference, blob_key, pack, pack_blob, reference};
+use crate::packing::{
+    BlobId, MAX_BLOB_KEY_BYTES, bare_reference, blob_key, pack, pack_blob, reference,
+};
 use crate::{ColumnFamily, StoreError, Summary};
 
 /// Minimum number of entries for which a flush uses a second thread.
 const MIN_PARALLEL_ENTRIES: usize = 1_000;
 /// A value of this size fills a block by itself, so reading it from elsewhere costs little more.
 const MIN_BLOB_BYTES: usize = 4 << 10;
-/// A blob repeats its key, so a longer key would cancel the saving.
-const MAX_BLOB_KEY_BYTES: usize = 1 << 10;
-/// Large values stay in place unless they fill at least one in this many bytes of a memtable. A few
-/// of them cost compactions little, but would leave a tiny file behind every flush.
+/// A blob repeats its key twice, so it must be this many times as long to be a saving.
+const MIN_BLOB_TO_KEY_RATIO: usize = 4;
+/// Large values stay in place unless they fill one in this many bytes of a memtable, or exceed
+/// [`MAX_INLINE_BYTES`]. A few of them cost little, but would leave a tiny file behind every flush.
 const MIN_BLOB_SHARE_DIVISOR: u64 = 16;
+/// Limits the bytes of large values that a flush leaves in the way of scans.
+const MAX_INLINE_BYTES: u64 = 64 << 10;
 
 /// How the values of one flush are stored.
 #[derive(Clone, Copy)]
@@ -86,7 +90,9 @@ impl Tables {
             value.as_ref().filter(|value| is_large(key, value)).map(|it| (position, key, it))
         });
         let n_bytes: u64 = large.clone().map(|(.., value)| value.len() as u64).sum();
-        if !may_pack || n_bytes <= self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR {
+        let max_inline_bytes =
+            MAX_INLINE_BYTES.min(self.target_table_bytes / MIN_BLOB_SHARE_DIVISOR);
+        if !may_pack || n_bytes <= max_inline_bytes {
             return Ok(Layout::Packed { generation, first_blob: None });
         }
         let (first, mut unsettled) =
@@ -146,7 +152,8 @@ impl Layout {
 }
 
 fn is_large(key: &Key, value: &[u8]) -> bool {
-    value.len() >= MIN_BLOB_BYTES && key.bytes.len() <= MAX_BLOB_KEY_BYTES
+    value.len() >= MIN_BLOB_BYTES.max(MIN_BLOB_TO_KEY_RATIO * key.bytes.len())
+        && key.bytes.len() <= MAX_BLOB_KEY_BYTES
 }
 
 /// Builds an entry of an SST. A value of `None` makes it a tombstone.

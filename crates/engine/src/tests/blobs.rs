@@ -142,10 +142,24 @@ fn a_few_large_values_and_those_with_long_keys_stay_in_place() {
     let tables = Tables::open(dir.path(), config).unwrap();
     tables.raise_generation(Generation::NEWEST);
     flush_memtable(&tables, &large(0..1, 0));
-    flush_memtable(&tables, &[put(&"k".repeat(1_025), &noise(0, 2 * LARGE_BYTES))]);
+    flush_memtable(&tables, &[put(&"k".repeat(2_501), &noise(0, 2 * LARGE_BYTES))]);
     assert!(blob_files(dir.path()).is_empty());
     flush_memtable(&tables, &large(0..2, 0));
     assert_eq!(blob_files(dir.path()).len(), 1);
+}
+
+#[test]
+fn a_single_long_value_becomes_a_blob_if_its_key_fits() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
+    tables.raise_generation(Generation::NEWEST);
+    let value = "v".repeat(256 << 10);
+    for (key_bytes, n_files) in [(1, 1), (65_526, 2), (65_527, 2)] {
+        let key = "k".repeat(key_bytes);
+        flush_memtable(&tables, &[put(&key, &value)]);
+        assert_eq!(blob_files(dir.path()).len(), n_files);
+        assert!(tables.get(ColumnFamily::Records, key.as_bytes()).unwrap().unwrap() == value);
+    }
 }
 
 #[test]
