@@ -57,7 +57,7 @@ impl Tables {
         &self,
         pass: &mut ReclaimPass,
     ) -> Result<RewriteOutcome, StoreError> {
-        for cf in [ColumnFamily::Records, ColumnFamily::Expiry, ColumnFamily::Headers] {
+        for cf in ColumnFamily::ALL {
             let (tree, pass) = (&self.trees[cf as usize], &mut pass.trees[cf as usize]);
             loop {
                 // No flush may run between finding the dead entries and dropping them.
@@ -106,6 +106,7 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     if live.peek().is_some() {
         // Dropping the old SST drops every SST within its key range, so the copy must extend past
         // that range. No record has the added key, because it would hash to a different point.
+        // Likewise, no key of an index or of metadata is another one followed by a zero.
         let beyond = [range.max().as_ref(), &[0]].concat();
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
         let copy = tree.lsm.flush_to_tables(live.chain([Ok(end)]))?;
