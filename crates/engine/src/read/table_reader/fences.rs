@@ -41,26 +41,13 @@ impl Fences {
 
 #[inline]
 fn equal_range(sorted: &[u64], wanted: u64) -> Range<usize> {
-    let near = neighbourhood(sorted, wanted).unwrap_or(0..sorted.len());
-    let start = near.start + sorted[near].partition_point(|it| *it < wanted);
+    let start = sorted.partition_point(|it| *it < wanted);
     match &sorted[start..] {
         rest @ [first, ..] if *first == wanted => {
             start..start + rest.partition_point(|it| *it == wanted)
         }
         _ => start..start,
     }
-}
-
-/// Computes where `wanted` belongs if the values are evenly spread, as hashes are. That touches
-/// fewer cache lines than a binary search. Returns `None` if the guess is wrong.
-#[inline]
-fn neighbourhood(sorted: &[u64], wanted: u64) -> Option<Range<usize>> {
-    const RADIUS: usize = 16;
-    let (first, last) = (*sorted.first()?, *sorted.last()?);
-    let share = wanted.checked_sub(first)? as f64 / last.checked_sub(first)? as f64;
-    let guess = (share * sorted.len() as f64) as usize;
-    let (start, end) = (guess.checked_sub(RADIUS)?, guess.checked_add(RADIUS)?);
-    (*sorted.get(start)? < wanted && wanted <= *sorted.get(end)?).then_some(start..end)
 }
 
 #[cfg(test)]
@@ -77,13 +64,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn a_guess_matches_a_search(mut sorted in vec(0..300_u64, 0..400), wanted in 0..301_u64) {
-            sorted.sort_unstable();
-            let [start, end] = [wanted, wanted + 1].map(|at| sorted.partition_point(|it| *it < at));
-            prop_assert_eq!(equal_range(&sorted, wanted), start..end);
-        }
-
         #[test]
         fn a_keys_block_is_a_candidate(ends in btree_set(key(), 0..30), key in key()) {
             let candidates = Fences::new(ends.iter().map(Vec::as_slice)).candidates(&key);
