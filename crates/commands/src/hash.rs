@@ -299,20 +299,20 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
 /// Runs HSCAN. For a small hash, a single call returns all matching fields.
 pub(super) fn scan(ctx: &mut Context<'_>) -> CommandResult {
     resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
-    let emit = |items: &mut Vec<Reply>, name, value| {
-        items.extend([Reply::Bulk(name), Reply::Bulk(value)]);
-        Ok(())
-    };
     let bytes = match Hash::read(ctx)? {
         Hash::Small { bytes, .. } => bytes,
-        Hash::Large(tree) => return tree.scan(ctx, &[], emit),
+        Hash::Large(tree) => {
+            return tree.scan(ctx, &[], |fields| {
+                Ok(fields.into_iter().flat_map(<[Bytes; 2]>::from).collect())
+            });
+        }
     };
     let pattern: Option<Glob> = if bytes.is_empty() { None } else { scan_options(ctx)?.0 };
     let mut items = Vec::new();
     for (name, value) in decode(&bytes).ok_or(DAMAGED)? {
         let matches = pattern.as_ref().map_or(Ok(true), |glob| glob.matches(&name));
         if matches.map_err(CommandError::limit)? {
-            emit(&mut items, name, value)?;
+            items.extend([name, value].map(Reply::Bulk));
         }
     }
     Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(items)]))

@@ -241,8 +241,6 @@ fn pop(ctx: &mut Context<'_>) -> CommandResult {
 
 fn scan(ctx: &mut Context<'_>) -> CommandResult {
     resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
-    open(ctx, ctx.key)?.scan(ctx, &[], |items, member, _| {
-        items.push(Reply::Bulk(member));
-        Ok(())
-    })
+    open(ctx, ctx.key)?
+        .scan(ctx, &[], |members| Ok(ordered(members.into_iter().map(|(name, _)| name).collect())))
 }

@@ -188,8 +188,13 @@ fn random_members(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 fn scan(ctx: &mut Context<'_>) -> CommandResult {
-    open(ctx)?.scan(ctx, BY_NAME, |items, name, score| {
-        items.extend([name, format_score(decode_score(&score)?)].map(Reply::Bulk));
-        Ok(())
+    open(ctx)?.scan(ctx, BY_NAME, |mut members| {
+        // Redis returns a small sorted set in order. Encoded scores sort like their numbers.
+        members.sort_unstable_by(|a, b| (&a.1, &a.0).cmp(&(&b.1, &b.0)));
+        let mut items = Vec::with_capacity(2 * members.len());
+        for (name, score) in members {
+            items.extend([name, format_score(decode_score(&score)?)]);
+        }
+        Ok(items)
     })
 }

@@ -36,13 +36,13 @@ pub fn member_of(prefix: &[u8], key: &Bytes) -> Result<Bytes, Corrupt> {
 }
 
 impl Collection {
-    /// Runs HSCAN, SSCAN or ZSCAN on the members with `prefix`. `emit` appends the reply elements
-    /// for the name and the value of a member.
+    /// Runs HSCAN, SSCAN or ZSCAN on the members with `prefix`. `format` turns the names and values
+    /// of those that match into the reply's elements.
     pub fn scan(
         &self,
         ctx: &mut Context<'_>,
         prefix: &[u8],
-        mut emit: impl FnMut(&mut Vec<Reply>, Bytes, Bytes) -> Result<(), CommandError>,
+        format: impl FnOnce(Vec<(Bytes, Bytes)>) -> Result<Vec<Bytes>, CommandError>,
     ) -> CommandResult {
         let cursor = std::str::from_utf8(ctx.arg(2)).ok().and_then(|text| text.parse().ok());
         let cursor: u64 = cursor.ok_or("ERR invalid cursor")?;
@@ -67,11 +67,12 @@ impl Collection {
                 let name = member_of(prefix, &key)?;
                 let matches = pattern.as_ref().map_or(Ok(true), |glob| glob.matches(&name));
                 if matches.map_err(CommandError::limit)? {
-                    emit(&mut items, name, value)?;
+                    items.push((name, value));
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+        let items = format(items)?.into_iter().map(Reply::Bulk).collect();
         Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(items)]))
     }
 }

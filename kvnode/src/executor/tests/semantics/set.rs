@@ -56,3 +56,12 @@ fn one_call_of_a_scan_is_limited() {
     assert_eq!(scan_after_adding(0..256, 1, ""), 256);
     assert_eq!(scan_after_adding(256..257, 1, ""), 10);
 }
+
+#[test]
+fn a_scan_returns_small_integer_sets_and_sorted_sets_in_order() {
+    let mut fixture = Fixture::at(1_000_000);
+    fixture.call("SADD s 10 -1 2 0");
+    fixture.call("ZADD z 1 b 1 a -2 c");
+    assert_eq!(fixture.call("SSCAN s 0"), r#"["0", ["-1", "0", "2", "10"]]"#);
+    assert_eq!(fixture.call("ZSCAN z 0"), r#"["0", ["c", "-2", "a", "1", "b", "1"]]"#);
+}
