@@ -166,7 +166,7 @@ impl Collection {
         ctx.count_lookup()?;
         let value = self.head.tree.get(&mut self.pages(ctx.keyspace), key)?;
         ctx.work.read(0, value.as_ref().map_or(0, Bytes::len))?;
-        Ok(value)
+        Ok(value.map(|value| ctx.work.keep(value)))
     }
 
     /// Calls `visit` with the key and the value of each entry in `ranks`, until it breaks. Ranks
@@ -180,9 +180,10 @@ impl Collection {
     ) -> Result<(), CommandError> {
         ctx.count_lookup()?;
         let Context { keyspace, work, .. } = ctx;
+        let is_lookup = ranks.end.saturating_sub(ranks.start) == 1;
         self.head.tree.visit(&mut self.pages(*keyspace), ranks, direction, |key, value| {
             work.read(1, key.len() + value.len())?;
-            visit(key, value)
+            if is_lookup { visit(work.keep(key), work.keep(value)) } else { visit(key, value) }
         })
     }
 

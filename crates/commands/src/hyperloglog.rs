@@ -45,7 +45,7 @@ fn union(ctx: &mut Context<'_>) -> Result<(Sketch, Encoding), CommandError> {
     let (mut sketch, mut encoding) = (Sketch::default(), Encoding::Sparse);
     for key in ctx.keys {
         if let Some(stored) = load(ctx, key)? {
-            ctx.work.read(MERGE_COST, 0)?;
+            ctx.work.process(MERGE_COST)?;
             stored.merge_into(&mut sketch)?;
             encoding = encoding.max(stored.encoding);
         }

@@ -98,7 +98,8 @@ impl Interpreter {
 
     /// Limits the memory of each later script to `n_bytes`, or [`MAX_MEMORY_BYTES`] if less.
     pub fn set_memory_limit(&mut self, n_bytes: usize) {
-        self.meter.set_max_memory_bytes(n_bytes.min(MAX_MEMORY_BYTES));
+        // To Lua's allocator, zero means no limit.
+        self.meter.set_max_memory_bytes(n_bytes.clamp(1, MAX_MEMORY_BYTES));
     }
 
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.

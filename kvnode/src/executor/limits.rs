@@ -39,6 +39,12 @@ impl ExecutorLimits {
         }
     }
 
+    /// The memory for elements of collections. An element of the largest size may count three
+    /// times: in the head, in a lookup and in the reply.
+    pub(crate) fn max_element_bytes(&self) -> usize {
+        self.max_working_bytes.max(3 * self.max_value_bytes)
+    }
+
     /// The maximum size of a script's Lua heap.
     pub(crate) fn max_script_bytes(&self) -> usize {
         (self.max_working_bytes / 8 * 5).min(scripting::MAX_MEMORY_BYTES)

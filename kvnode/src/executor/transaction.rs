@@ -199,7 +199,7 @@ impl<'a> Transaction<'a> {
     ) -> Result<Reply, CommandError> {
         let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
         let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
-        let work = Work::default();
+        let work = Work::within(limits.max_element_bytes());
         let mut ctx =
             Context { command, key, keys, keyspace: self, max_value_bytes, max_reply_bytes, work };
         let result = commands::run(spec.id, &mut ctx);

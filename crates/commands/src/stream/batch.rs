@@ -33,7 +33,8 @@ struct Cost {
 impl Batch {
     /// Leaves a quarter of each limit for the rest of the command.
     pub(super) fn new(ctx: &Context<'_>) -> Self {
-        let max_bytes = ctx.max_reply_bytes.min(MAX_REPLY_BYTES);
+        let max_bytes =
+            ctx.max_reply_bytes.min(MAX_REPLY_BYTES).min(ctx.work.max_memory_bytes() / 2);
         Self {
             left: Cost { n_elements: MAX_ELEMENTS / 4 * 3, n_bytes: max_bytes / 4 * 3 },
             per_entry: Cost { n_elements: 1, n_bytes: ENTRY_BYTES },

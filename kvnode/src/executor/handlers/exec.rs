@@ -133,7 +133,12 @@ fn run_queued(
     let mut replies = Vec::with_capacity(queued.len());
     let mut reply_bytes_left = limits.max_reply_bytes;
     for (command, spec, keys) in queued {
-        let remaining = ExecutorLimits { max_reply_bytes: reply_bytes_left, ..limits };
+        let reply_bytes = limits.max_reply_bytes - reply_bytes_left;
+        let remaining = ExecutorLimits {
+            max_reply_bytes: reply_bytes_left,
+            max_working_bytes: limits.max_working_bytes.saturating_sub(reply_bytes),
+            ..limits
+        };
         let outcome = if spec.is_script() {
             scripts.run(command, spec, keys, transaction, guards, remaining)
         } else if spec.kind == Kind::PubSub {

@@ -77,12 +77,13 @@ impl ScriptRunner {
         };
         let heap_bytes = limits.max_script_bytes();
         // A reply exists beside the heap, whether it is converted to Lua values or from them.
-        let max_reply_bytes = heap_bytes.min(limits.max_working_bytes - heap_bytes);
+        let max_working_bytes = limits.max_working_bytes - heap_bytes;
+        let max_reply_bytes = heap_bytes.min(max_working_bytes);
         let mut run = Run {
             transaction,
             guards,
             first_key: keys.first(),
-            limits: ExecutorLimits { max_reply_bytes, ..limits },
+            limits: ExecutorLimits { max_reply_bytes, max_working_bytes, ..limits },
             read_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
