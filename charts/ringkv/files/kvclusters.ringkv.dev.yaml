@@ -773,7 +773,7 @@ spec:
                   cacheBytes:
                     description: |-
                       Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
-                      Defaults to a quarter of the shard's share of the memory limit, or to 32 MiB
+                      Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
                       without a limit.
                     format: int64
                     maximum: 1099511627776.0

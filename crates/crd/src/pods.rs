@@ -18,7 +18,7 @@ use crate::{rules, schemas};
 #[serde(rename_all = "camelCase")]
 pub struct StoragePodSettings {
     /// Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
-    /// Defaults to a quarter of the shard's share of the memory limit, or to 32 MiB
+    /// Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
     /// without a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1 << 20, max = 1_i64 << 40))]
