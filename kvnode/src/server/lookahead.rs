@@ -9,9 +9,14 @@ use resp::{Decoded, ProtocolError};
 use tokio::time::Instant;
 
 use super::prefetch::PrefetchTask;
+use super::readers::{MAX_PREFETCH_BYTES, ReadBudget};
 
 /// Limits the records that are read ahead, which must stay cached until their turn.
 pub(super) const MAX_LOOKAHEAD_COMMANDS: usize = 256;
+/// The limit while it is unknown how much the commands read.
+const INITIAL_LOOKAHEAD_COMMANDS: usize = 64;
+/// The limit for commands that read very much.
+const MIN_LOOKAHEAD_COMMANDS: usize = 4;
 /// No further command is decoded once the queue holds this many bytes.
 const MAX_LOOKAHEAD_BYTES: usize = 1 << 20;
 
@@ -29,6 +34,10 @@ pub(super) struct Queued {
 pub(super) struct Lookahead {
     queue: VecDeque<Queued>,
     n_bytes: usize,
+    /// What is being read for the last command that missed the caches.
+    last_miss: ReadBudget,
+    /// The limit on commands before that miss, if any were queued.
+    earlier_limit: Option<usize>,
 }
 
 impl Lookahead {
@@ -44,9 +53,23 @@ impl Lookahead {
         self.n_bytes
     }
 
+    /// Returns the budget for a command that has missed the caches. The commands behind it are
+    /// expected to read as much as it does.
+    pub(super) fn observe_miss(&mut self) -> ReadBudget {
+        self.earlier_limit = (!self.is_empty()).then(|| self.max_commands());
+        self.last_miss = ReadBudget::default();
+        self.last_miss.clone()
+    }
+
+    fn max_commands(&self) -> usize {
+        let n_fitting = MAX_PREFETCH_BYTES.checked_div(self.last_miss.spent_bytes());
+        let limit = n_fitting.or(self.earlier_limit).unwrap_or(INITIAL_LOOKAHEAD_COMMANDS);
+        limit.clamp(MIN_LOOKAHEAD_COMMANDS, MAX_LOOKAHEAD_COMMANDS)
+    }
+
     /// Whether more may be decoded. Nothing can be after a protocol error.
     pub(super) fn has_room(&self) -> bool {
-        self.queue.len() < MAX_LOOKAHEAD_COMMANDS
+        self.queue.len() < self.max_commands()
             && self.n_bytes < MAX_LOOKAHEAD_BYTES
             && self.queue.back().is_none_or(|last| last.input.is_ok())
     }

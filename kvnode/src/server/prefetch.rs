@@ -26,7 +26,8 @@ pub(super) fn start(
     command: &Command,
 ) -> Option<PrefetchTask> {
     let rehearsal = thread.executor.borrow_mut().rehearse(database, command);
-    (!rehearsal.cold_reads.is_empty()).then(|| spawn(thread, database, command, rehearsal))
+    (!rehearsal.cold_reads.is_empty())
+        .then(|| spawn(thread, database, command, rehearsal, ReadBudget::default()))
 }
 
 /// Like [`start`], for a command that has just been abandoned at a cold record.
@@ -34,14 +35,16 @@ pub(super) fn start_after_miss(
     thread: &Rc<DataThread>,
     database: u8,
     command: &Command,
+    budget: ReadBudget,
 ) -> PrefetchTask {
     let mut cold_reads = Vec::new();
-    if thread.executor.borrow().list_records(database, command, &mut cold_reads)
-        && cold_reads.len() == 1
-    {
-        return spawn(thread, database, command, Rehearsal { cold_reads, may_need_more: false });
-    }
-    start(thread, database, command).unwrap_or_else(|| PrefetchTask::new(spawn_local(async {})))
+    let is_listed = thread.executor.borrow().list_records(database, command, &mut cold_reads);
+    let rehearsal = if is_listed && cold_reads.len() == 1 {
+        Rehearsal { cold_reads, may_need_more: false }
+    } else {
+        thread.executor.borrow_mut().rehearse(database, command)
+    };
+    spawn(thread, database, command, rehearsal, budget)
 }
 
 fn spawn(
@@ -49,11 +52,11 @@ fn spawn(
     database: u8,
     command: &Command,
     first: Rehearsal,
+    budget: ReadBudget,
 ) -> PrefetchTask {
     thread.metrics.cold_commands.inc();
     let (thread, command, mut rehearsal) = (Rc::clone(thread), command.clone(), first);
     PrefetchTask::new(spawn_local(async move {
-        let budget = ReadBudget::default();
         let mut requested = BTreeSet::new();
         for round in 1..=MAX_ROUNDS {
             let mut reads = rehearsal.cold_reads;

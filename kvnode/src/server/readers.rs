@@ -26,12 +26,16 @@ const MAX_INLINE_BYTES: usize = 2 << 10;
 pub(super) struct ReadBudget(Arc<AtomicUsize>);
 
 impl ReadBudget {
+    pub(super) fn spent_bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     pub(super) fn is_spent(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= MAX_PREFETCH_BYTES
+        self.spent_bytes() >= MAX_PREFETCH_BYTES
     }
 
     /// Returns whether a value of this size may still be read.
-    fn spend(&self, n_bytes: usize) -> bool {
+    pub(super) fn spend(&self, n_bytes: usize) -> bool {
         self.0.fetch_add(n_bytes, Ordering::Relaxed) < MAX_PREFETCH_BYTES
     }
 }

@@ -154,8 +154,9 @@ impl Connection {
                 let wait = self.thread.config.hold_wait;
                 let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
                 let database = self.session.client.database();
+                let budget = self.lookahead.observe_miss();
                 let prefetch_task =
-                    Some(prefetch::start_after_miss(&self.thread, database, &command));
+                    Some(prefetch::start_after_miss(&self.thread, database, &command, budget));
                 let prefetch = Prefetch::AfterMiss;
                 self.held = Some(Held { command, hold, deadline, prefetch_task, prefetch });
             }
