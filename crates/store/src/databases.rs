@@ -14,15 +14,18 @@ use super::{
 
 /// A step ends after this many entries, or this many bytes of keys. That limits how long other
 /// writers wait for its commit.
-pub(super) const MAX_STEP_ENTRIES: usize = 512;
+pub(super) const MAX_STEP_ENTRIES: usize = 1_024;
 const MAX_STEP_KEY_BYTES: usize = 256 << 10;
 
 /// The keys and headers of committed records, in point order.
 pub(super) type HeaderScan<'a> =
     Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + 'a>;
 
+/// A key that a pass has reached, with its header if that is readable.
+type Visited = (RecordKey, Option<RecordHeader>);
+
 /// The position of a pass over the keys in some ranges.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Pass {
     scope: Scope,
     /// A stack of the unfinished ranges.
@@ -86,28 +89,34 @@ impl Store {
     }
 
     /// Deletes the next records that `flushes` hide. These must be durable: a handoff would
-    /// otherwise skip records that a crash brings back. `visit` sees each record before it is
-    /// deleted. After an error, start a new pass.
+    /// otherwise skip records that a crash brings back. `visit` sees the records beforehand,
+    /// though it can miss some under concurrent writes. After an error, start a new pass.
     pub fn purge_step(
         &self,
         pass: &mut Pass,
         flushes: &Flushes,
         mut visit: impl FnMut(&RecordKey, RecordHeader),
     ) -> Result<(), StoreError> {
-        let mut flushed = self.advance(pass)?;
-        flushed.retain(|(key, header)| flushes.hides_header(key, *header));
-        for (key, header) in &flushed {
-            // An index has not brought the record into memory. Do that before blocking commits.
-            let _ = self.header(key, ReadMode::Prefetch);
-            header.iter().for_each(|header| visit(key, *header));
+        let is_flushed = |(key, header): &Visited| flushes.hides_header(key, *header);
+        let preview = self.preview(pass, is_flushed)?;
+        if preview.is_empty() {
+            return Ok(());
         }
-        self.update(&flushed, |key, header, changes| {
-            if flushes.hides_header(key, header) {
-                let expiry_ms = header.and_then(|header| header.expiry_ms);
-                let entry = expiry_ms.map(|expiry_ms| index_entry(expiry_ms, key).0);
-                changes.extend(entry.map(|entry| Change::Remove(ColumnFamily::Expiry, entry)));
-                changes.extend(self.records.changes([&Op::Remove(key.clone())]));
+        for (key, header) in preview {
+            header.into_iter().for_each(|header| visit(&key, header));
+        }
+        self.commit_with(|records| {
+            let mut changes = Vec::new();
+            let mut removals = Vec::new();
+            for (key, header) in self.advance(pass)?.into_iter().filter(is_flushed) {
+                if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
+                    changes
+                        .push(Change::Remove(ColumnFamily::Expiry, index_entry(expiry_ms, &key).0));
+                }
+                removals.push(Op::Remove(key));
             }
+            changes.extend(records.changes(&removals));
+            Ok(changes)
         })
     }
 
@@ -136,13 +145,7 @@ impl Store {
                 self.set_complete(wanted)?;
                 reindexing.phase = Phase::Finished;
             }
-            Phase::Build(pass) => {
-                let mut found = self.advance(pass)?;
-                found.retain(|(key, _)| key.database().is_some_and(|it| missing.contains(it)));
-                self.update(&found, |key, header, changes| {
-                    changes.extend(key.database().map(|database| put_entry(database, key, header)));
-                })?;
-            }
+            Phase::Build(pass) => self.build_step(pass, missing)?,
             Phase::Finished => {}
         }
         Ok(())
@@ -170,11 +173,8 @@ impl Store {
         }))
     }
 
-    /// Returns the next keys of a pass, with those headers that are readable.
-    fn advance(
-        &self,
-        pass: &mut Pass,
-    ) -> Result<Vec<(RecordKey, Option<RecordHeader>)>, StoreError> {
+    /// Returns the next keys of a pass.
+    fn advance(&self, pass: &mut Pass) -> Result<Vec<Visited>, StoreError> {
         let mut found = Vec::new();
         let mut n_bytes = 0;
         while let Some(range) = pass.ranges.last().copied() {
@@ -194,30 +194,30 @@ impl Store {
         Ok(found)
     }
 
-    /// Commits the changes that `decide` adds for the scanned records that still exist. It gets
-    /// their current headers under the commit lock, or `None` for one that is still unreadable.
-    fn update(
+    /// Returns the selected keys of the next step, and skips the step if there are none. This waits
+    /// for the disk without the commit lock, under which the caller then has to repeat the scan.
+    fn preview(
         &self,
-        scanned: &[(RecordKey, Option<RecordHeader>)],
-        decide: impl Fn(&RecordKey, Option<RecordHeader>, &mut Vec<Change>),
-    ) -> Result<(), StoreError> {
-        if scanned.is_empty() {
+        pass: &mut Pass,
+        is_selected: impl Fn(&Visited) -> bool,
+    ) -> Result<Vec<Visited>, StoreError> {
+        let mut ahead = pass.clone();
+        let mut found = self.advance(&mut ahead)?;
+        found.retain(is_selected);
+        if found.is_empty() {
+            *pass = ahead;
+        }
+        Ok(found)
+    }
+
+    /// Adds the next keys of `databases` to their indexes.
+    fn build_step(&self, pass: &mut Pass, databases: DatabaseSet) -> Result<(), StoreError> {
+        let database_of = |key: &RecordKey| key.database().filter(|it| databases.contains(*it));
+        if self.preview(pass, |(key, _)| database_of(key).is_some())?.is_empty() {
             return Ok(());
         }
-        self.commit_with(|records| {
-            let mut changes = Vec::new();
-            for (key, earlier) in scanned {
-                match records.header(key.as_bytes(), ReadMode::Blocking) {
-                    Ok(None) => {}
-                    Ok(header) => decide(key, header, &mut changes),
-                    Err(error) if earlier.is_none() && error.is_damage() => {
-                        decide(key, None, &mut changes);
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-            Ok(changes)
-        })
+        let entry = |(key, header): Visited| Some(put_entry(database_of(&key)?, &key, header));
+        self.commit_with(|_| Ok(self.advance(pass)?.into_iter().filter_map(entry).collect()))
     }
 
     /// Deletes the next entries of unmaintained indexes. Returns the last, unless there was none.
