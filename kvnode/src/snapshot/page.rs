@@ -7,7 +7,7 @@ use bytes::Bytes;
 use commands::{CommandError, Elements};
 use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part};
 use resp::redis::{DATABASES, SCRIPT_DATABASE};
-use ring::{PAGE_DATABASE, PageRange, Point, RingRange};
+use ring::{PageRange, Point, RingRange};
 use shard_api::{PageQuery, SnapshotPage};
 use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
@@ -98,18 +98,24 @@ fn scan(
     snapshot: &Snapshot,
     range: RingRange,
 ) -> impl Iterator<Item = Result<(RecordKey, Option<Record>), StoreError>> {
-    let (mut records, mut n_pages) = (Some(snapshot.scan(range)), 0);
+    let scan_after = move |pages: PageRange| {
+        Some(snapshot.scan(RingRange::new(pages.points().last().next()?, range.last())?))
+    };
+    let mut records = Some(snapshot.scan(range));
+    let mut pages = None;
+    let mut n_pages = 0;
     std::iter::from_fn(move || {
-        let entry = records.as_mut()?.next()?;
-        let key = entry.as_ref().ok().map(|(key, _)| key);
-        let pages = key.and_then(|key| {
-            let (pages, _) = PageRange::of_page(key.key(), key.point())?;
-            (key.database() == Some(PAGE_DATABASE)).then_some(pages)
-        });
+        let mut entry = records.as_mut()?.next()?;
+        // The collection may have been deleted. Damage that extends beyond it is met again.
+        if let Some(pages) = pages.filter(|_| entry.as_ref().is_err_and(StoreError::is_damage)) {
+            records = scan_after(pages);
+            entry = records.as_mut()?.next()?;
+        }
+        pages = entry.as_ref().ok().and_then(|(key, _)| Some(key.as_page()?.0));
         n_pages = if pages.is_some() { n_pages + 1 } else { 0 };
         if let Some(pages) = pages.filter(|_| n_pages == MAX_PASSED_PAGES) {
-            let rest = pages.points().last().next().and_then(|it| RingRange::new(it, range.last()));
-            (records, n_pages) = (rest.map(|rest| snapshot.scan(rest)), 0);
+            records = scan_after(pages);
+            n_pages = 0;
         }
         Some(entry)
     })

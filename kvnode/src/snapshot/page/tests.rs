@@ -193,3 +193,27 @@ fn a_corrupt_record_fails_the_page() {
         );
     }
 }
+
+#[test]
+fn a_damaged_block_is_skipped_only_if_it_holds_nothing_but_unused_pages() {
+    for (damaged, n_keys) in [("page 10 ", Some(1)), ("a string", None)] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Store::open(dir.path(), CONFIG).unwrap();
+        let pages = (0..20).map(|number| {
+            let key = RecordKey::page(PageRange::new(Point::MIN, 1), number);
+            put(key, Kind::String, format!("page {number:<1000}").as_bytes(), None)
+        });
+        let string = put(key(0, "k"), Kind::String, b"a string", None);
+        open().commit(&Vec::from_iter(pages.chain([string]))).unwrap();
+        // Recovery flushes the WAL.
+        drop(open());
+        let mut tables = std::fs::read_dir(dir.path().join("engine/1/tables")).unwrap();
+        let table = tables.next().unwrap().unwrap().path();
+        let mut bytes = std::fs::read(&table).unwrap();
+        let offset = bytes.windows(damaged.len()).position(|it| it == damaged.as_bytes()).unwrap();
+        bytes[offset] ^= 1;
+        std::fs::write(table, bytes).unwrap();
+        let store = open();
+        assert_eq!(first_page(&store.snapshot().unwrap()).ok().map(|page| page.n_keys), n_keys);
+    }
+}
