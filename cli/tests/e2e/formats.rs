@@ -5,16 +5,18 @@ use std::process::Command;
 
 use e2e::cluster::{LocalCluster, Options};
 use e2e::scenario;
+use e2e::wait::until;
 use serde_json::json;
 use stages::processes::output_of;
 
 /// Each fixture is the data directory of three shards, without logs and `RESERVE` files. In
 /// database 1, the list, the set, the sorted set and the hash have the numbers from 1 to 1,000, and
 /// two strings of zeros end in `end`. The longer one is a blob. Scaling down hands it off.
+/// Formats 13 and 14 add 1,100 keys in database 2, database indexes, and a flush of database 3.
 #[test]
 fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
-        for format in [11, 12] {
+        for (format, newest) in [(11, 13), (12, 14), (13, 13), (14, 14)] {
             let mut cluster = LocalCluster::prepare(Options::shards(3))?;
             fs::create_dir(&cluster.data)?;
             let directory = env!("CARGO_MANIFEST_DIR");
@@ -22,6 +24,16 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
             output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
             cluster.launch()?;
             cluster.wait_ready().await?;
+            require_contents(&cluster).await?;
+            let path = cluster.data.join("kv-0/store/FORMAT");
+            let expected = format!("ringkv store {newest}\n");
+            until("the format is raised", testkit::TIMEOUT, async || {
+                match fs::read_to_string(&path) {
+                    Ok(found) if found == expected => Ok(()),
+                    found => Err(found),
+                }
+            })
+            .await?;
             require_contents(&cluster).await?;
             if format == 11 {
                 cluster.change("/scale", json!({ "servers": 1 })).await?;
@@ -47,6 +59,9 @@ async fn require_contents(cluster: &LocalCluster) -> anyhow::Result<()> {
         ("XLEN stream", "1"),
         ("GETRANGE compressed 2000 -1", "end"),
         ("GETRANGE blob 2000000 -1", "end"),
+        ("STRLEN blob", "2000003"),
+        ("SELECT 3", "OK"),
+        ("DBSIZE", "0"),
     ] {
         client.require(command, expected).await?;
     }
