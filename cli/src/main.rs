@@ -3,6 +3,7 @@
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
+mod allocator;
 mod cluster_api;
 mod cluster_client;
 mod commands;
@@ -28,15 +29,9 @@ use commands::{
 #[cfg(feature = "kubernetes")]
 use commands::{crd, operator};
 use failure::Failure;
-use mimalloc::MiMalloc;
 use output::terminal::Terminal;
 use tracing::Level;
 use variables::{CommandLine, Variables};
-
-/// Replaces the glibc allocator, which grows per-thread heaps one page at a time, with a system
-/// call for each.
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// A sharded, Raft-replicated key-value store for Redis clients
 #[derive(Debug, Parser)]
@@ -136,6 +131,9 @@ fn parse_arguments<T: Parser>(words: impl Iterator<Item = OsString>) -> Result<T
 }
 
 fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
+    if matches!(command, Command::Local(_) | Command::Node(_) | Command::Router(_)) {
+        allocator::adapt_to_memory_limit()?;
+    }
     match command {
         Command::Local(args) => local::run(&args, line),
         Command::Status(args) => status::run(&args),
