@@ -151,7 +151,8 @@ impl Executor {
     }
 
     /// Makes commands wait while `memory` has no room for their replies.
-    pub(crate) fn with_memory(self, memory: ShardMemory) -> Self {
+    pub(crate) fn with_memory(mut self, memory: ShardMemory) -> Self {
+        self.data.broker.limit_backlog(memory.budget_bytes() / 20);
         Self { memory, ..self }
     }
 

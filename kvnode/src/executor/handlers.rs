@@ -163,6 +163,9 @@ impl Executor {
         keys: &[RecordKey],
     ) -> Result<(), NotRun> {
         let is_write = spec.kind == Kind::Write;
+        if is_write {
+            self.limits.check_written_keys(keys.len())?;
+        }
         let n_checked = if planted::is(Bug::ScriptChecksFirstKey) { 1 } else { keys.len() };
         let guards = self.guards(session, database);
         for key in keys.iter().take(n_checked) {

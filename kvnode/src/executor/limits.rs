@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use commands::CommandError;
+
 use crate::Config;
 
 /// Maximum bytes written by one script or transaction. Raised if a single value may be larger.
 const MAX_ATOMIC_BYTES: usize = 128 << 20;
 /// Maximum size of a write excluding its value: the key and bookkeeping.
 const MAX_WRITE_OVERHEAD_BYTES: usize = 1 << 20;
+/// The memory that a write needs for each key until it is committed, apart from the value.
+const WRITTEN_KEY_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ExecutorLimits {
@@ -37,6 +41,18 @@ impl ExecutorLimits {
             max_atomic_bytes: MAX_ATOMIC_BYTES.min(max_working_bytes / 8 * 5).max(one_value_bytes),
             max_transaction_time: config.script_time_max,
         }
+    }
+
+    /// Checks that a command may write this many keys.
+    #[inline]
+    pub(crate) fn check_written_keys(&self, n_keys: usize) -> Result<(), CommandError> {
+        let limit = self.max_working_bytes / WRITTEN_KEY_BYTES;
+        if n_keys <= limit {
+            return Ok(());
+        }
+        Err(CommandError::limit(format!(
+            "ERR a write to {n_keys} keys is over the limit of {limit}; send several commands"
+        )))
     }
 
     /// The memory for elements of collections. An element of the largest size may count three

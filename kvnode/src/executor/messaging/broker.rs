@@ -76,6 +76,7 @@ pub(crate) struct Broker {
     /// For each topic, the number of subscribers behind each feed.
     index: SubscriberIndex<u64>,
     backlog: Option<Backlog>,
+    max_backlog_bytes: usize,
     /// The messages of the running script or transaction, and their size.
     staged: (Vec<Message>, usize),
     /// Whether the routers have been promised that no message follows.
@@ -89,6 +90,7 @@ impl Default for Broker {
             feeds: BTreeMap::new(),
             index: SubscriberIndex::default(),
             backlog: Some(Backlog::default()),
+            max_backlog_bytes: MAX_BACKLOG_BYTES,
             staged: Default::default(),
             has_ended: false,
         }
@@ -226,9 +228,14 @@ impl Broker {
         messages.len()
     }
 
+    /// Lowers the size at which the backlog is dropped.
+    pub(crate) fn limit_backlog(&mut self, n_bytes: usize) {
+        self.max_backlog_bytes = n_bytes.min(MAX_BACKLOG_BYTES);
+    }
+
     pub(crate) fn expire_backlog(&mut self, now: Duration) {
         self.backlog.take_if(|backlog| {
-            backlog.n_bytes > MAX_BACKLOG_BYTES
+            backlog.n_bytes > self.max_backlog_bytes
                 || backlog.first_at.is_some_and(|first_at| first_at + MAX_BACKLOG_AGE <= now)
         });
     }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::registry::Registry;
 use resp::Command;
 
 use super::{config, with_server};
@@ -80,6 +82,14 @@ fn commands_wait_while_replies_fill_the_budget() {
         let mut client = server.connect().await;
         client.send(&["INCR n"]).await;
         wait_until(|| memory.replies.is_contended()).await;
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(memory.clone()));
+        let mut metrics = String::new();
+        encode(&mut metrics, &registry).expect("metrics");
+        for line in ["budget_bytes 5242880", "reserved_bytes 5242880", "waiting 1", "waits_total 1"]
+        {
+            assert!(metrics.contains(&format!("ringkv_memory_{line}\n")), "{metrics}");
+        }
         drop(unread);
         client.expect_replies(&[":1"]).await;
     });
@@ -105,11 +115,12 @@ fn what_can_never_fit_is_refused() {
     with_server(small_config().0, async |server| {
         let value = "x".repeat(VALUE_BYTES);
         let mut client = server.connect().await;
-        let steps: [(&str, &str); 5] = [
+        let steps: [(&str, &str); 6] = [
             (&large_set(), "+OK"),
             ("MGET k k k k", "-reply is over the limit"),
             (&format!("RPUSH l {value} {value} {value} {value}"), "-command is over the limit"),
             (&format!("DEL{}", " k".repeat(10_000)), "-arguments is over the limit"),
+            (&format!("DEL{}", " k".repeat(5_000)), "-keys is over the limit"),
             ("EXISTS k l", ":1"),
         ];
         client.check(&steps).await;
