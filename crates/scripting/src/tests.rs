@@ -23,6 +23,9 @@ impl Host for RecordingHost {
             b"ECHO" => Reply::value(command.arg_bytes(1)),
             b"NULL" => Reply::Null,
             b"MANY" => Reply::Array(vec![Reply::Integer(1), Reply::Null, Reply::Ok]),
+            b"LONG" => {
+                Reply::Array((1..=3_000).map(|n| Reply::Bulk(format!("{n:040}").into())).collect())
+            }
             b"FAIL" => Reply::Error("WRONG on purpose".into()),
             b"MAP" => Reply::Map(vec![(Reply::text("f"), Reply::text("v"))]),
             b"ABORT" => return Err("ERR the host refuses".to_owned()),
@@ -265,4 +268,11 @@ fn many_different_scripts_run_one_after_another() {
     for number in 0..9_000 {
         assert_eq!(run_in(&mut scripts, &format!("return {number}")), format!(":{number}"));
     }
+}
+
+#[test]
+fn a_reply_with_many_long_strings_keeps_its_order() {
+    let text = "local all = redis.call('LONG') \
+        for n = 1, #all do assert(tonumber(all[n]) == n) end return #all";
+    assert_eq!(run(text), ":3000 after LONG");
 }
