@@ -18,6 +18,8 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use resp::Command;
 use resp::redis::Reply;
 
@@ -33,4 +35,9 @@ pub trait Host {
     /// # Errors
     /// An `Err` aborts the script, and holds the text of the error reply.
     fn call(&mut self, command: Command) -> Result<Reply, String>;
+
+    /// Asked after each call. A result replaces the CPU time limit of the running script.
+    fn time_limit(&self) -> Option<Duration> {
+        None
+    }
 }

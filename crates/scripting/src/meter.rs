@@ -87,6 +87,10 @@ impl Meter {
         *self.timer.lock() = Timer::new(max_cpu_time, Instant::now());
     }
 
+    pub(crate) fn set_time_limit(&self, max_cpu_time: Duration) {
+        self.timer.lock().max_cpu_time = max_cpu_time;
+    }
+
     pub(crate) fn max_memory_bytes(&self) -> usize {
         self.max_memory_bytes.load(Ordering::Relaxed)
     }

@@ -256,6 +256,11 @@ impl<'a> Transaction<'a> {
         self.staged.get_or_insert_with(discarded);
     }
 
+    /// The CPU time that the transaction may use, which grows as it deletes keys.
+    pub(super) const fn max_time(&self) -> Duration {
+        self.time_limit.max_time()
+    }
+
     /// Fails if the transaction has staged too much, or has run for too long.
     pub(super) fn check_limits(&mut self) -> Result<(), CommandError> {
         if let Some(Staged { n_bytes, max_bytes, .. }) = self.staged

@@ -78,6 +78,9 @@ pub(crate) fn call_host(
         return Ok((Value::Table(lua.create_table_from([("err", text)])?), true));
     };
     let reply = host.call(command).map_err(Abort::Host)?;
+    if let Some(limit) = host.time_limit() {
+        meter.set_time_limit(limit);
+    }
     meter.check_time()?;
     if matches!(reply, Reply::Ok) {
         return Ok((Value::Boolean(true), false));

@@ -102,6 +102,10 @@ impl ScriptRunner {
 }
 
 impl Host for Run<'_, '_> {
+    fn time_limit(&self) -> Option<Duration> {
+        Some(self.transaction.max_time())
+    }
+
     fn call(&mut self, command: Command) -> Result<Reply, String> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),

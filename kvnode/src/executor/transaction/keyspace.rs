@@ -110,6 +110,10 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn remove(&mut self, key: &RecordKey) {
+        // A loop that deletes its own writes earns no time.
+        if self.staged.as_ref().is_some_and(|staged| !staged.writes.contains_key(key)) {
+            self.time_limit.extend_for_deletion();
+        }
         self.replace_pages(key, None);
         if self.is_captured(key) && !planted::is(Bug::DelNotTransferred) {
             // Write a tombstone, so that the handoff sends the removal to its target.

@@ -11,12 +11,16 @@ use tokio::time::Instant;
 /// Reading the CPU time takes a system call, so readings are this much wall time apart.
 const GRACE: Duration = Duration::from_millis(10);
 /// A single command gets this many times the limit. Unlike a script it always ends, and it may be
-/// the only way to shrink a collection.
-const SINGLE_COMMAND_FACTOR: u32 = 12;
-/// The most time that a single command gets, so that routers still wait for it.
-const MAX_SINGLE_COMMAND_TIME: Duration = Duration::from_secs(240);
+/// the only way to shrink a collection. Deletions can extend the limit equally far.
+const MAX_FACTOR: u32 = 12;
+/// The most time that anything gets, so that routers still wait for it.
+const MAX_EXTENDED_TIME: Duration = Duration::from_secs(240);
+/// Deleting this many keys earns the limit once more. Otherwise a script that removes a backlog
+/// would be aborted on every retry, at a size that depends on the machine's speed.
+const DELETIONS_PER_LIMIT: u32 = 25_000;
 
 pub(super) struct TimeLimit {
+    configured: Duration,
     max_time: Duration,
     state: State,
 }
@@ -35,7 +39,7 @@ impl TimeLimit {
     /// Creates a limit that runs from [`Self::start`]. Without that call it is the longer limit of
     /// a single command, which runs from the first [`Self::check`].
     pub(super) const fn new(max_time: Duration) -> Self {
-        Self { max_time, state: State::NotStarted }
+        Self { configured: max_time, max_time, state: State::NotStarted }
     }
 
     pub(super) fn start(&mut self) {
@@ -44,11 +48,23 @@ impl TimeLimit {
         }
     }
 
+    /// The limit with its extensions so far.
+    pub(super) const fn max_time(&self) -> Duration {
+        self.max_time
+    }
+
+    pub(super) fn extend_for_deletion(&mut self) {
+        self.max_time = (self.max_time + self.configured / DELETIONS_PER_LIMIT).min(self.ceiling());
+    }
+
+    fn ceiling(&self) -> Duration {
+        (self.configured * MAX_FACTOR).min(MAX_EXTENDED_TIME)
+    }
+
     pub(super) fn check(&mut self) -> Result<(), CommandError> {
         let since = match self.state {
             State::NotStarted => {
-                self.max_time =
-                    (self.max_time * SINGLE_COMMAND_FACTOR).min(MAX_SINGLE_COMMAND_TIME);
+                self.max_time = self.ceiling();
                 self.start();
                 return Ok(());
             }
@@ -84,7 +100,7 @@ mod tests {
     fn idle_time_does_not_count() {
         let long_ago = Instant::now() - Duration::from_secs(3);
         let mut limit =
-            TimeLimit { max_time: Duration::from_secs(2), state: State::InGrace(long_ago) };
+            TimeLimit { state: State::InGrace(long_ago), ..TimeLimit::new(Duration::from_secs(2)) };
         assert!(limit.check().is_ok() && limit.check().is_ok());
     }
 
@@ -97,6 +113,15 @@ mod tests {
             }
             assert!(limit.check().is_ok());
             assert_eq!(limit.max_time.as_secs(), expected);
+        }
+    }
+
+    #[test]
+    fn deletions_extend_the_limit_up_to_a_ceiling() {
+        for (n_deletions, expected) in [(100_000, 25), (300_000, 60)] {
+            let mut limit = TimeLimit::new(Duration::from_secs(5));
+            (0..n_deletions).for_each(|_| limit.extend_for_deletion());
+            assert_eq!(limit.max_time().as_secs(), expected);
         }
     }
 
