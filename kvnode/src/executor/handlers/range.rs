@@ -26,7 +26,7 @@ pub(crate) struct ChunkResult {
     pub(crate) is_partial: bool,
     /// How many live keys were counted, found or removed. A flush in one step counts none.
     pub(crate) n_keys: u64,
-    /// How many records were examined, and the size of their keys in bytes.
+    /// How many records were examined, and their size in bytes.
     pub(super) examined: (usize, usize),
     /// The matching keys, if the chunk lists keys.
     pub(crate) keys: Vec<Bytes>,
@@ -122,7 +122,6 @@ pub(super) fn scan_chunk(
     let mut removals = Vec::new();
     let (mut n_seen, mut n_skipped, mut last_upper_half) = (0, 0, None);
     let mut n_bytes = 0;
-    let mut n_key_bytes = 0;
     let mut scan = transaction.scan(scope, range, None)?;
     while let Some(entry) = scan.next() {
         let (key, header) = entry?;
@@ -136,7 +135,6 @@ pub(super) fn scan_chunk(
             break;
         }
         n_seen += 1;
-        n_key_bytes += key.key().len();
         // Until the references of formats 11 and 12 are migrated, a header costs its whole value.
         n_bytes += key.key().len() + header.as_ref().map_or(0, |it| it.value_bytes);
         last_upper_half = Some(upper_half);
@@ -169,9 +167,5 @@ pub(super) fn scan_chunk(
     }
     drop(scan);
     removals.iter().for_each(|key| transaction.remove(key));
-    Ok(ChunkResult {
-        examined: (n_seen, n_key_bytes),
-        depends_on: transaction.depends_on(),
-        ..done
-    })
+    Ok(ChunkResult { examined: (n_seen, n_bytes), depends_on: transaction.depends_on(), ..done })
 }
