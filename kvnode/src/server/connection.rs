@@ -57,6 +57,8 @@ pub(super) struct Connection {
     stalled: StallTimer,
     /// Runs while the client must read before it can send more.
     unread: StallTimer,
+    /// Runs while a router's request waits for memory.
+    starved: StallTimer,
     /// The newest batch whose replies may be sent.
     released: watch::Receiver<BatchNo>,
     /// Set while a reply waits for this batch to be fsynced. Until then, `released` watches the
@@ -104,6 +106,7 @@ impl Connection {
             n_read: 0,
             stalled: StallTimer::default(),
             unread: StallTimer::default(),
+            starved: StallTimer::default(),
             retry_rx: thread.retry_tx.subscribe(),
             held: None,
             lookahead: Lookahead::default(),

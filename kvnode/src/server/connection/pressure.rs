@@ -1,12 +1,18 @@
 //! Shell. Decides whether a connection may read more, and when its client is disconnected.
 
 use bytes::BytesMut;
-use resp::{Decoded, ProtocolError};
+use resp::{CommandDecoder, Decoded, ProtocolError};
 use tokio::time::Instant;
 
-use super::super::memory::{Eviction, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, Requests, StallTimer};
+use super::super::memory::{
+    ConnectionMemory, Eviction, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, Requests, StallTimer,
+};
 use super::Connection;
 use crate::memory::UNCOUNTED_BYTES;
+
+/// A router's request may wait for memory this many times as long as a client may stall. That
+/// outlasts a stalled client, but not the router's timeout.
+const MAX_ROUTER_WAIT: u32 = 2;
 
 /// What a connection may do until it next wakes up.
 pub(super) struct Allowance {
@@ -59,11 +65,32 @@ impl Connection {
         if !waits_for_peer || has_output_room && !self.memory.is_counted() {
             self.stalled.stop();
             self.unread.stop();
-            return Ok(Allowance { may_read, missing_bytes, check_at: None });
+            let is_starved = needs_input && !may_read && self.session.is_router;
+            let check_at = is_starved.then(|| self.limit_router_wait());
+            return Ok(Allowance { may_read, missing_bytes, check_at });
         }
         let must_read = !has_output_room && !may_read && !self.read_ahead.is_empty();
         let check_at = Some(self.check_progress(must_read)?);
         Ok(Allowance { may_read, missing_bytes, check_at })
+    }
+
+    /// Closes the connection before the router gives up on it, so that the router resends its
+    /// commands. A connection that is not read would miss the router's close, and a late write
+    /// could undo a newer one. Returns the time of the next check.
+    #[cold]
+    fn limit_router_wait(&mut self) -> Instant {
+        let now = Instant::now();
+        let waited = self.starved.update(now, self.output.n_written() + self.n_read, 1);
+        if waited < self.thread.config.stall_wait * MAX_ROUTER_WAIT {
+            return now + StallTimer::INTERVAL;
+        }
+        tracing::warn!("no memory became free for a request; its router has to send it again");
+        self.is_closing = true;
+        self.discard_input();
+        self.decoder = CommandDecoder::new(self.thread.config.decoder_limits());
+        // A reservation that is no longer polled would block the queue while the socket closes.
+        self.memory = ConnectionMemory::new(&self.thread.config.memory);
+        now
     }
 
     /// Returns the time of the next check. `must_read` means that the client can send no more.

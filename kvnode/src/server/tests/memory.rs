@@ -7,6 +7,7 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use resp::Command;
 
+use super::shutdown::BYE;
 use super::{config, with_server};
 use crate::config::Config;
 use crate::memory::ShardMemory;
@@ -41,6 +42,21 @@ fn a_large_request_waits_for_memory_while_small_ones_run() {
             drop(other_work);
         });
         wait_until(|| memory.shared.used() == 0).await;
+    });
+}
+
+#[test]
+fn a_request_that_finds_no_memory_is_handed_back_to_its_router() {
+    let (config, memory) = small_config();
+    with_server(Config { stall_wait: Duration::from_millis(1), ..config }, async |server| {
+        let other_work = memory.shared.charge(memory.shared.capacity());
+        let mut router = server.connect().await;
+        router.check(&[(&server.hello, "+OK ALWAYS")]).await;
+        router.send(&["SET k before", &large_set(), "SET k after"]).await;
+        router.expect_replies(&["+OK", BYE, "closed"]).await;
+        assert_eq!(memory.overflow.used(), 0);
+        drop(other_work);
+        server.connect().await.check(&[("GET k", "$before")]).await;
     });
 }
 
