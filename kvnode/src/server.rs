@@ -70,7 +70,10 @@ impl DataServer {
     }
 
     fn run(self) -> io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .max_blocking_threads(readers::max_blocking_threads(self.config.memory.budget_bytes()))
+            .enable_all()
+            .build()?;
         // Spawn a task, because a `LocalSet` polls its main future whenever it polls any task.
         let task = async {
             tokio::task::spawn_local(self.serve_with(Some(InlineFsyncPolicy::default()))).await?

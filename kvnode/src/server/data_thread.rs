@@ -49,7 +49,7 @@ impl DataThread {
     ) -> Self {
         let released = executor.released_watch();
         Self {
-            readers: Readers::new(executor.store().clone()),
+            readers: Readers::new(executor.store().clone(), config.memory.budget_bytes()),
             recent_keys: RefCell::new(RecentKeys::new()),
             executor: RefCell::new(executor),
             max_connections: open_files::cap_to_quota(config.clients_max, Purpose::Clients),

@@ -11,8 +11,12 @@ use crate::executor::{Extent, RecordRead};
 
 /// Maximum number of threads that read for a shard at once.
 pub(super) const MAX_READERS: u32 = 64;
-/// One command leaves half of the readers to others.
-const MAX_READERS_PER_COMMAND: usize = MAX_READERS as usize / 2;
+const MIN_READERS: u32 = 8;
+/// A shard has one reader for this much of its memory budget, because the allocator keeps about a
+/// megabyte for each thread.
+const BUDGET_BYTES_PER_READER: usize = 10 << 20;
+/// Threads of the blocking pool that remain for other work when all readers are busy.
+const N_SPARE_THREADS: usize = 16;
 /// Maximum number of records that a thread reads before other commands get their turn.
 const MAX_READS_PER_TURN: usize = 32;
 /// No further value is read for a command once this many bytes have been. The page cache of the
@@ -43,17 +47,19 @@ impl ReadBudget {
 /// Limits the reads of a shard.
 pub(super) struct Readers {
     store: Store,
+    n_readers: u32,
     permits: Arc<Semaphore>,
 }
 
 impl Readers {
-    pub(super) fn new(store: Store) -> Self {
-        Self { store, permits: Arc::new(Semaphore::new(MAX_READERS as usize)) }
+    pub(super) fn new(store: Store, budget_bytes: usize) -> Self {
+        let n_readers = n_readers(budget_bytes);
+        Self { store, n_readers, permits: Arc::new(Semaphore::new(n_readers as usize)) }
     }
 
     /// Waits until no reader holds the store open.
     pub(super) async fn wait_until_idle(&self) {
-        let _all = self.permits.acquire_many(MAX_READERS).await;
+        let _all = self.permits.acquire_many(self.n_readers).await;
     }
 
     /// Has the kernel read the records in the background, unless all readers are busy. This takes
@@ -76,10 +82,12 @@ impl Readers {
     /// Waits until the records are in memory, as far as the budget allows. If one cannot be read,
     /// its command will report that.
     pub(super) async fn read(&self, reads: &[RecordRead], budget: &ReadBudget) {
-        let n_each = reads.len().div_ceil(MAX_READERS_PER_COMMAND).clamp(1, MAX_READS_PER_TURN);
+        // One command leaves half of the readers to others.
+        let n_readers = self.n_readers as usize / 2;
+        let n_each = reads.len().div_ceil(n_readers).clamp(1, MAX_READS_PER_TURN);
         let take_turn = |reads: &[RecordRead]| self.take_turn(reads.to_vec(), budget.clone());
         let turns = stream::iter(reads.chunks(n_each));
-        turns.for_each_concurrent(MAX_READERS_PER_COMMAND, take_turn).await;
+        turns.for_each_concurrent(n_readers, take_turn).await;
     }
 
     async fn take_turn(&self, reads: Vec<RecordRead>, budget: ReadBudget) {
@@ -92,6 +100,17 @@ impl Readers {
         })
         .await;
     }
+}
+
+fn n_readers(budget_bytes: usize) -> u32 {
+    let n_affordable = u32::try_from(budget_bytes / BUDGET_BYTES_PER_READER);
+    n_affordable.unwrap_or(u32::MAX).clamp(MIN_READERS, MAX_READERS)
+}
+
+/// The size of the data thread's blocking pool. The permits alone do not limit it, because a thread
+/// returns its permit before it is idle.
+pub(super) fn max_blocking_threads(budget_bytes: usize) -> usize {
+    n_readers(budget_bytes) as usize + N_SPARE_THREADS
 }
 
 fn prefetch(store: &Store, read: &RecordRead, budget: &ReadBudget) {
