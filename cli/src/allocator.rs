@@ -15,6 +15,9 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// quarter of a small shard's memory when values are large.
 const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
 const SHORT_PURGE_DELAY: &str = "10";
+/// Larger allocations are mapped on their own and unmapped when they are freed. Otherwise
+/// small allocations reuse their memory, and keep much more of it resident than they need.
+const MAX_POOLED_SIZE: (&str, &str) = ("MIMALLOC_ARENA_MAX_OBJECT_SIZE", "4MiB");
 /// Below this limit, which only routers have, even the short delay keeps a quarter of the memory.
 const SCARCE_BYTES: u64 = 256 << 20;
 /// From this memory limit on, even each replica of a host has room for what the allocator keeps.
@@ -30,6 +33,7 @@ pub(crate) fn adapt_to_memory_limit() -> anyhow::Result<()> {
         Some(_) => SHORT_PURGE_DELAY,
     };
     let mut command = shell::program::command().context("cannot locate ringkv")?;
-    let error = command.args(env::args_os().skip(1)).env(PURGE_DELAY_VARIABLE, delay).exec();
+    command.envs([(PURGE_DELAY_VARIABLE, delay), MAX_POOLED_SIZE]);
+    let error = command.args(env::args_os().skip(1)).exec();
     Err(error).context(format!("cannot restart; set {PURGE_DELAY_VARIABLE}={delay}"))
 }
