@@ -60,8 +60,20 @@ pub(crate) fn runtime() -> Result<Runtime, RunError> {
     Builder::new_current_thread().enable_all().build().map_err(RunError::Start)
 }
 
-/// Runs `work` on a new, detached thread.
+/// Runs `work` on a new, detached thread. In a simulation, it is a task.
 pub(crate) fn spawn_thread(
+    name: &str,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), RunError> {
+    if cfg!(feature = "simulation") {
+        shell::task::spawn(work);
+        return Ok(());
+    }
+    spawn_thread_with(name, runtime()?, work)
+}
+
+/// Runs `work` on a new, detached thread, with the runtime that its sockets or signals belong to.
+pub(crate) fn spawn_thread_with(
     name: &str,
     runtime: Runtime,
     work: impl Future<Output = ()> + Send + 'static,
@@ -178,13 +190,13 @@ pub(crate) async fn supervise(
         &parts.client_metrics,
         &drain,
     );
-    tokio::spawn(maintenance::sample(
+    shell::task::spawn(maintenance::sample(
         opened.replica.clone(),
         parts.config.replication.as_ref().map(|it| it.assignment.host.clone()),
         parts.requests.clone(),
         drain.token(),
     ));
-    let mut control = tokio::spawn(control::run(opened, parts, drain.token()));
+    let mut control = shell::task::spawn(control::run(opened, parts, drain.token()));
     let unexplained =
         |part: &'static str| Err::<(), _>(RunError::ended(part, &"no error was reported"));
     let outcome = tokio::select! {

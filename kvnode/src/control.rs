@@ -112,7 +112,7 @@ pub(crate) async fn run(
     let read_ring = Arc::new(Notify::new());
     let (peers, known_peers) = watch::channel(Peers::default());
     if let Some(replica) = &replica {
-        tokio::spawn(replica.relay_peers(peers.clone()));
+        shell::task::spawn(replica.relay_peers(peers.clone()));
     }
     let store_dir = replica.is_none().then(|| config.data_dir.join(STORE_DIR));
     let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
@@ -155,10 +155,11 @@ pub(crate) async fn run(
     let peer = TcpListener::from_std(peer).context("the handoff port")?;
     let http = TcpListener::from_std(http).context("the HTTP port")?;
     let (tasks, registry) = (context.tasks.clone(), Arc::new(registry));
-    tasks.spawn(listen(context, peer));
-    tasks.spawn(ownership::run_admission(ownership.clone(), ring, read_ring, drain.clone()));
+    tasks.spawn(shell::task::inherit(listen(context, peer)));
+    let admission = ownership::run_admission(ownership.clone(), ring, read_ring, drain.clone());
+    tasks.spawn(shell::task::inherit(admission));
     let api = Api { ownership: ownership.clone(), store, clock, control: requests, registry };
-    let serving = tokio::spawn(admin::serve(http, api, routes, access, drain.clone()));
+    let serving = shell::task::spawn(admin::serve(http, api, routes, access, drain.clone()));
 
     drain.signaled().await;
     drain_handoffs(&handoffs, &tasks, config.drain_wait).await;

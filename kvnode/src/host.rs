@@ -38,7 +38,7 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let (mut signals, stopping) = (signals.map_err(RunError::Start)?, stop.clone());
-    app::spawn_thread("signals", runtime, async move {
+    app::spawn_thread_with("signals", runtime, async move {
         let reason = signals.recv().await;
         tracing::info!(?reason, "stopping");
         stopping.cancel();

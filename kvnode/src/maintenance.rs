@@ -55,9 +55,9 @@ pub(crate) fn start(
         metrics: Arc::clone(metrics),
         n_expiring,
     };
-    tokio::spawn(counting.run(drain.token()));
-    tokio::spawn(prune_when_stale(store.clone(), counted, drain.token()));
-    tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
+    shell::task::spawn(counting.run(drain.token()));
+    shell::task::spawn(prune_when_stale(store.clone(), counted, drain.token()));
+    shell::task::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
     for source in [Source::GarbageLists, Source::AllCollections] {
         let collector = Collector {
             source,
@@ -66,15 +66,15 @@ pub(crate) fn start(
             requests: requests.clone(),
             drain: drain.token(),
         };
-        tokio::spawn(collector.run());
+        shell::task::spawn(collector.run());
     }
     let upkeep =
         || Upkeep { store: store.clone(), requests: requests.clone(), drain: drain.token() };
-    tokio::spawn(upkeep().purge_flushed());
-    tokio::spawn(upkeep().maintain_indexes());
-    tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
-    tokio::spawn(manage_space(store.clone(), drain.token()));
-    tokio::spawn(reserve_versions(clock.clone(), drain.token()));
+    shell::task::spawn(upkeep().purge_flushed());
+    shell::task::spawn(upkeep().maintain_indexes());
+    shell::task::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
+    shell::task::spawn(manage_space(store.clone(), drain.token()));
+    shell::task::spawn(reserve_versions(clock.clone(), drain.token()));
 }
 
 /// Refreshes the shard's statistics periodically, and whenever followers change. `host` is where

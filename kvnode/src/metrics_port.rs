@@ -56,7 +56,7 @@ pub(crate) fn start(config: &Config, address: SocketAddr) -> Result<(), RunError
         .fallback(async || (StatusCode::NOT_FOUND, "this port serves only GET /metrics\n"))
         .with_state(Arc::new(relay));
     tracing::info!(%address, "serving metrics");
-    app::spawn_thread("metrics", runtime, net::http::serve_scrapers(listener, routes))
+    app::spawn_thread_with("metrics", runtime, net::http::serve_scrapers(listener, routes))
 }
 
 async fn metrics(State(relay): State<Arc<Relay>>) -> Response {

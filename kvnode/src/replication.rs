@@ -80,7 +80,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
     runtime.spawn(address_file::persist_changes(dir, api.membership.subscribe()));
     // The Raft loop is never dropped, because the shard would treat that as a disk failure.
-    app::spawn_thread("replica", runtime, async move {
+    app::spawn_thread_with("replica", runtime, async move {
         match raft_loop.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
             // Tell the host, because the next process would not know about the damage.
@@ -124,7 +124,7 @@ fn stop_on_signal(
     let (runtime, limit) = (app::runtime()?, config.drain_wait + EXIT_GRACE);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let mut signals = signals.map_err(RunError::Start)?;
-    app::spawn_thread("signals", runtime, async move {
+    app::spawn_thread_with("signals", runtime, async move {
         let reason = signals.recv().await;
         shutdown.stop.cancel();
         let _ = events.send(Event::Stop);

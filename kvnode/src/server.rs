@@ -76,7 +76,7 @@ impl DataServer {
             .build()?;
         // Spawn a task, because a `LocalSet` polls its main future whenever it polls any task.
         let task = async {
-            tokio::task::spawn_local(self.serve_with(Some(InlineFsyncPolicy::default()))).await?
+            shell::task::spawn_local(self.serve_with(Some(InlineFsyncPolicy::default()))).await?
         };
         runtime.block_on(LocalSet::new().run_until(task))
     }
@@ -95,9 +95,9 @@ impl DataServer {
         let thread = Rc::new(DataThread::new(executor, config, metrics, drain));
         let sealing = Rc::clone(&thread);
         let sealing =
-            tokio::task::spawn_local(async move { sealing.run_sealer(lone_writer).await });
+            shell::task::spawn_local(async move { sealing.run_sealer(lone_writer).await });
         let control_task =
-            tokio::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
+            shell::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
         on_drained();
         control_task.await.map_err(io::Error::other)?;
@@ -180,12 +180,12 @@ impl<'a> Clients<'a> {
         let session = open_session(thread, &stream, address, *n_accepted, clock.unix_ms());
         let plaintext = plaintext.get_or_insert_with(|| drain::channel().0).token();
         let thread = Rc::clone(thread);
-        connections.spawn_local(async move {
+        connections.spawn_local(shell::task::inherit(async move {
             let Some(stream) = handshake(&thread, stream).await else { return };
             let drain = if stream.is_plaintext_tcp() { plaintext } else { thread.drain.clone() };
             let connection = Connection::new(Rc::clone(&thread), stream, drain, session);
             serve_connection(&thread, connection, address).await;
-        });
+        }));
     }
 
     async fn drain(mut self) {

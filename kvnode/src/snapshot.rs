@@ -124,7 +124,7 @@ impl Snapshots {
         let snapshot = Arc::new(OpenSnapshot { data, now_ms });
         let entry = Arc::clone(&snapshot);
         self.shared.edit(|catalog| catalog.insert(id, entry, since_boot())).map_err(busy)?;
-        tokio::spawn(Arc::clone(&self.shared).close_when_ended(id, snapshot));
+        shell::task::spawn(Arc::clone(&self.shared).close_when_ended(id, snapshot));
         Ok(())
     }
 

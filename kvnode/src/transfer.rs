@@ -129,10 +129,10 @@ impl Drivers for Context {
         };
         self.drivers.lock().insert(id, DriverHandle { commands, connections });
         let context = Arc::clone(&self);
-        self.tasks.spawn(async move {
+        self.tasks.spawn(shell::task::inherit(async move {
             driver.await;
             context.drivers.lock().remove(&id);
-        });
+        }));
     }
 
     fn send_command(&self, id: HandoffId, command: DriverCommand) {
@@ -142,7 +142,7 @@ impl Drivers for Context {
     }
 
     fn trim(self: Arc<Self>, job: TrimJob) {
-        self.tasks.spawn(trim::run(Arc::clone(&self), job));
+        self.tasks.spawn(shell::task::inherit(trim::run(Arc::clone(&self), job)));
     }
 }
 

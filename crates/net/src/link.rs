@@ -99,7 +99,7 @@ impl Link {
     {
         let reader = Box::new(from);
         let (sender, frames) = mpsc::unbounded_channel();
-        let writing = tokio::spawn(write(writer, frames)).abort_handle();
+        let writing = shell::task::spawn(write(writer, frames)).abort_handle();
         Self {
             reader,
             buffer: BytesMut::new(),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shell::log_limiter::LogLimiter;
+use shell::task::spawn_local;
 use tokio::sync::Semaphore;
-use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use crate::{Refused, Stream, Tls, close};

@@ -61,7 +61,8 @@ impl HostWatch {
         });
         for (name, address) in hosts {
             if !self.pollers.contains_key(name) {
-                let task = AbortOnDropHandle::new(tokio::spawn(self.poll(name.clone(), *address)));
+                let task =
+                    AbortOnDropHandle::new(shell::task::spawn(self.poll(name.clone(), *address)));
                 self.pollers.insert(name.clone(), (*address, task));
             }
         }

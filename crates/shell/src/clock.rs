@@ -6,6 +6,9 @@ use std::time::Duration;
 // Unlike std's `Instant`, tokio's follows simulated time.
 use tokio::time::Instant;
 
+#[cfg(feature = "simulation")]
+use crate::simulation::since_epoch;
+
 /// A source of time.
 pub trait Clock: Send + Sync {
     /// Wall-clock time in milliseconds since the Unix epoch. It may jump in either direction.
@@ -84,15 +87,15 @@ impl Clock for SystemClock {
     }
 }
 
-/// Time since boot, including time spent suspended on Linux. In a simulation, the simulated host's
-/// time.
+/// Time since boot, including time spent suspended on Linux. In a simulation, the drifting clock
+/// of the current machine.
 pub fn since_boot() -> Duration {
     #[cfg(all(target_os = "linux", not(feature = "simulation")))]
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     #[cfg(all(not(target_os = "linux"), not(feature = "simulation")))]
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     #[cfg(feature = "simulation")]
-    let time = turmoil::since_epoch().unwrap_or_default();
+    let time = crate::simulation::since_boot();
     time.try_into().unwrap_or_default()
 }
 
@@ -108,9 +111,4 @@ pub fn thread_time() -> Duration {
 #[cfg(not(feature = "simulation"))]
 fn since_epoch() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
-}
-
-#[cfg(feature = "simulation")]
-fn since_epoch() -> Duration {
-    turmoil::since_epoch().unwrap_or_default()
 }

@@ -23,6 +23,7 @@ pub mod signal;
 pub mod simulation;
 pub mod size;
 mod splitmix;
+pub mod task;
 pub mod text;
 
 #[cfg(test)]

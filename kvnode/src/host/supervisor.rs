@@ -225,7 +225,7 @@ impl Supervisor<'_> {
             rebuilds: Mutex::default(),
         };
         self.running
-            .insert(shard.into(), AbortOnDropHandle::new(tokio::spawn(process.supervise())));
+            .insert(shard.into(), AbortOnDropHandle::new(shell::task::spawn(process.supervise())));
         Ok(())
     }
 

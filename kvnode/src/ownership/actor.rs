@@ -95,7 +95,7 @@ pub(crate) async fn start(
         deferred: Vec::new(),
     };
     actor.resume().await;
-    tokio::spawn(actor.run(messages))
+    shell::task::spawn(actor.run(messages))
 }
 
 impl Actor {

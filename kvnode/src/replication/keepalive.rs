@@ -38,9 +38,7 @@ impl KeepaliveSender {
     pub(super) fn start(dialer: Dialer) -> io::Result<Self> {
         let idle = Schedule { keepalives: Vec::new(), until: Instant::now() };
         let (sender, schedule) = watch::channel(idle);
-        app::runtime()
-            .and_then(|runtime| app::spawn_thread("keepalive", runtime, run(dialer, schedule)))
-            .map_err(io::Error::other)?;
+        app::spawn_thread("keepalive", run(dialer, schedule)).map_err(io::Error::other)?;
         Ok(Self(sender))
     }
 

@@ -208,7 +208,7 @@ impl Links {
         let mut listener = BoundedListener::new(listener, "replication", MAX_CONNECTIONS);
         loop {
             let (stream, slot) = listener.accept().await;
-            tokio::spawn(Arc::clone(&self).accept(stream, slot));
+            shell::task::spawn(Arc::clone(&self).accept(stream, slot));
         }
     }
 

@@ -49,7 +49,7 @@ impl Peers {
             if *host != self.links.assignment.host && !self.by_host.contains_key(host) {
                 let connecting =
                     Arc::clone(&self.links).maintain_connection(host.clone(), address.clone());
-                let _connecting = AbortOnDropHandle::new(tokio::spawn(connecting));
+                let _connecting = AbortOnDropHandle::new(shell::task::spawn(connecting));
                 self.by_host.insert(
                     host.clone(),
                     Peer { address: address.clone(), _connecting, connected: None, last_id: None },

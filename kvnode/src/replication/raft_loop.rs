@@ -378,7 +378,7 @@ impl RaftLoop {
                     let (links, engine, api) =
                         (Arc::clone(&self.links), self.engine(), self.api.clone());
                     let (host, address) = (connected.host.clone(), connected.address.clone());
-                    tokio::spawn(
+                    shell::task::spawn(
                         SnapshotSender { links, engine, api, host, address, message }.run(),
                     );
                 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use resp::Command;
-use tokio::task::spawn_local;
+use shell::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::data_thread::DataThread;

@@ -31,7 +31,7 @@ pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
             () = drain.signaled() => return,
         };
         let context = Arc::clone(&context);
-        tokio::spawn(async move {
+        shell::task::spawn(async move {
             if let Err(error) = handle_connection(&context, stream, &mut slot).await {
                 tracing::debug!(%error, "peer connection closed");
             }

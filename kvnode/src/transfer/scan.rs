@@ -64,7 +64,7 @@ pub(crate) fn start(
         view: None,
         deferred: None,
     };
-    tokio::spawn(async move {
+    shell::task::spawn(async move {
         while let Ok(permit) = chunks.reserve().await {
             let deferred_bytes = scan.deferred.as_ref().map_or(0, |it| it.n_bytes);
             let reservation = memory.reserve(scan.request.chunk_bytes.max(deferred_bytes)).await;

@@ -86,7 +86,7 @@ impl Driver {
             let context = Arc::clone(&self.context);
             let progress = Arc::clone(&self.progress);
             let estimate = estimate::run(context, self.terms.ranges.clone(), progress);
-            AbortOnDropHandle::new(tokio::spawn(estimate))
+            AbortOnDropHandle::new(shell::task::spawn(estimate))
         });
         while !self.should_exit() {
             let Err(error) = self.run_session().await else { continue };

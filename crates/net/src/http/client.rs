@@ -10,7 +10,6 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 
 use super::connector::{Connector, Transport};
 use super::url::is_https;
@@ -141,8 +140,18 @@ impl HttpClient {
     }
 }
 
+/// Runs the connections of a pool as tasks of the current process.
+#[derive(Clone)]
+struct Executor;
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, future: F) {
+        shell::task::spawn(future);
+    }
+}
+
 fn new_pool(transport: Transport, timeout: Duration) -> Arc<Pool> {
-    let mut builder = Client::builder(TokioExecutor::new());
+    let mut builder = Client::builder(Executor);
     Arc::new(builder.pool_idle_timeout(IDLE_TIMEOUT).build(Connector { transport, timeout }))
 }
 

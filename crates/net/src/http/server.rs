@@ -101,7 +101,7 @@ async fn serve_with_limits(
             () = &mut stop => break,
         };
         let (server, watcher, token) = (Arc::clone(&server), graceful.watcher(), token.clone());
-        tokio::spawn(async move {
+        shell::task::spawn(async move {
             // With TLS on, the wait for the first byte comes before hyper starts its timer.
             let accept = server.security.accept(socket, &mut permit);
             let accepted = tokio::select! {

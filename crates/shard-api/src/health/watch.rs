@@ -56,7 +56,7 @@ impl HealthWatch {
     pub fn start() -> Self {
         let routers = watch::Sender::default();
         let (sender, findings) = watch::channel(Findings::default());
-        let task = tokio::spawn(run(routers.subscribe(), sender));
+        let task = shell::task::spawn(run(routers.subscribe(), sender));
         Self { routers, findings, _task: AbortOnDropHandle::new(task) }
     }
 

@@ -136,7 +136,7 @@ impl Actor {
         let trim = self.trims.stop(&ranges);
         self.preparations.push(Preparation { purpose, replies: vec![reply] });
         let (store, ownership) = (self.env.store.clone(), self.env.ownership.clone());
-        tokio::spawn(async move {
+        shell::task::spawn(async move {
             if let Some(mut trim) = trim {
                 let _ = trim.changed().await;
             }

@@ -219,7 +219,7 @@ impl Driver {
         self.apply().await?;
         let Some(connection) = &mut self.connection else { return Ok(()) };
         let (store, received_bytes) = (self.context.store.clone(), connection.received_bytes);
-        let sync = tokio::spawn(store_work::run(move || store.sync()));
+        let sync = shell::task::spawn(store_work::run(move || store.sync()));
         let covers = Confirmation { received: self.received, received_bytes };
         connection.syncing = Some(Syncing { sync, covers });
         connection.synced_bytes = received_bytes;
