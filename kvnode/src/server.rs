@@ -11,6 +11,8 @@ mod output;
 mod prefetch;
 mod readers;
 mod recent_keys;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod socket;
 mod walk;
 

@@ -130,7 +130,8 @@ impl Drivers for Context {
         self.drivers.lock().insert(id, DriverHandle { commands, connections });
         let context = Arc::clone(&self);
         self.tasks.spawn(shell::task::inherit(async move {
-            driver.await;
+            // Raising the clock may block until more versions are reserved.
+            shell::blocking::allow(driver).await;
             context.drivers.lock().remove(&id);
         }));
     }

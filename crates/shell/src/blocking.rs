@@ -1,5 +1,20 @@
-//! Shell. Runs blocking work, such as disk I/O, on tokio's blocking pool. A simulation runs it
-//! inline instead, between two random delays that let other tasks interleave.
+//! Shell. Blocking work, such as disk I/O, and the ways in which it may wait for other threads.
+//!
+//! A simulation has only one thread, which a real wait would deadlock. There, this module runs the
+//! same code in coroutines, and each wait suspends its caller. So code that runs in a simulation
+//! must wait only through this module, and take any mutex that is held during a wait with [`lock`].
+
+#[cfg(feature = "simulation")]
+mod simulated;
+#[cfg(not(feature = "simulation"))]
+mod threads;
+
+#[cfg(feature = "simulation")]
+use simulated as platform;
+#[cfg(not(feature = "simulation"))]
+use threads as platform;
+
+pub use platform::{Condvar, Thread, allow, is_allowed, lock, receive, sleep, spawn, start};
 
 /// The work did not complete, because it panicked or the runtime is shutting down.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,27 +28,13 @@ impl std::fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
-/// Runs the work and returns its result. Once started, it completes even if the future is dropped.
+/// Runs the work on tokio's blocking pool and returns its result. Once started, it completes even
+/// if the future is dropped.
 ///
 /// # Errors
 /// The work panicked, or the runtime is shutting down.
-#[cfg(not(feature = "simulation"))]
 pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Interrupted> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Interrupted(error.to_string()))
-}
-
-/// Runs the work inline, with a simulated disk delay before and after.
-///
-/// # Errors
-/// Never fails.
-#[cfg(feature = "simulation")]
-pub async fn run<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Interrupted> {
-    crate::simulation::delay().await;
-    let done = work();
-    crate::simulation::delay().await;
-    Ok(done)
+    start(work).await.map_err(|error| Interrupted(error.to_string()))
 }

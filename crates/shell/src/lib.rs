@@ -7,6 +7,8 @@ pub mod backoff;
 pub mod blocking;
 pub mod busy;
 pub mod clock;
+#[cfg(any(test, feature = "simulation"))]
+pub mod coroutine;
 pub mod drain;
 pub mod durable_file;
 pub mod exit;

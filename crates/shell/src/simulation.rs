@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use crate::coroutine::{block_on, suspendable};
 use crate::splitmix::SplitMix64;
 pub use drift::{set_clock_drift, since_boot_of};
 pub use process::Process;

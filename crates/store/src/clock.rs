@@ -122,6 +122,12 @@ impl HybridClock {
         }
     }
 
+    /// Returns how many versions can be issued at this instant without blocking.
+    pub fn n_reserved(&self) -> u64 {
+        let last = self.last_version().max(self.wall_version());
+        self.0.version_limit.load(Ordering::Acquire).saturating_sub(last)
+    }
+
     /// Returns the highest version issued or observed.
     #[inline]
     pub fn last_version(&self) -> u64 {
@@ -176,7 +182,7 @@ impl HybridClock {
 
     /// Persists and then publishes a higher limit, unless at least `n_left` versions remain.
     fn reserve(&self, n_left: u64) -> Result<(), StoreError> {
-        let _reserving = self.0.reserving.lock();
+        let _reserving = shell::blocking::lock(&self.0.reserving);
         let last = self.last_version();
         if last.saturating_add(n_left) <= self.0.version_limit.load(Ordering::Acquire) {
             return Ok(());

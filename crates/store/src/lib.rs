@@ -35,12 +35,12 @@ use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use engine::format::{self, StoreMode};
 use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
+use shell::blocking::{self, Thread};
 
 pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
 pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range};
@@ -70,7 +70,7 @@ pub struct Store(Arc<Inner>);
 
 struct Inner {
     pipeline: Arc<Pipeline>,
-    committers: Vec<JoinHandle<()>>,
+    committers: Vec<Thread>,
     has_writer: AtomicBool,
 }
 
@@ -98,7 +98,7 @@ impl Store {
         let pipeline = Arc::new(Pipeline::new(engine, config, on_failure, true));
         let committers = (0..pipeline.n_committers()).map(|_| {
             let runner = Arc::clone(&pipeline);
-            std::thread::Builder::new().name("committer".into()).spawn(move || runner.run())
+            blocking::spawn("committer", move || runner.run())
         });
         // On failure, stop the threads already started, which would keep the engine open.
         let committers = committers.collect::<Result<_, _>>().inspect_err(|_| pipeline.stop())?;

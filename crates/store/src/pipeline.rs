@@ -18,8 +18,9 @@ use engine::{
     Change, ColumnFamily, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig,
     StoreError,
 };
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 use planted::Bug;
+use shell::blocking::{self, Condvar};
 use shell::memory::MemoryBudget;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -85,8 +86,8 @@ impl Pipeline {
             has_threads,
             commit_lock: Mutex::default(),
             queue: Mutex::default(),
-            work: Condvar::new(),
-            done: Condvar::new(),
+            work: Condvar::default(),
+            done: Condvar::default(),
             released_no: AtomicU64::new(0),
             released: watch::Sender::new(0),
             durable: watch::Sender::new(0),
@@ -221,7 +222,8 @@ impl Pipeline {
 
     /// Takes the commit lock, and waits for any commit that the data thread has started.
     fn lock_commits(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
-        let (commits, mut queue) = (self.commit_lock.lock(), self.queue.lock());
+        let commits = blocking::lock(&self.commit_lock);
+        let mut queue = self.queue.lock();
         self.done.wait_while(&mut queue, |queue| queue.is_committing && queue.failed.is_none());
         queue.check().map(|()| commits)
     }
@@ -235,7 +237,7 @@ impl Pipeline {
                     if !std::mem::replace(&mut has_logged, true) {
                         tracing::warn!(%error, "no space to commit; stalling writes");
                     }
-                    std::thread::sleep(NO_SPACE_RETRY);
+                    blocking::sleep(NO_SPACE_RETRY);
                 }
                 committed => return committed,
             }
@@ -280,9 +282,10 @@ impl Pipeline {
     }
 
     /// Blocks until a sealed batch is released, and returns `false` if that takes over `timeout`. A
-    /// store without committer threads does not wait, because only the caller could commit.
+    /// store without committer threads does not wait, because only the caller could commit. Nor
+    /// does the data thread of a simulation.
     pub fn wait_for_release(&self, batch: BatchNo, timeout: Duration) -> bool {
-        let is_pending = || self.has_threads && self.released() < batch;
+        let is_pending = || self.has_threads && blocking::is_allowed() && self.released() < batch;
         self.done.wait_while_for(&mut self.queue.lock(), |_| is_pending(), timeout);
         !is_pending()
     }

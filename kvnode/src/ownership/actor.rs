@@ -94,8 +94,12 @@ pub(crate) async fn start(
         trims: Trims::default(),
         deferred: Vec::new(),
     };
-    actor.resume().await;
-    shell::task::spawn(actor.run(messages))
+    // Raising the clock may block until more versions are reserved.
+    let resumed = shell::blocking::allow(async move {
+        actor.resume().await;
+        actor
+    });
+    shell::task::spawn(shell::blocking::allow(resumed.await.run(messages)))
 }
 
 impl Actor {

@@ -67,7 +67,7 @@ impl Readers {
     pub(super) fn hint(&self, mut reads: Vec<RecordRead>) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return };
         let store = self.store.clone();
-        tokio::task::spawn_blocking(move || {
+        shell::blocking::start(move || {
             let is_cold = |read: &RecordRead| !try_read(&store, read, ReadMode::Hint);
             reads.retain(is_cold);
             // A record that has arrived by then may refer to a blob.

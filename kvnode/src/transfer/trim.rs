@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Duration;
 
 use shell::clock::thread_time;
@@ -59,7 +58,7 @@ fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> 
                 (cpu_time_before, n_before) = (thread_time(), trimmed.n_records);
                 return true;
             }
-            thread::sleep(pause.min(STOP_POLL_INTERVAL));
+            shell::blocking::sleep(pause.min(STOP_POLL_INTERVAL));
         }
         false
     })

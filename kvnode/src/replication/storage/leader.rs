@@ -51,7 +51,7 @@ impl ReplicatedEngine {
 fn wait_for(start: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
     let (done, is_done) = sync_channel(1);
     start(Box::new(move || done.send(()).unwrap_or_default()))?;
-    is_done.recv().map_err(|_| stopped_error())
+    shell::blocking::receive(&is_done).map_err(|_| stopped_error())
 }
 
 fn stopped_error() -> StoreError {
