@@ -5,6 +5,7 @@ mod cycles;
 mod docs;
 mod links;
 mod manifests;
+mod simulated;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,7 @@ fn check(files: &[File]) -> Vec<String> {
     let mut violations = Violations::default();
     for file in files {
         source::check(file, &mut violations);
+        simulated::check(file, &mut violations);
         manifests::check(file, &mut violations);
         docs::check(file, files, &mut violations);
     }

@@ -126,7 +126,7 @@ fn check_name(file: &File, violations: &mut Violations) {
 /// effects.
 fn check_purity(file: &File, violations: &mut Violations) {
     let is_in_pure_crate = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
-    let is_test = file.path.contains("/tests/") || file.path.ends_with("tests.rs");
+    let is_test = is_test(file);
     let (is_pure, is_shell) =
         (file.text.starts_with("//! Pure."), file.text.starts_with("//! Shell."));
     if !is_pure && !is_shell && !is_test {
@@ -146,8 +146,12 @@ fn check_purity(file: &File, violations: &mut Violations) {
     }
 }
 
+pub(super) fn is_test(file: &File) -> bool {
+    file.path.contains("/tests/") || file.path.ends_with("tests.rs")
+}
+
 /// Whether `code` contains `word`, other than inside a longer identifier or next to a quote.
-fn has_word(code: &str, word: &str) -> bool {
+pub(super) fn has_word(code: &str, word: &str) -> bool {
     let is_identifier = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '"';
     code.match_indices(word).any(|(at, _)| {
         let before = code[..at].chars().next_back();

@@ -194,3 +194,15 @@ fn the_simulation_locks_the_shipped_versions() {
         assert_eq!(check(&locks).len(), n_violations, "{version}");
     }
 }
+
+#[test]
+fn simulated_code_uses_no_real_threads() {
+    let sleeps = "//! Shell.\nuse std::thread::sleep;\n";
+    expect("kvnode/src/a.rs", sleeps, Some("use shell::blocking::sleep"));
+    expect("kvnode/src/a/tests.rs", sleeps, None);
+    expect("cli/src/a.rs", sleeps, None);
+    let spawns = "//! Shell.\nuse tokio::spawn;\n";
+    expect("kvnode/src/a.rs", spawns, Some("use shell::task::spawn"));
+    expect("router/src/a.rs", spawns, None);
+    expect("kvnode/src/a.rs", "//! Shell.\nmod tests {\n    use tokio::spawn;\n}\n", None);
+}
