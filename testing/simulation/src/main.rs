@@ -11,6 +11,7 @@ mod plan;
 mod shared;
 mod snapshot;
 mod trace;
+mod watchdog;
 mod world;
 
 use std::process::ExitCode;
@@ -40,6 +41,8 @@ fn main() -> ExitCode {
     // Make the libraries' clocks and randomness, such as hash table order, deterministic too.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
+    // turmoil would not notice a panic in the tasks of a data thread, which has its own `LocalSet`.
+    shell::panic::abort_on_panic();
     if trace {
         tracing_subscriber::fmt()
             .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
@@ -47,6 +50,9 @@ fn main() -> ExitCode {
             .with_ansi(false)
             .with_writer(std::io::stdout)
             .init();
+    } else {
+        // With a trace, the thread may sleep because a pager is not reading it.
+        watchdog::start(seed);
     }
     let (report, outcome) = world::run(seed, workload, trace);
     println!("{}", serde_json::to_string(&report).unwrap_or_default());
