@@ -34,6 +34,10 @@ mod tests;
 mod transfer;
 mod unreplicated;
 mod usage;
+#[cfg(not(feature = "simulation"))]
+mod volumes;
+#[cfg(feature = "simulation")]
+pub mod volumes;
 
 pub use app::Listeners;
 pub use config::{Addresses, Config, MemoryOptions, ReplicaAssignment, ReplicaConfig};

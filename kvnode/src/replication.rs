@@ -36,7 +36,7 @@ use crate::config::{Config, ReplicaConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::{admin, app, control};
+use crate::{admin, app, control, volumes};
 use links::{Event, Links};
 pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
@@ -52,8 +52,9 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     stop_on_signal(config, shutdown.clone(), events.clone())?;
     let lock = control::lock(config)?;
     let dir = config.data_dir.join(STORE_DIR);
+    let volume = volumes::at(&dir);
     let disk = ReplicaStorage::open_or_create(
-        &dir,
+        Arc::clone(&volume),
         &replication.assignment,
         config.store,
         &exit_on_failure(&dir),
@@ -64,7 +65,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     })?;
     let listener = app::listen(replication.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
-    let api = ReplicaApi::new(address_file::load(&dir));
+    let api = ReplicaApi::new(address_file::load(&*volume));
     let links = Arc::new(Links::new(config, replication, &disk, events.clone()));
     let raft_loop = RaftLoop::start(
         disk,
@@ -78,7 +79,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     let (engine, runtime, stop) = (raft_loop.engine(), app::runtime()?, shutdown.stop.clone());
     let listener = runtime.block_on(async { StreamListener::from_std(listener) });
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
-    runtime.spawn(address_file::persist_changes(dir, api.membership.subscribe()));
+    runtime.spawn(address_file::persist_changes(volume, api.membership.subscribe()));
     // The Raft loop is never dropped, because the shard would treat that as a disk failure.
     app::spawn_thread_with("replica", runtime, async move {
         match raft_loop.run().await {

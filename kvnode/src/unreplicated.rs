@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use shell::clock::SystemClock;
-use store::Store;
 
 use crate::app::{Listeners, runtime, serve};
 use crate::config::Config;
@@ -12,6 +11,7 @@ use crate::control::{self, OpenedVolume};
 use crate::replication::convert_to_unreplicated;
 use crate::run_error::RunError;
 use crate::server::DataServer;
+use crate::volumes;
 
 /// Runs the shard until the process receives a shutdown signal. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
@@ -27,6 +27,6 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
 pub(crate) fn open(config: &Config) -> Result<OpenedVolume, RunError> {
     let lock = control::lock(config)?;
     convert_to_unreplicated(config)?;
-    let open_store = |dir: &Path| Store::open(dir, config.store);
+    let open_store = |dir: &Path| volumes::open_store(dir, config.store);
     control::open_parts(config, lock, Arc::new(SystemClock::new()), open_store)
 }

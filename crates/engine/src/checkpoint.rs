@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use lsm_tree::checksum::ChecksummedWriter;
@@ -32,10 +32,32 @@ pub struct CheckpointChunk {
     pub bytes: Bytes,
 }
 
-/// Reads a checkpoint in chunks. Its unread SSTs are pinned, so compaction cannot delete them.
-pub struct Checkpoint {
-    /// The total size of its SSTs in bytes, including those already read.
-    pub n_bytes: u64,
+/// Reads a checkpoint in chunks.
+pub trait CheckpointReader: Send {
+    /// Returns the approximate size of the checkpoint in bytes, including the chunks already read.
+    fn n_bytes(&self) -> u64;
+
+    /// Returns the next chunk, or `None` at the end. Fails if an SST is unreadable or corrupt, so
+    /// that corruption does not spread to other replicas.
+    fn next_chunk(&mut self) -> Result<Option<CheckpointChunk>, StoreError>;
+}
+
+/// A checkpoint that is being received. Dropping it deletes its files.
+pub trait StagedCheckpoint: Send + Sync {
+    /// Appends a chunk to its file.
+    fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()>;
+
+    /// Checks that no file is missing or truncated, and syncs all files.
+    fn finish(&mut self) -> io::Result<()>;
+
+    /// Atomically and durably makes the finished checkpoint replace the tables and the log when
+    /// the engine is next opened.
+    fn install(self: Box<Self>) -> io::Result<()>;
+}
+
+/// A checkpoint on disk. Its unread SSTs are pinned, so compaction cannot delete them.
+pub(crate) struct Checkpoint {
+    n_bytes: u64,
     format: Option<CheckpointChunk>,
     /// Manifests and `current` files. They are read up front because they change on disk.
     manifests: Vec<CheckpointChunk>,
@@ -68,10 +90,14 @@ impl Checkpoint {
         });
         Ok(Self { n_bytes, format, manifests, tables, reading: None })
     }
+}
 
-    /// Returns the next chunk, or `None` at the end. Fails if an SST is unreadable or corrupt, so
-    /// that corruption does not spread to other replicas.
-    pub fn next_chunk(&mut self) -> Result<Option<CheckpointChunk>, StoreError> {
+impl CheckpointReader for Checkpoint {
+    fn n_bytes(&self) -> u64 {
+        self.n_bytes
+    }
+
+    fn next_chunk(&mut self) -> Result<Option<CheckpointChunk>, StoreError> {
         if let Some(format) = self.format.take() {
             return Ok(Some(format));
         }
@@ -108,23 +134,26 @@ fn read_chunk(
 }
 
 /// A temporary directory that receives a checkpoint. Dropping it deletes the directory.
-pub struct CheckpointStaging {
+pub(crate) struct CheckpointStaging {
     dir: PathBuf,
+    target: PathBuf,
     writing: Option<(String, File)>,
 }
 
 impl CheckpointStaging {
-    /// Prepares to receive a checkpoint in this directory.
-    pub fn new(dir: PathBuf) -> io::Result<Self> {
+    /// Prepares to receive a checkpoint in `dir`. Installing it renames `dir` to `target`.
+    pub(crate) fn new(dir: PathBuf, target: PathBuf) -> io::Result<Self> {
         for tree in tree_dirs() {
             fs::create_dir_all(dir.join(tree).join(TABLES_FOLDER))?;
         }
-        Ok(Self { dir, writing: None })
+        Ok(Self { dir, target, writing: None })
     }
+}
 
-    /// Appends a chunk to its file. Each file is synced before the next one is created, so at most
-    /// one file's unsynced data can delay a commit's fsync on the same disk.
-    pub fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
+impl StagedCheckpoint for CheckpointStaging {
+    /// Each file is synced before the next one is created, so at most one file's unsynced data can
+    /// delay a commit's fsync on the same disk.
+    fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
         if chunk.path == FORMAT_FILE {
             let unknown = || io::Error::other("the checkpoint has a newer format; upgrade ringkv");
             return (chunk.bytes == SUMMARIES_FORMAT).then_some(()).ok_or_else(unknown);
@@ -142,8 +171,7 @@ impl CheckpointStaging {
         Ok(())
     }
 
-    /// Checks that no file is missing or truncated, and syncs all files and directories.
-    pub fn finish(&mut self) -> io::Result<()> {
+    fn finish(&mut self) -> io::Result<()> {
         self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
         require_column_families(&self.dir, &ColumnFamily::ALL).map_err(io::Error::other)?;
         for tree in tree_dirs().map(|tree| self.dir.join(tree)) {
@@ -154,9 +182,9 @@ impl CheckpointStaging {
         sync_dir(&self.dir)
     }
 
-    /// Renames the directory to `path`, so that it is not deleted on drop.
-    pub fn persist(self, path: &Path) -> io::Result<()> {
-        fs::rename(&self.dir, path)
+    fn install(self: Box<Self>) -> io::Result<()> {
+        fs::rename(&self.dir, &self.target)?;
+        self.target.parent().map_or(Ok(()), sync_dir)
     }
 }
 
@@ -189,7 +217,8 @@ mod tests {
     #[test]
     fn staging_rejects_unexpected_paths_and_incomplete_trees() {
         let dir = tempfile::tempdir().unwrap();
-        let mut staging = CheckpointStaging::new(dir.path().join("new")).unwrap();
+        let mut staging =
+            CheckpointStaging::new(dir.path().join("new"), dir.path().join("engine")).unwrap();
         let mut add =
             |path: &str| staging.add(CheckpointChunk { path: path.into(), bytes: "x".into() });
         for path in ["1/current", "4/v7", "2/tables/19", "2/tables/19"] {

@@ -17,6 +17,7 @@ mod scrubber;
 mod snapshot;
 mod space;
 mod sweeper;
+mod volume;
 mod write_buffer;
 
 use std::collections::VecDeque;
@@ -48,8 +49,8 @@ use super::wal::recovery::{Recovered, recover};
 use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
-pub use replica::RecoveredLog;
 use snapshot::Snapshots;
+pub use volume::DiskVolume;
 use write_buffer::{WriteBuffer, Writer};
 
 /// Commits stall when this many full memtables are waiting to be flushed.

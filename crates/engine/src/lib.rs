@@ -4,6 +4,9 @@
 //! [`Engine`] is the interface. [`DiskEngine`] has its own WAL and memtables, and flushes them to
 //! the sorted tables (SSTs) of lsm-tree (docs/adr/0007-storage-engine.md). With the feature
 //! `testing`, `MemoryEngine` and `FaultyEngine` let tests inject crashes and disk faults.
+//!
+//! A replica reaches its disk through [`Volume`] and [`ReplicaEngine`], so that `SimulatedVolume`
+//! can take the place of [`DiskVolume`].
 
 mod checkpoint;
 mod config;
@@ -15,7 +18,7 @@ pub mod format;
 mod garbage;
 mod lease;
 mod lsm_error;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 mod memory;
 mod memtable;
 mod merge;
@@ -23,7 +26,10 @@ mod pacing;
 mod packing;
 mod position;
 mod read;
+mod replica;
 mod reserve;
+#[cfg(any(test, feature = "testing"))]
+mod simulated;
 mod summary;
 mod tables;
 mod tree_files;
@@ -39,18 +45,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use shell::memory::MemoryBudget;
 
-pub use checkpoint::{Checkpoint, CheckpointChunk, CheckpointStaging};
+pub use checkpoint::{CheckpointChunk, CheckpointReader, StagedCheckpoint};
 pub use config::{Durability, StoreConfig};
-pub use disk::{DiskEngine, RecoveredLog};
+pub use disk::{DiskEngine, DiskVolume};
 pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
 #[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyEngine};
 pub use lease::Lease;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryEngine;
 pub use position::Position;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
+pub use replica::{RecoveredLog, ReplicaEngine, Volume};
+#[cfg(any(test, feature = "testing"))]
+pub use simulated::SimulatedVolume;
 pub use summary::{PREFIX_BYTES, Summary};
 pub use tree_files::require_column_families;
 pub use wal::FrameLocation;
@@ -72,6 +81,8 @@ pub enum ColumnFamily {
 impl ColumnFamily {
     /// All column families, indexed by discriminant.
     pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Headers];
+    /// Metadata goes last, because it records how far all trees have been flushed.
+    const FLUSH_ORDER: [Self; 4] = [Self::Records, Self::Expiry, Self::Headers, Self::Meta];
     /// The column families that exist in store format 2.
     pub const FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
 

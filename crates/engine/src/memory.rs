@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -9,20 +10,22 @@ use parking_lot::Mutex;
 use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, SnapshotScan};
 use crate::StoreError;
 
-type Tables = [BTreeMap<Bytes, Bytes>; ColumnFamily::ALL.len()];
-
 /// An in-memory engine that tracks unsynced commits, so that it can simulate a power loss.
 #[derive(Debug, Default)]
 pub struct MemoryEngine(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    visible: Tables,
-    on_disk: Tables,
+    visible: MemoryTables,
+    on_disk: MemoryTables,
     unsynced: Vec<Vec<Change>>,
 }
 
 impl MemoryEngine {
+    pub(crate) fn with_tables(tables: MemoryTables) -> Self {
+        Self(Mutex::new(State { on_disk: tables.clone(), visible: tables, unsynced: Vec::new() }))
+    }
+
     /// Returns a copy of the engine as it would be after a power loss: all synced commits, plus the
     /// oldest `n_kept_commits` unsynced ones.
     #[must_use]
@@ -30,9 +33,9 @@ impl MemoryEngine {
         let state = self.0.lock();
         let mut tables = state.on_disk.clone();
         for changes in state.unsynced.iter().take(n_kept_commits) {
-            apply(&mut tables, changes);
+            tables.apply(changes);
         }
-        Self(Mutex::new(State { visible: tables.clone(), on_disk: tables, unsynced: Vec::new() }))
+        Self::with_tables(tables)
     }
 
     /// Returns the number of unsynced commits.
@@ -44,23 +47,20 @@ impl MemoryEngine {
 
 impl Engine for MemoryEngine {
     fn read(&self, cf: ColumnFamily, key: &[u8], _: ReadMode) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.0.lock().visible[cf as usize].get(key).cloned())
+        Ok(self.0.lock().visible.get(cf, key))
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        let state = self.0.lock();
-        let entries = state.visible[cf as usize].range::<[u8], _>((from, to));
-        let entries = entries.map(|(key, value)| Ok((key.clone(), value.clone())));
-        Box::new(entries.collect::<Vec<_>>().into_iter())
+        Box::new(self.0.lock().visible.range(cf, from, to).map(Ok))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
-        Ok(Box::new(MemorySnapshot(self.0.lock().visible.clone())))
+        Ok(Box::new(self.0.lock().visible.clone()))
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         let mut state = self.0.lock();
-        apply(&mut state.visible, changes);
+        state.visible.apply(changes);
         state.unsynced.push(changes.to_vec());
         drop(state);
         if sync { self.sync() } else { Ok(()) }
@@ -69,34 +69,62 @@ impl Engine for MemoryEngine {
     fn sync(&self) -> Result<(), StoreError> {
         let mut state = self.0.lock();
         for changes in std::mem::take(&mut state.unsynced) {
-            apply(&mut state.on_disk, &changes);
+            state.on_disk.apply(&changes);
         }
         Ok(())
     }
 }
 
-struct MemorySnapshot(Tables);
+/// The contents of all column families. Clones share each of them until it is changed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemoryTables([Arc<BTreeMap<Bytes, Bytes>>; ColumnFamily::ALL.len()]);
 
-impl Snapshot for MemorySnapshot {
+impl MemoryTables {
+    pub(crate) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<Bytes> {
+        self.0[cf as usize].get(key).cloned()
+    }
+
+    pub(crate) fn range(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> std::vec::IntoIter<(Bytes, Bytes)> {
+        let entries = self.0[cf as usize].range::<[u8], _>((from, to));
+        entries.map(|(key, value)| (key.clone(), value.clone())).collect::<Vec<_>>().into_iter()
+    }
+
+    /// Returns the changes that create these tables from empty ones.
+    pub(crate) fn puts(&self) -> impl Iterator<Item = Change> {
+        ColumnFamily::ALL.into_iter().zip(&self.0).flat_map(|(cf, table)| {
+            table.iter().map(move |(key, value)| Change::Put(cf, key.clone(), value.clone()))
+        })
+    }
+
+    pub(crate) fn apply(&mut self, changes: &[Change]) {
+        for change in changes {
+            let (cf, key, value) = change.parts();
+            let table = Arc::make_mut(&mut self.0[cf as usize]);
+            match value {
+                Some(value) => table.insert(key.clone(), value.clone()),
+                None => table.remove(key),
+            };
+        }
+    }
+
+    /// Replaces one column family with that of `other`.
+    pub(crate) fn copy_from(&mut self, other: &Self, cf: ColumnFamily) {
+        self.0[cf as usize] = Arc::clone(&other.0[cf as usize]);
+    }
+}
+
+impl Snapshot for MemoryTables {
     fn scan_lazy(
         &self,
         cf: ColumnFamily,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
     ) -> SnapshotScan<LazyValue> {
-        let entries = self.0[cf as usize].range::<[u8], _>((from, to));
-        let entries =
-            entries.map(|(key, value)| Ok((key.clone(), Some(LazyValue::from(value.clone())))));
-        Box::new(entries.collect::<Vec<_>>().into_iter())
-    }
-}
-
-fn apply(tables: &mut Tables, changes: &[Change]) {
-    for change in changes {
-        let (cf, key, value) = change.parts();
-        match value {
-            Some(value) => tables[cf as usize].insert(key.clone(), value.clone()),
-            None => tables[cf as usize].remove(key),
-        };
+        Box::new(self.range(cf, from, to).map(|(key, value)| Ok((key, Some(value.into())))))
     }
 }

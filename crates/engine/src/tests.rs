@@ -12,6 +12,7 @@ mod summaries;
 mod sweep;
 mod unreadable;
 mod verify;
+mod volume;
 mod wal;
 
 use std::fs;

@@ -10,11 +10,12 @@ use store::{OpenError, StoreConfig};
 
 use super::storage::ReplicaStorage;
 use crate::run_error::RunError;
+use crate::volumes;
 
 /// Converts the replica in `dir`, which must be locked. Unless `force` is set, it must be the only
 /// voter of its group, because other voters may have entries that it lacks.
 pub(super) fn dissolve_group(dir: &Path, config: StoreConfig, force: bool) -> Result<(), RunError> {
-    let mut disk = ReplicaStorage::open(dir, config, &exit_on_failure(dir))?;
+    let mut disk = ReplicaStorage::open(volumes::at(dir), config, &exit_on_failure(dir))?;
     let failed = |error: io::Error| RunError::ended("replica", &error);
     if force {
         return disk.convert_to_unreplicated().map_err(failed);

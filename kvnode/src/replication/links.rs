@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Message, MessageType, ReplicaId};
-use engine::CheckpointStaging;
+use engine::StagedCheckpoint;
 use net::link::{Link, LinkError};
 use net::{BoundedListener, Stream, StreamListener};
 use parking_lot::Mutex;
@@ -42,7 +42,7 @@ pub(super) enum Event {
     /// A Raft message from a peer, and the memory of its entries.
     Raft(Message, Reservation),
     /// A `MsgSnapshot` whose files have all arrived.
-    SnapshotReceived(Message, CheckpointStaging),
+    SnapshotReceived(Message, Box<dyn StagedCheckpoint>),
     /// Connected to a host's replica, which receives the frames sent on this channel.
     Connected(String, ReplicaId, mpsc::UnboundedSender<Bytes>),
     Reported(String, Report),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use engine::exit_on_failure;
 use shell::clock::SystemClock;
-use store::{OpenError, Store};
+use store::OpenError;
 
 use super::storage::{DirectoryKind, ReplicaStorage, inspect};
 use super::{convert, storage};
 use crate::config::{Config, ReplicaAssignment};
-use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
+use crate::{control, volumes};
 
 /// Bootstraps a group with this data directory as its only member. The directory may be empty, or
 /// hold an unreplicated store or a replica of another group; its data is preserved. Idempotent.
@@ -21,7 +21,8 @@ use crate::run_error::RunError;
 /// The directory belongs to another shard, or cannot be opened or written.
 pub fn bootstrap_group(config: &Config, assignment: ReplicaAssignment) -> Result<(), RunError> {
     let (lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
-    match inspect(&dir)? {
+    let volume = volumes::at(&dir);
+    match inspect(&*volume)? {
         DirectoryKind::Replica(found) if found == assignment => return Ok(()),
         DirectoryKind::Replica(_) => convert::dissolve_group(&dir, config.store, true)?,
         DirectoryKind::EmptyReplica => drop(discard(dir.clone(), assignment.group)?),
@@ -29,15 +30,17 @@ pub fn bootstrap_group(config: &Config, assignment: ReplicaAssignment) -> Result
     }
     // Opening the shard moves all of its state into the store, in the newest format.
     let wall = Arc::new(SystemClock::new());
-    control::open_parts(config, Arc::clone(&lock), wall, |dir| Store::open(dir, config.store))?;
-    Ok(ReplicaStorage::bootstrap(&dir, assignment, config.store, &exit_on_failure(&dir))?)
+    control::open_parts(config, Arc::clone(&lock), wall, |dir| {
+        volumes::open_store(dir, config.store)
+    })?;
+    Ok(ReplicaStorage::bootstrap(&*volume, assignment, config.store, &exit_on_failure(&dir))?)
 }
 
 /// Converts the last replica of a group to an unreplicated store. Does nothing if the data
 /// directory holds no replica with data. The caller must hold the directory's lock.
 pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
     let dir = config.data_dir.join(STORE_DIR);
-    match inspect(&dir)? {
+    match inspect(&*volumes::at(&dir))? {
         DirectoryKind::Replica(_) => convert::dissolve_group(&dir, config.store, false),
         DirectoryKind::EmptyReplica | DirectoryKind::Unreplicated | DirectoryKind::Nothing => {
             Ok(())
@@ -58,5 +61,6 @@ pub fn discard_replica(config: &Config, group: u64) -> Result<Option<PathBuf>, R
 }
 
 fn discard(path: PathBuf, group: u64) -> Result<Option<PathBuf>, OpenError> {
-    storage::discard_replica(&path, group).map_err(|source| OpenError::Io { path, source })
+    storage::discard_replica(&*volumes::at(&path), group)
+        .map_err(|source| OpenError::Io { path, source })
 }

@@ -62,13 +62,13 @@ impl SnapshotSender {
         wait_for_ack(&mut link).await?;
         let _memory = self.links.memory.charge(TRANSFER_BYTES);
         let mut checkpoint = blocking::run(move || files.checkpoint()).await??;
-        let (mut n_sent, mut n_unacked, n_bytes) = (0, 0, checkpoint.n_bytes.max(1));
+        let (mut n_sent, mut n_unacked, n_bytes) = (0, 0, checkpoint.n_bytes().max(1));
         loop {
             let (files, mut started, load) =
                 (self.links.files.clone(), Instant::now(), self.activity_counters());
             let chunk;
             (chunk, checkpoint) =
-                blocking::run(move || (files.read(&mut checkpoint), checkpoint)).await?;
+                blocking::run(move || (files.read(&mut *checkpoint), checkpoint)).await?;
             let Some(CheckpointChunk { path, bytes }) = chunk? else { break };
             // Send at most one second's worth at a time, so that a low rate stays smooth.
             let part_bytes = self.rate().and_then(|rate| usize::try_from(rate).ok());

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::Scope;
 
 use consensus::{Message, MessageType};
-use engine::{Change, ColumnFamily, Engine as _, OnFailure};
+use engine::{Change, ColumnFamily, DiskVolume, Engine as _, OnFailure};
 use handoff::ClusterId;
 use net::Tls;
 use net::link::Link;
@@ -59,7 +59,7 @@ impl TestReplica {
         let (dir, store) = (&self.config.data_dir, self.config.store);
         drop(Store::open(dir, store).unwrap());
         let assignment = self.replication.assignment.clone();
-        ReplicaStorage::bootstrap(dir, assignment, store, &on_failure()).unwrap();
+        ReplicaStorage::bootstrap(&DiskVolume::new(dir), assignment, store, &on_failure()).unwrap();
     }
 
     /// Runs the replica until `stop` is cancelled, and restarts it where a process re-executes.
@@ -74,8 +74,9 @@ impl TestReplica {
     async fn run(&self) {
         let Self { config, replication, api, .. } = self;
         self.engine.lock().take();
-        let (dir, assignment) = (&config.data_dir, &replication.assignment);
-        let disk = ReplicaStorage::open_or_create(dir, assignment, config.store, &on_failure());
+        let volume = Arc::new(DiskVolume::new(&config.data_dir));
+        let assignment = &replication.assignment;
+        let disk = ReplicaStorage::open_or_create(volume, assignment, config.store, &on_failure());
         let (disk, (events, mut observed)) = (disk.unwrap(), mpsc::unbounded_channel());
         let (forwarded, inbox) = mpsc::unbounded_channel();
         let links = Arc::new(Links::new(config, replication, &disk, events));
@@ -206,8 +207,8 @@ async fn keepalives_are_repeated_on_their_own_connection() {
     let peer = TestReplica::new("b", dir.path(), Tls::default());
     let TestReplica { config, replication, .. } = &peer;
     let assignment = &replication.assignment;
-    let disk =
-        ReplicaStorage::open_or_create(&config.data_dir, assignment, config.store, &on_failure());
+    let volume = Arc::new(DiskVolume::new(&config.data_dir));
+    let disk = ReplicaStorage::open_or_create(volume, assignment, config.store, &on_failure());
     let (events, mut received) = mpsc::unbounded_channel();
     let links = Arc::new(Links::new(config, replication, &disk.unwrap(), events));
     let sender = KeepaliveSender::start(links.dialer.clone()).unwrap();

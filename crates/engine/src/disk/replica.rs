@@ -13,23 +13,14 @@ use super::{DiskEngine, read_flushed_position};
 use crate::position::Position;
 use crate::wal::recovery::recover_log;
 use crate::wal::{FrameLocation, read_body};
-use crate::{Change, Checkpoint, OnFailure, OpenError, StoreConfig, StoreError};
-
-/// The state of the Raft log found when opening a replica's engine.
-pub struct RecoveredLog {
-    /// The last entry that has been flushed to SSTs.
-    pub flushed_position: Position,
-    /// All entries in the WAL, in write order. Each entry supersedes earlier ones with the same or
-    /// a higher index.
-    pub entries: Vec<(Position, FrameLocation)>,
-    /// The entries that the caller's `marks` predicate selected.
-    pub marked: Vec<Position>,
-}
+use crate::{
+    Change, CheckpointReader, OnFailure, OpenError, RecoveredLog, ReplicaEngine, StoreConfig,
+    StoreError,
+};
 
 impl DiskEngine {
     /// Like [`DiskEngine::open`], but does not replay the WAL, whose entries may be uncommitted.
-    /// `marks` selects entries by their changes, which saves the caller a second pass over the log.
-    pub fn open_replica(
+    pub(crate) fn open_replica(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,
@@ -48,24 +39,31 @@ impl DiskEngine {
         Ok((engine.with_threads(on_failure)?, RecoveredLog { flushed_position, entries, marked }))
     }
 
-    /// Returns the position of the last log entry.
-    pub fn last_position(&self) -> Position {
+    fn flush_all(&self) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        let next = shared.rotate_memtable(&mut shared.wal.lock())?.wal_number;
+        let has_unflushed =
+            || shared.memtables.read().immutable.back().is_some_and(|it| it.wal_number < next);
+        let mut work = shared.background.lock();
+        shared.changed.wait_while(&mut work, |work| work.stop_reason.is_none() && has_unflushed());
+        work.check()
+    }
+}
+
+impl ReplicaEngine for DiskEngine {
+    fn last_position(&self) -> Position {
         self.shared.wal.lock().last()
     }
 
-    /// Retains the WAL files numbered `first` and higher, even after they have been flushed.
-    pub fn retain_wals_from(&self, first: u64) {
+    fn retain_wals_from(&self, first: u64) {
         self.shared.first_retained_wal.store(first, Ordering::Relaxed);
     }
 
-    /// Returns the position of the last entry that has been flushed to SSTs.
-    pub fn flushed_position(&self) -> Result<Position, OpenError> {
+    fn flushed_position(&self) -> Result<Position, OpenError> {
         read_flushed_position(&self.shared.dir, &self.shared.tables)
     }
 
-    /// Appends an entry with an already encoded body. The entry is durable after the next
-    /// [`super::Engine::sync`]; `syncs` is a hint that a sync will follow immediately.
-    pub fn append_entry(
+    fn append_entry(
         &self,
         position: Position,
         body: &[u8],
@@ -84,13 +82,11 @@ impl DiskEngine {
         Ok(location)
     }
 
-    /// Reads the body of a log entry from the WAL.
-    pub fn read_entry(&self, location: FrameLocation) -> Result<Bytes, StoreError> {
+    fn read_entry(&self, location: FrameLocation) -> Result<Bytes, StoreError> {
         Ok(read_body(&self.shared.dir, location)?)
     }
 
-    /// Applies the committed changes of the entries up to `position` to the memtable.
-    pub fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
+    fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
         let mut wal = self.shared.wal.lock();
         let memtable = self.shared.memtable_with_room(&mut wal, Writer::Replica)?;
         self.shared.apply_to(&memtable, changes);
@@ -98,9 +94,7 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Paces the caller like a commit, and blocks while the flush backlog is too long to accept
-    /// more changes.
-    pub fn wait_for_room(&self) -> Result<(), StoreError> {
+    fn wait_for_room(&self) -> Result<(), StoreError> {
         self.shared.keep_pace();
         let mut work = self.shared.background.lock();
         let waits = |work: &mut super::BackgroundState| {
@@ -110,9 +104,7 @@ impl DiskEngine {
         work.check()
     }
 
-    /// Discards the log's tail so that it continues after `position`, and flushes all applied
-    /// changes to SSTs.
-    pub fn flush(&self, position: Position) -> Result<(), StoreError> {
+    fn flush(&self, position: Position) -> Result<(), StoreError> {
         let mut wal = self.shared.wal.lock();
         wal.applied = position;
         wal.reset_to(position);
@@ -120,29 +112,17 @@ impl DiskEngine {
         self.flush_all()
     }
 
-    /// Flushes the memtables and returns a checkpoint with at least the changes applied so far.
-    pub fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
+    fn checkpoint(&self) -> Result<Box<dyn CheckpointReader>, StoreError> {
         // `planted::is` injects a bug to test the tests. It is always false in a release.
         if !planted::is(Bug::SnapshotSkipsMemtable) {
             self.flush_all()?;
         }
-        Ok(self.shared.tables.checkpoint()?)
+        Ok(Box::new(self.shared.tables.checkpoint()?))
     }
 
-    /// Returns the total size of the memtables and SSTs in bytes, including obsolete entries.
-    pub fn n_bytes(&self) -> u64 {
+    fn n_bytes(&self) -> u64 {
         let in_memory: u64 =
             self.shared.memtables.read().newest_first().map(|it| it.n_bytes()).sum();
         in_memory + self.shared.tables.n_bytes()
-    }
-
-    fn flush_all(&self) -> Result<(), StoreError> {
-        let shared = &self.shared;
-        let next = shared.rotate_memtable(&mut shared.wal.lock())?.wal_number;
-        let has_unflushed =
-            || shared.memtables.read().immutable.back().is_some_and(|it| it.wal_number < next);
-        let mut work = shared.background.lock();
-        shared.changed.wait_while(&mut work, |work| work.stop_reason.is_none() && has_unflushed());
-        work.check()
     }
 }

@@ -77,7 +77,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        Change, ColumnFamily, DiskEngine, Durability, Engine as _, OnFailure, StoreConfig,
+        Change, ColumnFamily, DiskEngine, Durability, Engine as _, OnFailure, ReplicaEngine as _,
+        StoreConfig,
     };
 
     #[test]

@@ -92,7 +92,9 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ColumnFamily, DiskEngine, Durability, Engine as _, StoreConfig};
+    use crate::{
+        ColumnFamily, DiskEngine, Durability, Engine as _, ReplicaEngine as _, StoreConfig,
+    };
 
     #[test]
     fn memtables_are_limited_and_charged_by_their_size() {

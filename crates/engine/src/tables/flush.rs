@@ -50,15 +50,13 @@ impl Tables {
         parallel: bool,
         wait_for_wal: impl FnOnce() -> io::Result<()>,
     ) -> Result<(), StoreError> {
-        use ColumnFamily::{Expiry, Headers, Meta, Records};
         let mut wait_for_wal = Some(wait_for_wal);
         self.write(|| {
-            // Metadata goes last, because it records how far all trees have been flushed.
-            for cf in [Records, Expiry, Headers, Meta] {
+            for cf in ColumnFamily::FLUSH_ORDER {
                 let (tree, number) = (&self.trees[cf as usize].lsm, self.seqnos.next());
                 let tables = memtable.with_entries(cf, |entries| {
                     let layout = match cf {
-                        Records => self.write_blobs(entries, number)?,
+                        ColumnFamily::Records => self.write_blobs(entries, number)?,
                         _ => Layout::Verbatim,
                     };
                     write_entries(tree, entries, layout, number, parallel)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
+use crate::checkpoint::CheckpointStaging;
 use crate::format::Generation;
 use crate::tables::{ReclaimPass, Swept};
 
@@ -253,12 +254,14 @@ fn a_checkpoint_includes_the_blobs() {
     engine.shared.tables.raise_generation(Generation::NEWEST);
     engine.commit(&large(0..4, 0), false).unwrap();
     let (mut checkpoint, target) = (engine.checkpoint().unwrap(), tempfile::tempdir().unwrap());
-    let mut staging = CheckpointStaging::new(target.path().join("incoming")).unwrap();
+    let mut staging =
+        CheckpointStaging::new(target.path().join("incoming"), target.path().join("engine"))
+            .unwrap();
     while let Some(chunk) = checkpoint.next_chunk().unwrap() {
         staging.add(chunk).unwrap();
     }
     staging.finish().unwrap();
-    staging.persist(&target.path().join("engine")).unwrap();
+    Box::new(staging).install().unwrap();
     let copy = packing_tables(&target.path().join("engine"));
     assert!(all_of(&copy).eq(all_of(&engine.shared.tables)) && all_of(&copy).count() == 4);
     assert_eq!(blob_files(dir.path()).len(), 1);

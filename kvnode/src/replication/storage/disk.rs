@@ -5,7 +5,6 @@ mod log;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,18 +12,20 @@ use bytes::Bytes;
 use consensus::{
     ConfState, Entry, EntryType, GetEntriesContext, HealthIssue, ReplicaId, Storage as _,
 };
-use engine::format::{self, ENGINE_DIR, StoreMode};
+use engine::format::{self, StoreMode};
 use engine::{
-    Change, CheckpointStaging, ColumnFamily, DiskEngine, Engine as _, OnFailure, Position,
-    RecoveredLog, decode_changes, is_no_space, require_column_families,
+    Change, ColumnFamily, OnFailure, Position, RecoveredLog, ReplicaEngine, StagedCheckpoint,
+    Volume, decode_changes, is_no_space,
 };
 use planted::Bug;
+use shell::blocking;
+use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{AUDIT_KEY, Auditor, Digest};
-use super::directory::{self, DirectoryKind, INCOMING_DIR, inspect};
+use super::directory::{DirectoryKind, inspect};
 use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
 use super::leader::{Proposal, ReplicatedEngine};
@@ -45,9 +46,9 @@ const MAX_APPLIED_BYTES: u64 = 16 << 20;
 
 /// The durable state of one replica: its Raft log, its term and vote, and the applied data.
 pub(crate) struct ReplicaStorage {
-    engine: Arc<DiskEngine>,
+    engine: Arc<dyn ReplicaEngine>,
     config: StoreConfig,
-    dir: PathBuf,
+    volume: Arc<dyn Volume>,
     metadata: ReplicaMetadata,
     entries: LogEntries,
     /// The position and configuration that the tables held at startup.
@@ -62,7 +63,7 @@ pub(crate) struct ReplicaStorage {
     /// it. raft-rs itself limits only the number of messages, whatever their size.
     pub(crate) sendable_bytes: Cell<u64>,
     /// A received snapshot that raft-rs has yet to accept or reject.
-    pub(crate) staged: Option<CheckpointStaging>,
+    pub(crate) staged: Option<Box<dyn StagedCheckpoint>>,
     /// The result of the latest audit: a checksum of one range, to compare with other replicas.
     pub(crate) digest: Option<Digest>,
     /// The last log index at startup. Audits up to it are skipped: after a crash, the tables may
@@ -74,40 +75,41 @@ pub(crate) struct ReplicaStorage {
 }
 
 impl ReplicaStorage {
-    /// Bootstraps a group with the unreplicated store in `dir` as its only voter.
+    /// Bootstraps a group with the unreplicated store on `volume` as its only voter.
     pub(crate) fn bootstrap(
-        dir: &Path,
+        volume: &dyn Volume,
         assignment: ReplicaAssignment,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<(), OpenError> {
         let metadata =
             ReplicaMetadata::new(assignment.new_replica_id(), assignment, Content::Initialized);
-        let engine = DiskEngine::open(&dir.join(ENGINE_DIR), config, on_failure)?;
+        let engine = volume.open_unreplicated(config, on_failure)?;
         let members = ConfState { voters: vec![metadata.replica], ..ConfState::default() };
         engine
             .commit(&[members_change(&members)], true)
             // Flush at term 1, because Raft takes term 0 to mean an empty log.
             .and_then(|()| engine.flush(Position { term: 1, ..engine.last_position() }))
             .map_err(to_io)
-            .and_then(|()| metadata.store(dir))
-            .map_err(|error| OpenError::from_io(dir, error))
+            .and_then(|()| metadata.store(volume))
+            .map_err(|error| OpenError::from_io(volume.path(), error))
     }
 
     /// Opens the replica of this group and host, or creates an empty one if there is none.
     pub(crate) fn open_or_create(
-        dir: &Path,
+        volume: Arc<dyn Volume>,
         assignment: &ReplicaAssignment,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
+        let dir = volume.path();
         let io_error = |error| OpenError::from_io(dir, error);
         let misplaced =
             |found: &str| Err(OpenError::Misplaced { path: dir.into(), found: found.into() });
         let mut id = assignment.new_replica_id();
-        match inspect(dir)? {
+        match inspect(&*volume)? {
             DirectoryKind::Replica(found) if found == *assignment => {
-                return Self::open(dir, config, on_failure);
+                return Self::open(volume, config, on_failure);
             }
             DirectoryKind::Replica(found) if found.group == assignment.group => {
                 return misplaced(&format!("the replica of host {}", found.host));
@@ -118,37 +120,31 @@ impl ReplicaStorage {
             DirectoryKind::Unreplicated => return misplaced("an unreplicated store"),
             DirectoryKind::EmptyReplica => {
                 if planted::is(Bug::WipedReplicaKeepsId) {
-                    id = ReplicaMetadata::load(dir)?.map_or(id, |previous| previous.replica);
+                    id = ReplicaMetadata::load(&*volume)?.map_or(id, |previous| previous.replica);
                 }
                 // Start afresh with a new ID: the old one may have acknowledged entries now lost.
-                directory::remove(dir).map_err(io_error)?;
+                volume.remove().map_err(io_error)?;
             }
-            DirectoryKind::Nothing => directory::finish_removal(dir).map_err(io_error)?,
+            DirectoryKind::Nothing => {}
         }
-        format::prepare(dir, StoreMode::Replicated)?;
+        volume.create()?;
         ReplicaMetadata::new(id, assignment.clone(), Content::Empty)
-            .store(dir)
+            .store(&*volume)
             .map_err(io_error)?;
-        Self::open(dir, config, on_failure)
+        Self::open(volume, config, on_failure)
     }
 
-    /// Opens the replica in `dir`, regardless of its group and host.
+    /// Opens the replica on `volume`, regardless of its group and host.
     pub(crate) fn open(
-        dir: &Path,
+        volume: Arc<dyn Volume>,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
-        let metadata = ReplicaMetadata::load(dir)?;
+        let dir = volume.path();
+        let metadata = ReplicaMetadata::load(&*volume)?;
         let metadata = metadata.ok_or_else(|| OpenError::corrupt(dir, "it holds no replica"))?;
-        directory::install_pending_snapshot(dir).map_err(|error| OpenError::from_io(dir, error))?;
-        let (found, engine_dir) =
-            (format::prepare(dir, StoreMode::Replicated)?, dir.join(ENGINE_DIR));
-        require_column_families(&engine_dir, found.column_families)?;
         let (engine, RecoveredLog { flushed_position, entries, marked }) =
-            DiskEngine::open_replica(&engine_dir, config, on_failure, is_membership_change)?;
-        if !found.is_current {
-            format::finish_creation(dir, StoreMode::Replicated)?;
-        }
+            volume.open_replica(config, on_failure, is_membership_change)?;
         let entries = LogEntries::recovered(flushed_position, entries);
         let membership_changes = entries.surviving_indexes(marked, flushed_position.index);
         let members = engine.get(ColumnFamily::Meta, MEMBERS_KEY);
@@ -157,9 +153,9 @@ impl ReplicaStorage {
         let members = members.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
         let in_tables = (flushed_position, members.unwrap_or_default());
         Ok(Self {
-            engine: Arc::new(engine),
+            engine,
             config,
-            dir: dir.to_owned(),
+            volume,
             metadata,
             replay_end: entries.last_index(),
             entries,
@@ -192,8 +188,10 @@ impl ReplicaStorage {
         }
         self.engine.retain_wals_from(u64::MAX);
         self.engine.flush(self.applied.0).map_err(to_io)?;
-        format::finish_creation(&self.dir, StoreMode::Unreplicated).map_err(io::Error::other)?;
-        ReplicaMetadata::remove(&self.dir)
+        format::finish_creation(self.volume.path(), StoreMode::Unreplicated)
+            .map_err(io::Error::other)?;
+        ReplicaMetadata::remove(&*self.volume)?;
+        sync_dir(self.volume.path())
     }
 
     /// The term and index of the last log entry.
@@ -215,7 +213,7 @@ impl ReplicaStorage {
     /// Marks the replica as empty, so that the next start deletes its data and generates a new ID.
     pub(crate) fn mark_empty(&mut self) -> io::Result<()> {
         self.metadata.content = Content::Empty;
-        self.metadata.store(&self.dir)
+        self.metadata.store(&*self.volume)
     }
 
     /// Creates the engine that the shard uses while this replica is the leader.
@@ -227,8 +225,11 @@ impl ReplicaStorage {
 
     /// Returns a handle for sending and receiving snapshots.
     pub(crate) fn files(&self) -> SnapshotFiles {
-        let (engine, incoming) = (Arc::clone(&self.engine), self.dir.join(INCOMING_DIR));
-        SnapshotFiles { engine, incoming, reserve_bytes: self.config.disk_reserve_bytes }
+        SnapshotFiles {
+            engine: Arc::clone(&self.engine),
+            volume: Arc::clone(&self.volume),
+            reserve_bytes: self.config.disk_reserve_bytes,
+        }
     }
 
     /// Returns an audit entry, which makes every replica checksum the next part of the ring.
@@ -252,25 +253,26 @@ impl ReplicaStorage {
 
     /// Raises the store's format if the decisions call for it. Returns whether it is the newest.
     pub(crate) fn raise_format(&self) -> bool {
-        raise_format(&self.dir, self.engine.get(ColumnFamily::Meta, MetaKey::Decisions.key()))
+        let decisions = self.engine.get(ColumnFamily::Meta, MetaKey::Decisions.key());
+        raise_format(self.volume.path(), decisions)
     }
 
     /// Whether a power loss may have destroyed entries that this replica acknowledged.
     pub(crate) fn may_have_lost_entries(&self) -> io::Result<bool> {
-        power_loss::is_detected(&self.dir)
+        power_loss::is_detected(&*self.volume)
     }
 
     /// Syncs the log and records that no acknowledged entry is missing. Under `everysec`, this also
     /// arms the detection of a later power loss.
     pub(crate) fn mark_intact(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
-        power_loss::update_marker(&self.dir, self.config.durability)
+        power_loss::update_marker(&*self.volume, self.config.durability)
     }
 
     /// Syncs the log and records a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
-        power_loss::update_marker(&self.dir, Durability::Always)
+        power_loss::update_marker(&*self.volume, Durability::Always)
     }
 
     /// Applies committed entries. If they change the configuration, `members` is the final one.
@@ -353,7 +355,7 @@ impl ReplicaStorage {
                     if !std::mem::replace(&mut is_logged, true) {
                         tracing::warn!(%error, "no space for the Raft log; retrying");
                     }
-                    std::thread::sleep(NO_SPACE_RETRY);
+                    blocking::sleep(NO_SPACE_RETRY);
                 }
                 written => break written.map_err(to_io)?,
             }

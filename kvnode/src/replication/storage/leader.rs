@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, DiskEngine, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
-    Scan, Snapshot, Summary, encode_changes,
+    Change, ColumnFamily, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
+    ReplicaEngine, Scan, Snapshot, Summary, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -29,7 +29,7 @@ pub(crate) struct Proposal {
 
 /// An [`Engine`] that reads from the local disk and writes through Raft.
 pub(crate) struct ReplicatedEngine {
-    pub(super) disk: Arc<DiskEngine>,
+    pub(super) disk: Arc<dyn ReplicaEngine>,
     pub(super) durability: Durability,
     pub(super) proposals: UnboundedSender<Proposal>,
     pub(crate) lease: Arc<Lease>,

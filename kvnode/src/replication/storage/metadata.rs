@@ -1,11 +1,8 @@
 //! Shell. `copy.json`, which stores a replica's identity and its Raft hard state.
 
-use std::path::Path;
-
 use consensus::ReplicaId;
-use engine::OpenError;
+use engine::{OpenError, Volume};
 use serde::{Deserialize, Serialize};
-use shell::durable_file::{if_exists, replace, sync_dir};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::config::ReplicaAssignment;
@@ -56,9 +53,9 @@ impl ReplicaMetadata {
     }
 
     /// Reads the file. Returns `None` if the directory does not hold a replica.
-    pub(super) fn load(dir: &Path) -> Result<Option<Self>, OpenError> {
-        let path = dir.join(FILE);
-        let json = if_exists(std::fs::read(&path)).map_err(|it| OpenError::from_io(&path, it))?;
+    pub(super) fn load(volume: &dyn Volume) -> Result<Option<Self>, OpenError> {
+        let path = volume.path().join(FILE);
+        let json = volume.read_file(FILE).map_err(|it| OpenError::from_io(&path, it))?;
         let Some(json) = json else { return Ok(None) };
         let read = serde_json::from_slice(&json).ok().filter(|_| ring::has_valid_checksum(&json));
         match read {
@@ -70,16 +67,15 @@ impl ReplicaMetadata {
         }
     }
 
-    /// Deletes the file durably.
-    pub(super) fn remove(dir: &Path) -> std::io::Result<()> {
-        if_exists(std::fs::remove_file(dir.join(FILE)))?;
-        sync_dir(dir)
+    /// Deletes the file. The caller must sync the directory.
+    pub(super) fn remove(volume: &dyn Volume) -> std::io::Result<()> {
+        volume.remove_file(FILE)
     }
 
     /// Replaces the file atomically and durably.
-    pub(super) fn store(&self, dir: &Path) -> std::io::Result<()> {
-        replace(
-            &dir.join(FILE),
+    pub(super) fn store(&self, volume: &dyn Volume) -> std::io::Result<()> {
+        volume.replace_file(
+            FILE,
             ring::with_checksum(&serde_json::to_string_pretty(self)?).as_bytes(),
         )
     }

@@ -1,5 +1,6 @@
 //! Tests of a replica's storage, driven directly or by raft-rs in a single-voter group.
 
+mod crashes;
 mod sending;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use consensus::{
     Entry, EntryType, HealthIssue, Log as _, Message, MessageType, Replica, Storage as _, TICK,
 };
-use engine::{Change, ColumnFamily, Engine as _, OnFailure, encode_changes};
+use engine::{Change, ColumnFamily, DiskVolume, Engine as _, OnFailure, encode_changes};
 use ring::RingRange;
 use shell::clock::TestClock;
 use store::{Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError};
@@ -38,17 +39,21 @@ fn assignment(group: u64, host: &str) -> ReplicaAssignment {
     ReplicaAssignment { group, host: host.to_owned() }
 }
 
+fn volume(dir: &Path) -> Arc<DiskVolume> {
+    Arc::new(DiskVolume::new(dir))
+}
+
 fn open(dir: &Path) -> ReplicaStorage {
-    ReplicaStorage::open(dir, SMALL, &on_failure()).unwrap()
+    ReplicaStorage::open(volume(dir), SMALL, &on_failure()).unwrap()
 }
 
 fn join(dir: &Path) -> ReplicaStorage {
-    ReplicaStorage::open_or_create(dir, &assignment(1, "b"), SMALL, &on_failure()).unwrap()
+    ReplicaStorage::open_or_create(volume(dir), &assignment(1, "b"), SMALL, &on_failure()).unwrap()
 }
 
 /// Bootstraps a group from the store in `dir` and opens its replica.
 fn bootstrap(dir: &Path) -> ReplicaStorage {
-    ReplicaStorage::bootstrap(dir, assignment(1, "a"), SMALL, &on_failure()).unwrap();
+    ReplicaStorage::bootstrap(&*volume(dir), assignment(1, "a"), SMALL, &on_failure()).unwrap();
     open(dir)
 }
 
@@ -68,7 +73,7 @@ fn entry_of(op: &Op) -> Vec<u8> {
 /// Transfers a snapshot into the receiver's staging directory.
 fn stage(from: &ReplicaStorage, to: &mut ReplicaStorage) -> Result<(), StoreError> {
     let (mut checkpoint, mut staging) = (from.files().checkpoint()?, to.files().stage(0)?);
-    while let Some(chunk) = from.files().read(&mut checkpoint)? {
+    while let Some(chunk) = from.files().read(&mut *checkpoint)? {
         staging.add(chunk)?;
     }
     staging.finish()?;
@@ -141,12 +146,12 @@ impl Group {
 #[test]
 fn an_unreplicated_store_bootstraps_a_group() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Nothing);
+    assert_eq!(inspect(&*volume(dir.path())).unwrap(), DirectoryKind::Nothing);
     Store::open(dir.path(), SMALL).unwrap().commit(&[put(0)]).unwrap();
-    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Unreplicated);
+    assert_eq!(inspect(&*volume(dir.path())).unwrap(), DirectoryKind::Unreplicated);
     let before = all(&Store::open(dir.path(), SMALL).unwrap());
     assert_eq!(content(&bootstrap(dir.path())), before);
-    assert_eq!(inspect(dir.path()).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
+    assert_eq!(inspect(&*volume(dir.path())).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
     let refusal = Store::open(dir.path(), SMALL).err().unwrap().to_string();
     assert!(refusal.contains("belongs to a replicated shard"), "{refusal}");
 }
@@ -371,7 +376,7 @@ fn a_misplaced_directory_is_refused_but_never_deleted() {
     let host = tempfile::tempdir().unwrap();
     let dir = host.path().join("store");
     let refusal = |assignment| {
-        ReplicaStorage::open_or_create(&dir, &assignment, SMALL, &on_failure())
+        ReplicaStorage::open_or_create(volume(&dir), &assignment, SMALL, &on_failure())
             .err()
             .unwrap()
             .to_string()
@@ -381,9 +386,9 @@ fn a_misplaced_directory_is_refused_but_never_deleted() {
     bootstrap(&dir);
     assert!(refusal(assignment(2, "a")).contains("another cluster"));
     assert!(refusal(assignment(1, "b")).contains("the replica of host a"));
-    let aside = discard_replica(&dir, 2).unwrap().unwrap();
-    assert_eq!(inspect(&aside).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
-    assert_eq!(discard_replica(&aside, 1).unwrap(), None);
+    let aside = discard_replica(&*volume(&dir), 2).unwrap().unwrap();
+    assert_eq!(inspect(&*volume(&aside)).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
+    assert_eq!(discard_replica(&*volume(&aside), 1).unwrap(), None);
     assert_eq!(std::fs::read_dir(host.path()).unwrap().count(), 0);
 }
 

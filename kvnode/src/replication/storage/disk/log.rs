@@ -6,13 +6,11 @@ use consensus::{
     Entry, GetEntriesContext, HardState, Log, RaftError, RaftResult, RaftState, ReplicaId,
     Snapshot, Storage, StorageError,
 };
-use engine::{Engine as _, Position, fatal};
+use engine::{Position, fatal};
 use planted::Bug;
-use shell::durable_file::sync_dir;
 use store::Durability;
 
 use super::{ReplicaStorage, to_io};
-use crate::replication::storage::directory::NEXT_ENGINE_DIR;
 use crate::replication::storage::entries::decode_entry;
 use crate::replication::storage::metadata::{Content, ReplicaMetadata};
 
@@ -31,12 +29,12 @@ impl Log for ReplicaStorage {
 
     fn store_vote(&mut self, term: u64, vote: ReplicaId) -> io::Result<()> {
         (self.metadata.term, self.metadata.vote) = (term, vote);
-        self.metadata.store(&self.dir)
+        self.metadata.store(&*self.volume)
     }
 
     fn store_commit(&mut self, index: u64) -> io::Result<()> {
         self.metadata.committed = index;
-        self.metadata.store(&self.dir)
+        self.metadata.store(&*self.volume)
     }
 
     fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
@@ -56,10 +54,9 @@ impl Log for ReplicaStorage {
     /// last applied position, so the snapshot's metadata is not needed.
     fn install(&mut self, _: &Snapshot) -> io::Result<()> {
         let staged = self.staged.take().ok_or_else(|| io::Error::other("no snapshot is staged"))?;
-        staged.persist(&self.dir.join(NEXT_ENGINE_DIR))?;
-        sync_dir(&self.dir)?;
+        staged.install()?;
         self.metadata.content = Content::Initialized;
-        self.metadata.store(&self.dir)
+        self.metadata.store(&*self.volume)
     }
 }
 
