@@ -146,6 +146,9 @@ pub(crate) struct LocalArgs {
     /// with a proxy that forwards to 127.0.0.1
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), hide = true)]
     reached_at: IpAddr,
+    /// Program that runs the hosts and the router, for tests that mix releases [default: this one]
+    #[arg(long, value_name = "FILE", hide = true)]
+    child_program: Option<PathBuf>,
     /// Port of the coordinator, for tests that query it directly [default: any free port]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide = true)]
     coordinator_port: u16,
@@ -247,7 +250,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
 
     scheduling::use_batch_scheduling();
     let mode = match cluster.separate_processes || cluster.replication_factor > 1 {
-        true => ProcessMode::ChildProcesses,
+        true => ProcessMode::ChildProcesses { program: args.child_program.clone() },
         false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
     };
     let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);

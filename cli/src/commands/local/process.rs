@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -14,15 +15,20 @@ use tokio::time::timeout;
 use super::component::{Component, StopReceiver};
 use super::log_file;
 
-/// Runs this program with the arguments. Returns how it exited, or `None` if it was stopped.
+/// Runs `program`, or else this program. Returns how it exited, or `None` if it was stopped.
 pub(super) async fn run(
     component: &Component,
+    program: Option<&Path>,
     arguments: Vec<OsString>,
     stop: &mut StopReceiver,
 ) -> anyhow::Result<Option<String>> {
     let opened = log_file::writer(&component.log);
     let log = opened.with_context(|| format!("cannot open the log {}", component.log.display()))?;
-    let mut child = Command::from(shell::program::command().context("cannot locate ringkv")?)
+    let mut command = match program {
+        Some(program) => Command::new(program),
+        None => shell::program::command().context("cannot locate ringkv")?.into(),
+    };
+    let mut child = command
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(log.try_clone().context("cannot share the log file")?)

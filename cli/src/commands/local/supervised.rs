@@ -1,6 +1,7 @@
 //! Shell. Supervises one host or the router: reports why it exited, and restarts it with backoff.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use shell::backoff::Backoff;
@@ -21,7 +22,10 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// Where the hosts and the router run.
 #[derive(Clone, Debug)]
 pub(super) enum ProcessMode {
-    ChildProcesses,
+    /// They run `program`, or else this program.
+    ChildProcesses {
+        program: Option<PathBuf>,
+    },
     InProcess(SharedResources),
 }
 
@@ -65,8 +69,8 @@ async fn supervise(
     loop {
         let started = Instant::now();
         let exit = match (arguments(), &mode) {
-            (Ok(arguments), ProcessMode::ChildProcesses) => {
-                process::run(&component, arguments, &mut stop).await
+            (Ok(arguments), ProcessMode::ChildProcesses { program }) => {
+                process::run(&component, program.as_deref(), arguments, &mut stop).await
             }
             (Ok(arguments), ProcessMode::InProcess(resources)) => {
                 in_process::run(&component, arguments, resources, &mut stop).await

@@ -91,7 +91,7 @@ pub(super) async fn run(
         hash_tags,
         token: token.clone(),
         tls: tls.clone(),
-        ..coordinator_config(&cluster)
+        ..coordinator_config(&cluster, &mode)
     };
     let desired = cluster.desired.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
@@ -133,12 +133,14 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn coordinator_config(cluster: &ClusterFile) -> CoordinatorConfig {
+fn coordinator_config(cluster: &ClusterFile, mode: &ProcessMode) -> CoordinatorConfig {
     CoordinatorConfig {
         placement: cluster.placement,
         virtual_nodes: cluster.virtual_nodes,
         colocated: Some(cluster.colocated_databases),
         max_bytes_per_second: cluster.max_bytes_per_second,
+        // Followers of another release could not read the formats that the leaders support.
+        is_rolled_out: !matches!(mode, ProcessMode::ChildProcesses { program: Some(_) }),
         ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())
     }
 }

@@ -47,7 +47,7 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
             cluster,
             Terminal::new(),
             connectivity,
-            ProcessMode::ChildProcesses,
+            ProcessMode::ChildProcesses { program: None },
         ));
         let (addresses, directory) = tokio::sync::watch::channel([].into());
         let coordinator =
