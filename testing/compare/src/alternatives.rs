@@ -7,7 +7,7 @@ mod collections;
 mod dataset;
 mod disk;
 mod encryption;
-mod etcd;
+pub(crate) mod etcd;
 mod larger_than_memory;
 mod measurement;
 mod path;

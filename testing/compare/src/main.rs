@@ -3,6 +3,7 @@
 
 mod alternatives;
 mod cost;
+mod failover;
 mod figures;
 mod goals;
 mod local_cluster;
@@ -40,6 +41,9 @@ struct Cli {
 enum Benchmark {
     #[command(flatten)]
     Comparison(alternatives::Comparison),
+    /// How long clients pause when a leader is killed, frozen or cut off: ringkv against etcd and
+    /// Valkey Cluster; requires root and iptables
+    Failover(failover::Options),
     /// Key distribution, throughput and latency of ringkv alone, as tables and charts
     Figures(figures::Options),
     /// Memory use of shards, routers and connections, and startup time
@@ -80,10 +84,11 @@ fn main() -> ExitCode {
 fn run(Cli { benchmark, options: global }: &Cli) -> anyhow::Result<()> {
     ensure!(
         global.disk_writes.is_none() || matches!(benchmark, Benchmark::Comparison(_)),
-        "--disk-writes applies only to comparisons; omit it"
+        "--disk-writes does not apply to this benchmark; omit it"
     );
     match benchmark {
         Benchmark::Comparison(comparison) => alternatives::run(comparison, global),
+        Benchmark::Failover(options) => failover::run(options, global),
         Benchmark::Figures(options) => figures::run(options, global),
         Benchmark::Cost(options) => cost::run(options, global),
     }

@@ -30,7 +30,12 @@ impl Connection {
     pub(crate) fn open(port: u16) -> anyhow::Result<Self> {
         let stream = testkit::connect(port);
         let stream = stream.with_context(|| format!("cannot connect to port {port}"))?;
-        Ok(Self { port, stream: BufReader::new(stream) })
+        Ok(Self::new(port, stream))
+    }
+
+    /// Uses an open connection to `port`.
+    pub(crate) fn new(port: u16, stream: TcpStream) -> Self {
+        Self { port, stream: BufReader::new(stream) }
     }
 
     /// Sends commands encoded by [`command`]. Call [`Self::reply`] once for each.

@@ -1,4 +1,4 @@
-//! Shell. Starts a three-member etcd cluster, and provides a minimal gRPC client for Put.
+//! Shell. Starts a three-member etcd cluster, and provides a minimal gRPC client.
 
 pub(crate) mod frames;
 
@@ -18,7 +18,16 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts three members with default settings.
-pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
+pub(super) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
+    let start = |(port, args): (u16, String)| {
+        let process = Process::start(&format!("etcd-{port}"), directory, "etcd", args.split(' '))?;
+        Ok(Server { process, port })
+    };
+    plan_members()?.into_iter().map(start).collect()
+}
+
+/// Returns the client port and the arguments of each of three members.
+pub(crate) fn plan_members() -> anyhow::Result<Vec<(u16, String)>> {
     let ports = (0..6).map(|_| free_port()).collect::<Result<Vec<_>, _>>()?;
     let (clients, peers) = ports.split_at(3);
     let url = |port| format!("http://127.0.0.1:{port}");
@@ -32,8 +41,7 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
              --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}",
             all.join(",")
         );
-        let process = Process::start(&name, directory, "etcd", args.split(' '))?;
-        members.push(Server { process, port: *port });
+        members.push((*port, args));
     }
     Ok(members)
 }
@@ -73,16 +81,20 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn open(port: u16) -> anyhow::Result<Self> {
-        let stream = connect(port).context("cannot connect to etcd")?;
-        Ok(Self { stream: BufReader::new(stream), unsent: frames::preface() })
+        connect(port).map(Self::new).context("cannot connect to etcd")
     }
 
-    /// Sends `count` calls encoded by [`frames::put`] and waits until all have succeeded.
-    pub(crate) fn call(&mut self, calls: &[u8], count: u32) -> anyhow::Result<()> {
+    pub(crate) fn new(stream: TcpStream) -> Self {
+        Self { stream: BufReader::new(stream), unsent: frames::preface() }
+    }
+
+    /// Sends `count` encoded calls and waits until all have succeeded. Returns the last response.
+    pub(crate) fn call(&mut self, calls: &[u8], count: u32) -> anyhow::Result<Vec<u8>> {
         self.unsent.extend_from_slice(calls);
         self.stream.get_mut().write_all(&self.unsent)?;
         self.unsent.clear();
         let (mut responses, mut ended) = (0, 0);
+        let mut last = Vec::new();
         while ended < count {
             let mut head = [0; 9];
             self.stream.read_exact(&mut head).context("no response from etcd")?;
@@ -90,7 +102,10 @@ impl Client {
             let mut payload = vec![0; length];
             self.stream.read_exact(&mut payload)?;
             match head {
-                FrameKind::Data => responses += 1,
+                FrameKind::Data => {
+                    responses += 1;
+                    last = payload;
+                }
                 FrameKind::Trailers => ended += 1,
                 FrameKind::Settings => self.unsent.extend(frames::settings_ack()),
                 FrameKind::Ping => self.unsent.extend(frames::pong(&payload)),
@@ -99,7 +114,7 @@ impl Client {
             }
         }
         // A failed call ends without a response message.
-        ensure!(responses == count, "etcd accepted {responses} of {count} Puts");
-        Ok(())
+        ensure!(responses == count, "etcd accepted {responses} of {count} calls");
+        Ok(last)
     }
 }

@@ -125,7 +125,7 @@ fn etcd_client(port: u16, pipeline: u32, batches: Vec<Batch>) -> anyhow::Result<
         Ok(puts)
     };
     let batches = batches.into_iter().map(encode).collect::<anyhow::Result<Vec<_>>>()?;
-    Ok(timed(batches, move |puts| client.call(puts, pipeline)))
+    Ok(timed(batches, move |puts| client.call(puts, pipeline).map(drop)))
 }
 
 fn timed<T: Send + 'static>(

@@ -1,5 +1,5 @@
-//! Pure. The subset of HTTP/2, gRPC and Protocol Buffers that etcd's Put needs. Unlike a client
-//! library, it can encode requests before timing starts, as is done for the other systems.
+//! Pure. The subset of HTTP/2, gRPC and Protocol Buffers that etcd's Put and Range need. Unlike a
+//! client library, it can encode requests before timing starts, as is done for the other systems.
 
 /// Largest batch that can be sent without handling frame size limits and flow control.
 pub(crate) const MAX_BYTES: usize = 16_384;
@@ -16,10 +16,7 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// HPACK block with POST, http, and four fields to add to the server's dynamic table.
-const FIRST_HEADERS: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x41\x09localhost\
-    \x5f\x10application/grpc\x40\x02te\x08trailers";
-/// The same headers as indexes into the HPACK tables.
+/// The [`first_headers`] as indexes into the HPACK tables.
 const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
 
 /// The kind of a frame received from the server.
@@ -66,11 +63,27 @@ pub(super) fn pong(ping: &[u8]) -> Vec<u8> {
 
 /// Encodes a Put. `call` numbers the calls on a connection, starting at 0.
 pub(crate) fn put(call: u32, key: &[u8], value: &[u8]) -> Vec<u8> {
-    let (stream, request) = (2 * call + 1, [field(1, key), field(2, value)].concat());
-    let message = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
-    let headers = if call == 0 { FIRST_HEADERS } else { LATER_HEADERS };
-    let headers = frame(HEADERS, END_HEADERS, stream, headers);
+    request("Put", call, &[field(1, key), field(2, value)].concat())
+}
+
+/// Encodes a linearizable read of one key. It cannot share a connection with [`put`].
+pub(crate) fn range(call: u32, key: &[u8]) -> Vec<u8> {
+    request("Range", call, &field(1, key))
+}
+
+fn request(method: &str, call: u32, fields: &[u8]) -> Vec<u8> {
+    let stream = 2 * call + 1;
+    let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), fields].concat();
+    let headers = if call == 0 { first_headers(method) } else { LATER_HEADERS.to_vec() };
+    let headers = frame(HEADERS, END_HEADERS, stream, &headers);
     [headers, frame(DATA, END_STREAM, stream, &message)].concat()
+}
+
+/// An HPACK block with POST, http, and four fields to add to the server's dynamic table.
+fn first_headers(method: &str) -> Vec<u8> {
+    let path = format!("/etcdserverpb.KV/{method}");
+    let others = b"\x41\x09localhost\x5f\x10application/grpc\x40\x02te\x08trailers";
+    [&[0x83, 0x86, 0x44, path.len() as u8][..], path.as_bytes(), others].concat()
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
