@@ -1,12 +1,13 @@
-//! Shell. `cargo xtask soak` loads clusters that have the smallest recommended memory. It passes
-//! its flags to `ringkv-soak`.
+//! Shell. `cargo xtask soak` loads clusters that have the smallest recommended memory, or a CPU
+//! quota. It passes its flags to `ringkv-soak`.
 
 use std::process::Command;
 
 use stages::{Build, Options, Report, release};
 
 /// The arguments of the test suite's runs.
-const CASES: [&str; 2] = ["--minutes 3", "--minutes 3 --replicated"];
+const CASES: [&str; 3] =
+    ["--minutes 3", "--minutes 3 --replicated", "--minutes 1 --cpu-percent 50"];
 
 /// Runs one load on a release build.
 pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! Shell. Memory cgroups, which limit a process as a pod's memory limit does. They require root and
+//! Shell. Cgroups, which limit a process as a pod's memory or CPU limit does. They require root and
 //! cgroup v1.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::{self, Command};
 
 use anyhow::Context as _;
 
-/// A memory cgroup below that of this process. It is removed when dropped, if it is empty by then.
+/// A cgroup below that of this process. It is removed when dropped, if it is empty by then.
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     path: PathBuf,
@@ -16,15 +16,30 @@ pub(crate) struct Cgroup {
 impl Cgroup {
     /// Creates a cgroup that may use `limit_mib`, and no swap.
     pub(crate) fn create(name: &str, limit_mib: u64) -> anyhow::Result<Self> {
-        let memberships = fs::read_to_string("/proc/self/cgroup")?;
-        let own = memberships.lines().find_map(|line| Some(line.split_once(":memory:")?.1));
-        let own = own.context("the memory controller of cgroup v1 is not mounted")?;
-        let path = format!("/sys/fs/cgroup/memory{own}/ringkv-{}-{name}", process::id());
-        fs::create_dir(&path).with_context(|| format!("cannot create {path}"))?;
-        let group = Self { path: path.into() };
+        let group = Self::create_in("memory", name)?;
         group.write("memory.swappiness", 0)?;
         group.set_limit(limit_mib)?;
         Ok(group)
+    }
+
+    /// Creates a cgroup that may use `percent` of one core in every period of 100 ms.
+    pub(crate) fn with_cpu_quota(name: &str, percent: u64) -> anyhow::Result<Self> {
+        let group = Self::create_in("cpu", name)?;
+        group.write("cpu.cfs_period_us", 100_000)?;
+        group.write("cpu.cfs_quota_us", percent * 1_000)?;
+        Ok(group)
+    }
+
+    fn create_in(controller: &str, name: &str) -> anyhow::Result<Self> {
+        let memberships = fs::read_to_string("/proc/self/cgroup")?;
+        let own = memberships.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+            controllers.split(',').any(|it| it == controller).then_some(path)
+        });
+        let own = own.with_context(|| format!("cgroup v1 has no {controller} controller"))?;
+        let path = format!("/sys/fs/cgroup/{controller}{own}/ringkv-{}-{name}", process::id());
+        fs::create_dir(&path).with_context(|| format!("cannot create {path}"))?;
+        Ok(Self { path: path.into() })
     }
 
     pub(crate) fn set_limit(&self, limit_mib: u64) -> anyhow::Result<()> {
@@ -54,6 +69,16 @@ impl Cgroup {
     /// The anonymous memory in use, which the kernel cannot reclaim.
     pub(crate) fn anonymous_mib(&self) -> anyhow::Result<u64> {
         Ok(self.read("memory.stat", "total_rss ")? >> 20)
+    }
+
+    /// Describes how often the CPU quota has stopped the processes.
+    pub(crate) fn throttling(&self) -> anyhow::Result<String> {
+        Ok(format!(
+            "throttled in {} of {} periods, for {} core-seconds",
+            self.read("cpu.stat", "nr_throttled ")?,
+            self.read("cpu.stat", "nr_periods ")?,
+            self.read("cpu.stat", "throttled_time ")? / 1_000_000_000,
+        ))
     }
 
     fn write(&self, file: &str, value: u64) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@
 mod clients;
 mod model;
 mod pods;
+mod throttled;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ const N_WRITERS: u32 = 8;
 const N_SLOW_READERS: u32 = 24;
 const INTERVALS_BETWEEN_RESCALINGS: u32 = 20;
 
-/// Loads a cluster under memory limits. Requires root and cgroup v1.
+/// Loads a cluster under memory limits, or under CPU quotas. Requires root and cgroup v1.
 #[derive(Clone, Copy, Debug, Parser)]
 pub struct Options {
     /// Minimum duration of the load
@@ -36,6 +37,10 @@ pub struct Options {
     /// Clients start their requests together, at multiples of this interval
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     interval_ms: u64,
+    /// Instead of limiting memory, give each host of a replicated cluster this share of a core,
+    /// saturate it, and fail on any election
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    cpu_percent: Option<u64>,
 }
 
 /// Runs the test, and prints its totals and the peak memory of each process.
@@ -45,8 +50,11 @@ pub struct Options {
 pub async fn run(options: Options) -> anyhow::Result<()> {
     println!("{options:?}");
     if let Err(error) = Cgroup::create("probe", 1) {
-        stages::skips::record(format!("memory limits require root and cgroup v1: {error:#}"));
+        stages::skips::record(format!("resource limits require root and cgroup v1: {error:#}"));
         return Ok(());
+    }
+    if let Some(percent) = options.cpu_percent {
+        return throttled::run(percent, options).await;
     }
     let mut pods = Pods::start(options.replicated).await?;
     let interval = Duration::from_millis(options.interval_ms);
