@@ -24,7 +24,7 @@ jobs:
           - stages: load
           - stages: console
           - stages: crash
-          - stages: torture
+          - stages: torture,upgrade
           - stages: compatibility
           - stages: operator-faults
           - stages: simulation
@@ -33,6 +33,9 @@ jobs:
           - stages: mutations
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade stage builds an earlier release.
+          fetch-depth: 0
       - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: actions/cache@v4

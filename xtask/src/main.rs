@@ -15,6 +15,7 @@ mod model;
 mod mutations;
 mod operator_faults;
 mod release;
+mod releases;
 mod simulation;
 mod soak;
 mod suite;
@@ -65,7 +66,7 @@ enum Task {
     Crash(Forwarded),
     /// Test real clusters under faults and scaling, for example with --minutes 30
     Torture(Forwarded),
-    /// Load a cluster that has the smallest recommended memory, for 30 minutes by default
+    /// Load a cluster under memory limits or CPU quotas, for 30 minutes by default
     Soak(Forwarded),
     #[command(alias = "foreign")]
     Compatibility(compatibility::Arguments),

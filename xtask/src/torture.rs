@@ -3,10 +3,12 @@
 
 use std::process::Command;
 
-use stages::{Build, Options, Report, release};
+use stages::{Build, Options, Report, packages, release};
+
+use crate::releases::Commit;
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
-const CASES: [&str; 11] = [
+const CASES: [&str; 13] = [
     "--nemesis none --no-scale",
     "--nemesis kill --no-scale",
     "--nemesis pause --no-scale",
@@ -18,18 +20,33 @@ const CASES: [&str; 11] = [
     "--nemesis kill,pause,partition,half-open --copies 3 --in-memory --no-leases",
     "--nemesis kill,pause,partition --copies 3 --in-memory --failovers 20",
     "--nemesis stop --copies 3 --in-memory --failovers 10",
+    "--nemesis kill,pause --copies 3 --in-memory --failovers 4 --clients 2",
+    "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
 ];
-/// The indexes of the cases that CI runs. Cases with three replicas need the release build: an
+/// The indexes of the cases that CI runs. Partitions of three replicas need the release build: an
 /// unoptimized harness cannot relay the traffic of eighteen processes in time.
-const SHORT_CASES: [usize; 2] = [5, 7];
+const SHORT_CASES: [usize; 3] = [5, 7, 11];
 /// The minimum duration of a case's round.
 const ROUND_SECONDS: &str = "8";
+/// A release whose leaders hold a lease of 800 ms, and do not announce its length.
+const LONG_LEASES: Commit = Commit { hash: "a24e88e1", variable: "RINGKV_LONG_LEASES_BIN" };
+/// One round for each of the seed's three hosts.
+const UPGRADE: &str = "--copies 3 --in-memory --no-scale --clients 2 --failovers 1 --rounds 3";
+
+/// Checks or installs strace, which slows disks down.
+pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
+    if options.full {
+        packages::ensure_installed(&[("strace", "strace")], options.install)?;
+    }
+    Ok(())
+}
 
 /// Runs `ringkv-torture` with these arguments, or the whole matrix if there are none.
 pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     release::build(&mut report, options)?;
     if arguments.is_empty() {
+        prepare(options)?;
         stage(&mut report, options)?;
     } else {
         report.run("torture", torture(Build::Release).args(arguments))?;
@@ -48,6 +65,13 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
         command.args(["--seed", &seed]).args(case.split(' '));
         (*case, command)
     }))
+}
+
+/// Upgrades a cluster host by host under faults, using the existing build.
+pub(crate) fn upgrade_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut command = torture(options.build());
+    command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(LONG_LEASES.extract_and_build()?);
+    report.run("rolling upgrade", &mut command)
 }
 
 fn torture(build: Build) -> Command {

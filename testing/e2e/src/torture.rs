@@ -5,6 +5,7 @@ mod inject;
 mod plan;
 mod report;
 mod round;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,6 +22,7 @@ use inject::Injector;
 use plan::{ClusterPlan, Nemesis, Options, ROUNDS_PER_CLUSTER};
 use report::Summary;
 use round::{ExpectedKeys, Failure, RoundContext, Timeline};
+use upgrade::Upgrade;
 
 /// The maximum number of violating keys whose history is saved for a round.
 const MAX_KEYS_SAVED: usize = 20;
@@ -116,7 +118,10 @@ impl Campaign {
         .bytes_per_second(plan.bytes_per_second);
         // The proxy stalls all traffic while it identifies a new connection, so bypass it unless a
         // fault may need it.
-        let needs_proxy = nemeses.iter().any(|it| !matches!(it, Nemesis::Stop));
+        let needs_proxy = self.options.upgrade_from.is_some()
+            || nemeses
+                .iter()
+                .any(|it| matches!(it, Nemesis::Partition | Nemesis::Slow | Nemesis::HalfOpen));
         options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
         options.extra_args.push(format!("--copies={}", self.options.copies));
         options.extra_args.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
@@ -135,7 +140,11 @@ impl Campaign {
         }
         let coordinator = cluster.coordinator.rsplit(':').next().unwrap_or_default().parse()?;
         let network = Network::start(&cluster.data, coordinator)?;
-        let injector = Injector { network, disk, active: BTreeMap::new() };
+        let upgrade = match &self.options.upgrade_from {
+            Some(earlier) => Some(Upgrade::prepare(&mut cluster, earlier, home).await?),
+            None => None,
+        };
+        let injector = Injector { network, disk, upgrade, active: BTreeMap::new() };
         injector.launch(&mut cluster)?;
         cluster.wait_ready().await?;
         Ok((cluster, injector))

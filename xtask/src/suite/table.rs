@@ -51,9 +51,13 @@ pub(super) const STAGES: &[Stage] = &[
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("torture", ALL, torture::stage)
         .about("linearizability under faults and rescaling")
+        .prepare(torture::prepare)
         .needs(&[SUITES, OPTIMIZED]),
+    Stage::new("upgrade", FULL, torture::upgrade_stage)
+        .about("no stale read under faults while two releases replicate a shard")
+        .needs(&[OPTIMIZED]),
     Stage::new("soak", FULL, soak::stage)
-        .about("large values and slow readers under the smallest recommended memory limits")
+        .about("large values and slow readers under the smallest memory limits, and CPU quotas")
         .needs(&[OPTIMIZED]),
     Stage::new("compatibility", ALL, compatibility::stage)
         .about("comparison with redis-server; with --full, third-party suites and applications")

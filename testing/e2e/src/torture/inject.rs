@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
+use tokio::process::{Child, Command};
 
 use super::plan::{Fault, Victim};
+use super::upgrade::Upgrade;
 use crate::cluster::LocalCluster;
 use crate::disk::Disk;
 use crate::network::{Network, Party, Rule, Rules};
@@ -17,6 +19,7 @@ pub(super) const DISK_SIZE: &str = "6G";
 pub(super) struct Injector {
     pub(super) network: Network,
     pub(super) disk: Option<Disk>,
+    pub(super) upgrade: Option<Upgrade>,
     /// The active faults, by index.
     pub(super) active: BTreeMap<usize, Active>,
 }
@@ -26,6 +29,10 @@ pub(super) enum Active {
     Paused(u32),
     Broken(Vec<Rule>),
     Full,
+    /// The fault lasts until the tracer is dropped.
+    Traced {
+        _tracer: Child,
+    },
 }
 
 impl Injector {
@@ -76,6 +83,18 @@ impl Injector {
                 let rules = there.into_iter().chain(is_mutual.then_some(back)).collect();
                 (Active::Broken(rules), text, victims)
             }
+            Fault::SlowDisk { victim, delay_ms } => {
+                let party = party(victim, shards);
+                let active = match cluster.process_of(&party) {
+                    Ok(id) => Active::Traced { _tracer: delay_fsyncs(id, delay_ms)? },
+                    Err(_) => Active::Over,
+                };
+                (
+                    active,
+                    format!("fsyncs of {party} take {delay_ms} ms"),
+                    victims_of(&party, shards),
+                )
+            }
             Fault::FullDisk { left } => {
                 self.disk.as_ref().context("there is no small disk")?.leave(left)?;
                 let victims = vec![outage::Victim::Everything, outage::Victim::Disk];
@@ -124,6 +143,13 @@ impl Injector {
         });
         self.network.set_rules(Rules(rules.flatten().collect()));
     }
+}
+
+fn delay_fsyncs(process: u32, delay_ms: u32) -> anyhow::Result<Child> {
+    let mut strace = Command::new("strace");
+    strace.args(["-qqf", "-o/dev/null", "-etrace=fsync,fdatasync", &format!("-p{process}")]);
+    strace.arg(format!("-einject=fsync,fdatasync:delay_exit={delay_ms}ms"));
+    strace.kill_on_drop(true).spawn().context("the slow-disk nemesis requires strace")
 }
 
 fn party(victim: Victim, shards: &[String]) -> Party {

@@ -51,6 +51,10 @@ pub(super) struct Options {
     /// at a time and during rebalances. Measures how long keys are unavailable.
     #[arg(long, default_value_t = 0, requires = "copies")]
     pub(super) failovers: u32,
+    /// Start on this earlier `ringkv` binary, and upgrade one host before each round. While both
+    /// releases run, each kind of fault hits the leaders of each release `--failovers` times.
+    #[arg(long, value_name = "FILE", requires_all = ["failovers", "no_scale"])]
+    pub(super) upgrade_from: Option<PathBuf>,
     /// Disable leases, so that a leader contacts its followers before each command.
     #[arg(long)]
     pub(super) no_leases: bool,
@@ -96,6 +100,8 @@ pub(super) enum Nemesis {
     HalfOpen,
     /// The disk is full. Requires root.
     FullDisk,
+    /// The fsyncs of one shard or replica are delayed. Requires root and strace.
+    SlowDisk,
 }
 
 /// The process that a fault targets. It is chosen before the round, so shards are identified by an
@@ -125,6 +131,8 @@ pub(super) enum Fault {
     Link { from: Option<Victim>, to: Option<Victim>, is_mutual: bool, effect: Effect },
     /// Leaves only this many bytes free on the disk.
     FullDisk { left: u64 },
+    /// Delays every fsync of a process.
+    SlowDisk { victim: Victim, delay_ms: u32 },
 }
 
 impl Fault {
@@ -137,6 +145,7 @@ impl Fault {
             Self::Link { effect: Effect::Delay(_) | Effect::Throttle(_), .. } => Nemesis::Slow,
             Self::Link { effect: Effect::HalfOpen, .. } => Nemesis::HalfOpen,
             Self::FullDisk { .. } => Nemesis::FullDisk,
+            Self::SlowDisk { .. } => Nemesis::SlowDisk,
         }
     }
 }
@@ -252,6 +261,7 @@ impl Options {
             Fault::Link { effect, .. } => {
                 Fault::Link { from: Some(victim), to: None, is_mutual: true, effect }
             }
+            Fault::SlowDisk { delay_ms, .. } => Fault::SlowDisk { victim, delay_ms },
             Fault::FullDisk { .. } => return None,
         })
     }
@@ -273,6 +283,10 @@ impl Options {
                 link(random, [Effect::Delay(delay), throttle])
             }
             Nemesis::HalfOpen => link(random, [Effect::HalfOpen; 2]),
+            Nemesis::SlowDisk => Fault::SlowDisk {
+                victim: Victim::Shard(random.below(64)),
+                delay_ms: *random.one_of(&[300, 700, 2_000]),
+            },
             Nemesis::FullDisk => {
                 Fault::FullDisk { left: *random.one_of(&[0, 1 << 20, 16 << 20, 60 << 20]) }
             }

@@ -1,6 +1,7 @@
 //! Shell. Runs one round: clients work while faults are injected and the cluster is rescaled. Then
 //! all faults are healed, the cluster settles, and every key is checked.
 
+mod direct;
 mod failovers;
 mod health;
 
@@ -60,6 +61,8 @@ pub(super) struct ExpectedKeys {
     live: BTreeMap<String, Vec<u8>>,
     /// Keys that must not exist.
     gone: BTreeSet<String>,
+    /// The keys of the [`direct`] clients, which check the values themselves.
+    counters: BTreeSet<String>,
 }
 
 /// The state that a round uses and updates.
@@ -153,7 +156,7 @@ pub(super) async fn run(
     let n_outages = probes.require_visible(&history.errors)?;
     ctx.timeline.log(&format!("lasting outages, none of them green: {n_outages}"));
     verify_all_rounds(ctx, found).await?;
-    let keys = ctx.expected.live.keys().cloned().collect();
+    let keys = ctx.expected.live.keys().chain(&ctx.expected.counters).cloned().collect();
     inventory::require_exact_placement(ctx.cluster, keys).await?;
     Ok(())
 }

@@ -5,17 +5,19 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::direct::DirectClients;
 use super::{GRACE_PERIOD, Options, READY_TIMEOUT, Round, RoundContext, as_ms};
+use crate::clients::PIPELINE;
 use crate::history::unix_ms;
-use crate::network::Party;
-use crate::outage::Outage;
+use crate::network::{Effect, Party};
+use crate::outage::{self, Outage};
 use crate::process::{replica_name, wait_gone};
 use crate::random::Random;
-use crate::resp::Client;
+use crate::resp::{Client, frame};
 use crate::status::{ShardStatus, Status};
 use crate::torture::plan::{Fault, Victim};
 use crate::{http, wait};
@@ -27,6 +29,22 @@ const PROBE_EVERY: Duration = Duration::from_millis(5);
 const BALLAST: (u32, usize) = (1_000, 10_000);
 /// The maximum time that a fault lasts after the keys are available again, in milliseconds.
 const MAX_LINGER_MS: u32 = 300;
+/// The one replica that the injector is given to choose from.
+const VICTIM: Victim = Victim::Shard(0);
+const DISCONNECT: Fault =
+    Fault::Link { from: Some(VICTIM), to: None, is_mutual: true, effect: Effect::Reset };
+/// The faults that hit the leaders of both releases during an upgrade.
+const UPGRADE_FAULTS: [Fault; 5] = [
+    Fault::Kill(VICTIM),
+    Fault::Pause(VICTIM),
+    Fault::Link { from: Some(VICTIM), to: None, is_mutual: true, effect: Effect::Hold },
+    DISCONNECT,
+    Fault::Link { from: None, to: Some(VICTIM), is_mutual: false, effect: Effect::Hold },
+];
+/// How many turns may be spent on getting the other release to lead a shard.
+const MAX_EXTRA_TURNS: usize = 30;
+/// How long a restarted replica refuses to vote in any case, which would hide a premature vote.
+const STARTUP_HOLDOFF: Duration = Duration::from_secs(1);
 
 /// Repeatedly writes to all shards with a single command.
 #[derive(Default)]
@@ -70,21 +88,113 @@ pub(super) async fn drive(
     options: &Options,
     round: &Round,
 ) -> anyhow::Result<Vec<Outage>> {
-    add_ballast(ctx, round).await?;
-    let (mut random, probe) = (Random::new(round.seed), Rc::new(Probe::default()));
-    let probing = tokio::task::spawn_local(Rc::clone(&probe).run(ctx.cluster.resp.clone()));
+    if !options.no_scale {
+        add_ballast(ctx, round).await?;
+    }
     let mut outages = Vec::new();
-    for _ in 0..options.failovers {
-        let Some(fault) = options.fault_of(Victim::Shard(0), &mut random) else { continue };
-        let (status, victims) = choose(ctx, &mut random).await?;
-        let is_settled =
-            status.rebalance.is_none() && status.shards.iter().all(|it| it.role == "member");
-        if is_settled && !options.no_scale {
-            let shards = if status.shards.len() > 3 { 3 } else { 4 + random.below(2) };
-            // The request is rejected while a shard of the same name is being deleted.
-            let response = ctx.cluster.change("/scale", json!({ "servers": shards })).await;
-            ctx.summary.changes += u64::from(response.is_ok());
+    if let Some(upgrade) = &mut ctx.injector.upgrade {
+        let from_ms = unix_ms();
+        upgrade.advance(ctx.cluster).await?;
+        ctx.timeline.log(&format!("upgraded: {:?}", upgrade.hosts));
+        let until_ms = unix_ms() + as_ms(GRACE_PERIOD);
+        outages.push(Outage { victim: outage::Victim::Everything, from_ms, until_ms });
+    }
+    let probe = Rc::new(Probe::default());
+    let probing = tokio::task::spawn_local(Rc::clone(&probe).run(ctx.cluster.resp.clone()));
+    let mut failovers = Failovers { probe, random: Random::new(round.seed), outages };
+    match ctx.injector.upgrade.as_ref().map(|upgrade| upgrade.hosts.clone()) {
+        Some(upgraded) if upgraded.len() < usize::from(ctx.cluster.options.shards) => {
+            failovers.hit_both_releases(ctx, options, &upgraded).await?;
         }
+        _ => failovers.hit_at_random(ctx, options).await?,
+    }
+    failovers.probe.stopped.set(true);
+    probing.await?.context("the probe")?;
+    Ok(failovers.outages)
+}
+
+struct Failovers {
+    probe: Rc<Probe>,
+    random: Random,
+    outages: Vec<Outage>,
+}
+
+impl Failovers {
+    async fn hit_at_random(
+        &mut self,
+        ctx: &mut RoundContext<'_>,
+        options: &Options,
+    ) -> anyhow::Result<()> {
+        for _ in 0..options.failovers {
+            let Some(fault) = options.fault_of(VICTIM, &mut self.random) else {
+                continue;
+            };
+            let (status, victims) = choose(ctx, &mut self.random).await?;
+            let is_settled =
+                status.rebalance.is_none() && status.shards.iter().all(|it| it.role == "member");
+            if is_settled && !options.no_scale {
+                let shards = if status.shards.len() > 3 { 3 } else { 4 + self.random.below(2) };
+                // The request is rejected while a shard of the same name is being deleted.
+                let response = ctx.cluster.change("/scale", json!({ "servers": shards })).await;
+                ctx.summary.changes += u64::from(response.is_ok());
+            }
+            self.hit(ctx, fault, &victims).await?;
+            ctx.summary.during_rebalances += u32::from(status.rebalance.is_some());
+        }
+        Ok(())
+    }
+
+    /// Hits leaders on the `upgraded` hosts, and leaders on the others, with every upgrade fault.
+    async fn hit_both_releases(
+        &mut self,
+        ctx: &mut RoundContext<'_>,
+        options: &Options,
+        upgraded: &[String],
+    ) -> anyhow::Result<()> {
+        let cases = UPGRADE_FAULTS.map(|fault| [(fault, true), (fault, false)]);
+        let mut pending = cases.as_flattened().repeat(options.failovers as usize);
+        for turn in 0..pending.len() + MAX_EXTRA_TURNS {
+            let mut status = ctx.cluster.wait_settled(ctx.cluster.options.shards.into()).await?;
+            let shard = status.shards.swap_remove(turn % status.shards.len());
+            let leader = spare_replicas(&shard).find(|(.., is_leader)| *is_leader);
+            let Some((victim, host, _)) = leader else { continue };
+            let is_new = upgraded.contains(host);
+            let case = pending.iter().position(|(_, wants_new)| *wants_new == is_new);
+            let Some((fault, _)) = case.map(|index| pending.remove(index)) else {
+                // The old release rarely wins an election, unless its rival has missed some writes.
+                let rival = spare_replicas(&shard)
+                    .find(|(_, host, is_leader)| !is_leader && upgraded.contains(host) == is_new);
+                if let Some((rival, ..)) = rival {
+                    // The next fault takes this number, and thereby heals the partition.
+                    ctx.injector.inject(ctx.cluster, 0, DISCONNECT, &[rival]).await?;
+                    self.probe.wait_acknowledged().await?;
+                }
+                self.hit(ctx, Fault::Pause(VICTIM), &[victim]).await?;
+                continue;
+            };
+            ctx.timeline.log(if is_new {
+                "a leader of the new release:"
+            } else {
+                "a leader of the old release:"
+            });
+            sleep(STARTUP_HOLDOFF).await;
+            let clients = DirectClients::start(ctx, &shard.name, &victim).await?;
+            self.hit(ctx, fault, &[victim]).await?;
+            ctx.timeline.log(&clients.stop().await?);
+            if pending.is_empty() {
+                return Ok(());
+            }
+        }
+        bail!("one release never led a shard, so these faults remain: {pending:?}")
+    }
+
+    async fn hit(
+        &mut self,
+        ctx: &mut RoundContext<'_>,
+        fault: Fault,
+        victims: &[String],
+    ) -> anyhow::Result<()> {
+        let Self { probe, random, outages } = self;
         let mut processes = ctx.cluster.processes()?;
         processes.retain(|process| victims.iter().any(|name| process.is("node", name)));
         let (from_ms, mut seen) = (unix_ms(), Vec::new());
@@ -107,21 +217,24 @@ pub(super) async fn drive(
         let pause = probe.longest.take();
         ctx.timeline.log(&format!("unavailable for {pause:?}"));
         ctx.summary.pauses.push(pause);
-        ctx.summary.during_rebalances += u32::from(status.rebalance.is_some());
         *ctx.summary.faults.entry(fault.nemesis()).or_default() += 1;
+        Ok(())
     }
-    probe.stopped.set(true);
-    probing.await?.context("the probe")?;
-    Ok(outages)
 }
 
 async fn add_ballast(ctx: &mut RoundContext<'_>, round: &Round) -> anyhow::Result<()> {
     let mut client = ctx.cluster.client().await?;
+    let mut commands = Vec::new();
     for number in 0..BALLAST.0 {
         let name = format!("{}:ballast:{number}", round.number);
         let value = name.repeat(BALLAST.1 / name.len());
-        client.require(&format!("SET {name} {value}"), "OK").await?;
+        commands.push(frame(&[b"SET", name.as_bytes(), value.as_bytes()]));
         ctx.expected.live.insert(name, value.into_bytes());
+    }
+    for pipeline in commands.chunks(PIPELINE) {
+        for (reply, _) in client.exchange(pipeline).await? {
+            ensure!(reply.text() == "OK", "cannot add ballast: {}", reply.text());
+        }
     }
     Ok(())
 }
