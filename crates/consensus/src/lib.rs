@@ -10,6 +10,7 @@
 mod discard;
 mod followers;
 mod guard;
+mod holdoff;
 mod id;
 mod leadership;
 mod lease;
@@ -17,6 +18,7 @@ mod log;
 mod members;
 mod message;
 mod pacing;
+mod patience;
 mod proposals;
 mod replica;
 mod timing;
@@ -43,5 +45,5 @@ pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
 pub use replica::{PendingWrite, Proposal, Replica, StartError};
-pub use timing::{TICK, keepalive_time};
+pub use timing::{LeaseDuration, TICK, keepalive_time};
 pub use vote_guard::{LastEntry, VoteGuard};

@@ -1,6 +1,8 @@
 //! Pure. One replica of a shard, wrapping a raft-rs node. The caller supplies the time and incoming
 //! messages, drives the writes, sends outgoing messages and applies committed entries.
 
+mod election;
+
 use std::io;
 use std::time::Duration;
 
@@ -10,14 +12,14 @@ use raft::{Config, INVALID_ID, RawNode, Ready, SnapshotStatus, StateRole};
 
 use crate::followers::{Follower, Followers};
 use crate::guard::{self, LogFault};
+use crate::holdoff::Holdoff;
 use crate::lease::Lease;
 use crate::log::{Log, Write, committed_change};
 use crate::pacing::{MAX_INFLIGHT, Pacing};
-use crate::timing::{
-    CAMPAIGN_TICKS, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_SPEEDUP, RENEWAL_INTERVAL, TICK,
-    VOTE_HOLDOFF,
-};
+use crate::patience::Patience;
+use crate::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, LeaseDuration, MAX_PATIENCE, ticks_in};
 use crate::{ReplicaId, members};
+use election::EarlyCampaign;
 
 /// Limit on the size of the entries in one message. A single entry may exceed it.
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
@@ -51,10 +53,15 @@ pub enum StartError {
 /// [`Replica::end_write`] until there is nothing left to write.
 pub struct Replica<L: Log> {
     node: RawNode<L>,
-    /// The replica grants no vote before this time, because a leader may still hold a lease.
-    /// raft-rs has a similar rule, but drops it on any message from a later term.
-    no_vote_until: Duration,
+    /// The lease that this replica announces as leader; `None` without fast failover.
+    announced_lease: Option<LeaseDuration>,
+    holdoff: Holdoff,
+    early_campaign: Option<EarlyCampaign>,
+    patience: Patience,
+    /// Whether the replica has written to its disk since it was last told the time.
+    has_written: bool,
     last_tick: Duration,
+    n_ticks: u64,
     /// The term and the vote on disk.
     stored_vote: (u64, ReplicaId),
     /// Whether the leader's last append showed that the local log is missing entries.
@@ -82,6 +89,7 @@ impl<L: Log> Replica<L> {
         let config = Config {
             id,
             election_tick: ELECTION_TICKS as usize,
+            max_election_tick: (2 * ELECTION_TICKS + ticks_in(MAX_PATIENCE)) as usize,
             heartbeat_tick: HEARTBEAT_TICKS as usize,
             max_size_per_msg: MAX_MESSAGE_BYTES,
             max_inflight_msgs: MAX_INFLIGHT,
@@ -98,9 +106,13 @@ impl<L: Log> Replica<L> {
         let mut node = RawNode::new(&config, log, &logger)?;
         node.raft.raft_log.commit_to(committed_change);
         let mut replica = Self {
-            // Before it restarted, this replica may have confirmed a lease that is still valid.
-            no_vote_until: if planted::is(Bug::VoteAfterStart) { now } else { now + VOTE_HOLDOFF },
+            announced_lease: None,
+            holdoff: Holdoff::at_start(now),
+            early_campaign: None,
+            patience: Patience::default(),
+            has_written: false,
             last_tick: now,
+            n_ticks: 0,
             stored_vote: (node.raft.term, node.raft.vote),
             lacks_entries: false,
             lease: Lease::default(),
@@ -108,7 +120,6 @@ impl<L: Log> Replica<L> {
             pacing: Pacing::default(),
             node,
         };
-        replica.choose_timeout();
         // The membership is only known once the committed entries have been applied.
         let mut committed = Vec::new();
         while let Some((pending, _)) = replica.begin_write() {
@@ -224,27 +235,6 @@ impl<L: Log> Replica<L> {
         is_in_sync && self.node.raft.commit_to_current_term()
     }
 
-    /// Advances the replica's timers to `now`. Must be called at least once per [`TICK`].
-    pub fn tick(&mut self, now: Duration) {
-        // A pause of this process must not count as silence from its peers. Dropping ticks is
-        // always safe, because leases are measured by the clock.
-        self.last_tick = self.last_tick.max(now.saturating_sub(HEARTBEAT_TICKS * TICK));
-        while self.last_tick + TICK <= now {
-            self.last_tick += TICK;
-            let is_pre_candidate = self.node.raft.state == StateRole::PreCandidate;
-            for _ in 0..if is_pre_candidate { PRE_VOTE_SPEEDUP } else { 1 } {
-                self.node.tick();
-                self.choose_timeout();
-            }
-        }
-        if self.is_leader() {
-            self.followers.tick(&self.node.raft, now);
-            if self.lease.last_request_at().is_none_or(|sent| sent + RENEWAL_INTERVAL <= now) {
-                self.confirm_leadership(now);
-            }
-        }
-    }
-
     /// Handles a message from another replica. Invalid messages are ignored.
     ///
     /// # Errors
@@ -260,11 +250,14 @@ impl<L: Log> Replica<L> {
         let is_from_leader =
             matches!(kind, MsgAppend | MsgHeartbeat | MsgSnapshot) && message.term >= raft.term;
         if is_from_leader {
-            guard::compare_logs(&mut message, &raft.raft_log)?;
-            if !planted::is(Bug::NoVoteHoldoff) {
-                self.no_vote_until = now + VOTE_HOLDOFF;
+            // A delayed message must not restart the holdoff for a leader that is gone.
+            if self.holdoff.has_exited(message.term) {
+                return Ok(());
             }
+            guard::compare_logs(&mut message, &raft.raft_log)?;
+            self.on_leader_message(&message, now);
         }
+        self.settle_rivalry(&message, now);
         let needed = message.index.max(message.commit);
         // A message that raft-rs rejects, such as a response from a removed replica, is dropped.
         let _ = self.node.step(message);
@@ -275,7 +268,6 @@ impl<L: Log> Replica<L> {
             self.followers.on_response(from, &self.node.raft, now);
             self.pacing.on_response(from, &self.node.raft);
         }
-        self.choose_timeout();
         Ok(())
     }
 
@@ -285,7 +277,7 @@ impl<L: Log> Replica<L> {
         // safe.
         let is_transfer = message.context == raft::CAMPAIGN_TRANSFER;
         let is_vote_request = matches!(message.msg_type, MsgRequestVote | MsgRequestPreVote);
-        is_vote_request && now < self.no_vote_until && !is_transfer
+        is_vote_request && self.holdoff.is_active(now) && !is_transfer
     }
 
     /// Proposes an entry, which must not be empty. Returns `None` if this replica is not the leader
@@ -338,8 +330,7 @@ impl<L: Log> Replica<L> {
     pub fn confirm_leadership(&mut self, now: Duration) {
         // raft-rs drops the request until the leader has committed an entry in its term.
         if self.is_leader() && self.node.raft.commit_to_current_term() {
-            let number = self.lease.request(now);
-            self.node.read_index(number.to_be_bytes().to_vec());
+            self.node.read_index(self.lease.request(self.announced_lease, now));
         }
     }
 
@@ -382,6 +373,7 @@ impl<L: Log> Replica<L> {
     ) -> io::Result<(Vec<Message>, Vec<Entry>)> {
         let PendingWrite { write, mut ready } = pending;
         write.store(self.log())?;
+        self.has_written |= write.state.is_some() || !write.entries.is_empty();
         self.stored_vote = write.state.map_or(self.stored_vote, |state| (state.term, state.vote));
         let mut messages = ready.take_messages();
         messages.extend(ready.take_persisted_messages());
@@ -401,8 +393,8 @@ impl<L: Log> Replica<L> {
             self.lease.revoke();
         }
         for read in reads {
-            let number = read.request_ctx.try_into().map(u64::from_be_bytes).unwrap_or_default();
-            self.lease.confirm(number, read.index, now);
+            self.lease.confirm(&read.request_ctx, read.index, now);
+            self.patience.on_delay(now.saturating_sub(self.lease.renewed_at().unwrap_or(now)));
         }
         Ok((messages, committed))
     }
@@ -444,16 +436,5 @@ impl<L: Log> Replica<L> {
         let committed = raft.raft_log.committed;
         self.log().sync()?;
         self.log().store_commit(committed)
-    }
-
-    /// Replaces raft-rs's random election timeout with one that rotates among the voters by term.
-    /// This avoids split votes and keeps simulations deterministic.
-    fn choose_timeout(&mut self) {
-        let raft = &mut self.node.raft;
-        let voters = raft.prs().conf().voters();
-        let rank =
-            raft.prs().iter().filter(|(id, _)| **id < raft.id && voters.contains(**id)).count();
-        let turn = rank.wrapping_add(raft.term as usize) % CAMPAIGN_TICKS.len();
-        raft.set_randomized_election_timeout(CAMPAIGN_TICKS[turn]);
     }
 }

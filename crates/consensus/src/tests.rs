@@ -2,6 +2,7 @@
 
 mod crashes;
 mod disk;
+mod failover;
 mod faults;
 mod group;
 mod guard;
@@ -9,6 +10,7 @@ mod host;
 mod invariants;
 mod leadership;
 mod lease;
+mod liveness;
 mod members;
 mod network;
 mod pacing;

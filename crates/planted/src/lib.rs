@@ -109,6 +109,22 @@ bugs! {
     VoteAfterStart = "vote-after-start",
     /// A leader keeps its lease during a leadership transfer.
     LeaseDuringTransfer = "lease-during-handover",
+    /// A leader announces a short lease, but uses the longest one.
+    LeaseLongerThanAnnounced = "lease-longer-than-announced",
+    /// A follower times its leader out by its own lease setting instead of the announced one.
+    TimeoutFromOwnLease = "timeout-from-own-lease",
+    /// A follower assumes the default lease for a leader that has announced none.
+    UnannouncedLeaseIsShort = "unannounced-lease-is-short",
+    /// A follower applies the lease that one leader has announced to the next leader.
+    AnnouncementOutlivesTerm = "announcement-outlives-term",
+    /// A follower waits only for the length of the lease, although its clock may be faster.
+    NoDriftMargin = "no-drift-margin",
+    /// A follower that has timed its leader out confirms leases again, but remains free to vote.
+    HoldoffNotRestored = "holdoff-not-restored",
+    /// A follower applies the exit notice of an earlier leader to its current one.
+    NoticeForAnyTerm = "notice-for-any-term",
+    /// A host publishes an exit notice for a leader that merely does not respond.
+    NoticeBeforeExit = "notice-before-exit",
     /// A replica forgets its vote when it restarts.
     VoteForgotten = "vote-forgotten",
     /// A replica acknowledges entries that are not yet on its disk.

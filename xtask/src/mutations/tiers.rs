@@ -72,6 +72,9 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::LeaseDuringTransfer | Bug::VoteForgotten | Bug::PromoteBeforeCatchUp
         | Bug::DeposedLeaderFinishes | Bug::HangingLeaderStays | Bug::LaggingSuccessor
         | Bug::NoVoteHoldoff | Bug::CommitBeforeEntries | Bug::HeartbeatCommitsBlindly
+        | Bug::LeaseLongerThanAnnounced | Bug::TimeoutFromOwnLease | Bug::UnannouncedLeaseIsShort
+        | Bug::AnnouncementOutlivesTerm | Bug::NoDriftMargin | Bug::HoldoffNotRestored
+        | Bug::NoticeForAnyTerm | Bug::NoticeBeforeExit
         | Bug::RemovedLeaderStays | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {

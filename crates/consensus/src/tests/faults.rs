@@ -1,10 +1,12 @@
 //! Fault injection for the simulation.
 
 use judge::random::Random;
+use planted::Bug;
 use raft::eraftpb::{Message, MessageType};
 
 use super::network::Outage;
 use super::world::{Event, FAULTS_END, MS, N_HOSTS, World};
+use crate::LeaseDuration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -18,12 +20,16 @@ enum Fault {
     LostDisk,
     LeadershipTransfer,
     Move,
+    SlowDisk,
 }
 
 /// The parameters of one run. Each run enables only some kinds of fault, so that those kinds often
 /// coincide.
+#[derive(Default)]
 pub(super) struct Profile {
     faults: Vec<Fault>,
+    /// The settings from which each process gets one. `None` is a release without fast failover.
+    pub(super) leases: Vec<Option<LeaseDuration>>,
     pub(super) is_everysec: bool,
     /// Operations per write. Without writes, a replica that was isolated can win an election.
     pub(super) n_operations_per_write: u32,
@@ -34,6 +40,11 @@ pub(super) struct Profile {
 }
 
 impl Profile {
+    /// Default settings, for tests that inject their own faults.
+    pub(super) fn without_faults() -> Self {
+        Self { leases: vec![Some(LeaseDuration::default())], ..Self::default() }
+    }
+
     pub(super) fn new(random: &mut Random) -> Self {
         use Fault::*;
         let some = [
@@ -46,8 +57,16 @@ impl Profile {
             LostDisk,
             LeadershipTransfer,
             Move,
+            SlowDisk,
+        ];
+        let lease = LeaseDuration::from_millis;
+        let leases = [
+            vec![lease(400)],
+            vec![None, lease(400)],
+            vec![None, lease(200), lease(400), lease(800)],
         ];
         Self {
+            leases: random.one_of(&leases).clone(),
             faults: some.into_iter().filter(|_| random.once_in(2)).chain([Pause]).collect(),
             is_everysec: random.once_in(4),
             n_operations_per_write: *random.one_of(&[2, 20, 1_000, 1_000]),
@@ -60,6 +79,7 @@ impl Profile {
 impl World {
     pub(super) fn fault(&mut self) {
         if self.now >= FAULTS_END {
+            self.hosts.iter_mut().for_each(|host| host.fsync_time = 0);
             return;
         }
         self.schedule_within(2_500 * MS, Event::Fault);
@@ -72,7 +92,14 @@ impl World {
             // Under `everysec`, a power cut on all hosts may lose acknowledged writes.
             Fault::PowerCutOfAll if self.profile.is_everysec => self.crash(host),
             Fault::PowerCutOfAll => (0..N_HOSTS).for_each(|host| self.cut_power(host)),
-            Fault::Pause => self.hosts[host].paused_until = (self.now + duration).min(FAULTS_END),
+            Fault::Pause => {
+                self.hosts[host].paused_until = (self.now + duration).min(FAULTS_END);
+                if planted::is(Bug::NoticeBeforeExit) {
+                    self.publish_exit(host);
+                }
+            }
+            Fault::SlowDisk if self.hosts[host].fsync_time > 0 => self.hosts[host].fsync_time = 0,
+            Fault::SlowDisk => self.hosts[host].fsync_time = duration / 4,
             Fault::PauseAfterSend => self.pause_after_send = Some(duration),
             Fault::Isolation => self.fail_links(duration, |from, to| from == host || to == host),
             Fault::OneWayPartition => {
@@ -94,9 +121,10 @@ impl World {
         }
     }
 
-    /// Picks a fault duration. Half of all faults end close to the election timeout.
+    /// Picks a fault duration. Most faults end close to the default lease's timeout or Raft's.
     fn duration(&mut self) -> u64 {
-        let (least, spread) = *self.random.one_of(&[(0, 4_000 * MS), (1_000 * MS, 800 * MS)]);
+        let (least, spread) =
+            *self.random.one_of(&[(0, 4_000 * MS), (350 * MS, 400 * MS), (1_000 * MS, 800 * MS)]);
         least + self.random.next() % spread
     }
 
@@ -134,6 +162,7 @@ impl World {
         if self.random.once_in(2) && (!self.profile.is_everysec || self.can_lose_data()) {
             self.cut_power(host);
         } else {
+            self.publish_exit(host);
             self.kill(host);
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::disk::Disk;
-use crate::{Entry, LogFault, Message, Replica, ReplicaId, TICK};
+use crate::{Entry, LeaseDuration, LogFault, Message, Replica, ReplicaId, TICK};
 
 #[derive(Default)]
 pub(super) struct Group {
@@ -33,6 +33,19 @@ impl Group {
         group.start(3);
         group.reconcile_members(&[1, 2, 3]);
         assert_eq!(group.voters(), [1, 2, 3]);
+        group
+    }
+
+    /// Like [`Group::of_three`], but these replicas have fast failover with the default lease.
+    pub(super) fn with_fast_failover(ids: &[ReplicaId]) -> Self {
+        let mut group = Self::of_three();
+        for id in ids {
+            let replica = group.replicas.remove(id).unwrap();
+            group.replicas.insert(*id, replica.with_fast_failover(LeaseDuration::default()));
+        }
+        let now = group.now;
+        group.leader().confirm_leadership(now);
+        while group.deliver_all() {}
         group
     }
 

@@ -8,10 +8,10 @@ use judge::random::Random;
 use raft::eraftpb::{Entry, EntryType, Message};
 
 use super::disk::Disk;
-use crate::{LogFault, PendingWrite, Proposal, Replica, ReplicaId, StartError};
+use crate::{LeaseDuration, LogFault, PendingWrite, Proposal, Replica, ReplicaId, StartError};
 
 /// The rate of the slowest clock, in millionths of real time.
-pub(super) const MIN_CLOCK_RATE: u64 = 950_000;
+const MIN_CLOCK_RATE: u64 = 950_000;
 
 /// The index of an operation in the history.
 pub(super) type OperationId = usize;
@@ -29,12 +29,23 @@ pub(super) enum OpResult {
 
 pub(super) type OpResults = Vec<(OperationId, OpResult)>;
 
+/// News about a leader's process, which does not travel with the Raft messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Signal {
+    Keepalive { term: u64 },
+    Exit { leader: ReplicaId, term: u64 },
+}
+
 pub(super) struct Host {
     /// The replica id that belongs to the disk.
     pub(super) id: ReplicaId,
     pub(super) disk: Disk,
     /// In millionths of real time.
     clock_rate: u64,
+    /// The lease setting; `None` for a release without fast failover.
+    pub(super) lease: Option<LeaseDuration>,
+    /// The duration of an fsync, if the disk is slow.
+    pub(super) fsync_time: u64,
     /// `None` while the host is down.
     pub(super) process: Option<Process>,
     /// How many times the process has started.
@@ -49,6 +60,9 @@ pub(super) struct Process {
     pub(super) replica: Replica<Disk>,
     pending: Option<PendingWrite>,
     pub(super) inbox: Vec<Message>,
+    pub(super) signals: Vec<Signal>,
+    /// The latest term in which the process has told its host that it serves as leader.
+    pub(super) led_term: Option<u64>,
     /// Applied entries that have not yet been checked against the invariants.
     pub(super) applied: Vec<Entry>,
     value: u64,
@@ -59,11 +73,13 @@ pub(super) struct Process {
 impl Host {
     pub(super) fn new(id: ReplicaId, disk: Disk, random: &mut Random) -> Self {
         // Clock rates differ by up to 10%.
-        let clock_rate = MIN_CLOCK_RATE + u64::from(random.below(100_001));
+        let clock_rate = MIN_CLOCK_RATE + u64::from(random.below(3)) * 50_000;
         Self {
             id,
             disk,
             clock_rate,
+            lease: None,
+            fsync_time: 0,
             process: None,
             generation: 0,
             paused_until: 0,
@@ -75,6 +91,12 @@ impl Host {
         Duration::from_micros(now * self.clock_rate / 1_000_000)
     }
 
+    /// How long this host's lease lasts in real time.
+    pub(super) fn real_lease(&self) -> u64 {
+        let lease = self.lease.unwrap_or(LeaseDuration::MAX);
+        lease.get().as_micros() as u64 * 1_000_000 / self.clock_rate
+    }
+
     /// Starts the process. Fails if it crashes during one of its startup writes.
     pub(super) fn start(&mut self, now: u64) -> io::Result<()> {
         let (replica, committed) = match Replica::start(self.id, self.disk.open(), self.clock(now))
@@ -82,9 +104,23 @@ impl Host {
             Err(StartError::Write(error)) => return Err(error),
             started => started.unwrap(),
         };
+        let replica = match self.lease {
+            Some(lease) => replica.with_fast_failover(lease),
+            None => replica,
+        };
         let (pending, inbox, applied, writes, reads) = Default::default();
         let value = self.disk.value();
-        let mut process = Process { replica, pending, inbox, applied, value, writes, reads };
+        let mut process = Process {
+            replica,
+            pending,
+            inbox,
+            signals: Vec::new(),
+            led_term: None,
+            applied,
+            value,
+            writes,
+            reads,
+        };
         committed.into_iter().for_each(|entry| process.apply(entry, &mut Vec::new()));
         self.process = Some(process);
         self.generation += 1;
@@ -133,6 +169,13 @@ impl Process {
         self.pending.is_some()
     }
 
+    /// The number of fsyncs in the pending write. Replacing the file with the vote takes two.
+    pub(super) fn n_fsyncs(&self) -> u64 {
+        self.pending.as_ref().map_or(0, |PendingWrite { write, .. }| {
+            2 * u64::from(write.state.is_some()) + u64::from(!write.entries.is_empty())
+        })
+    }
+
     /// Whether the pending write installs a snapshot.
     pub(super) fn is_installing(&self) -> bool {
         self.pending.as_ref().is_some_and(|pending| pending.write.snapshot.is_some())
@@ -143,7 +186,16 @@ impl Process {
         for message in std::mem::take(&mut self.inbox) {
             self.replica.receive(message, now)?;
         }
+        for signal in std::mem::take(&mut self.signals) {
+            match signal {
+                Signal::Keepalive { term } => self.replica.on_keepalive(term, now),
+                Signal::Exit { leader, term } => self.replica.on_leader_exit(leader, term, now),
+            }
+        }
         self.replica.tick(now);
+        if self.replica.confirmed_at().is_some() {
+            self.led_term = Some(self.replica.term());
+        }
         if desired.contains(&self.replica.id()) {
             self.replica.reconcile_members(desired);
         } else if self.replica.is_leader() {

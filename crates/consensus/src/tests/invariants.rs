@@ -6,12 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 
-use super::host::{Host, MIN_CLOCK_RATE};
-use crate::timing::LEASE_DURATION;
+use super::host::Host;
 use crate::{Log as _, ReplicaId, decode_message, encode_message};
-
-/// The lease duration on the slowest clock, in microseconds of real time.
-const MAX_LEASE: u64 = LEASE_DURATION.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
 
 #[derive(Default)]
 pub(super) struct Invariants {
@@ -19,10 +15,12 @@ pub(super) struct Invariants {
     leaders: BTreeMap<u64, ReplicaId>,
     /// Every entry that any replica has applied, by index.
     applied: BTreeMap<u64, Entry>,
-    /// When each ReadIndex request was first sent, by term and context.
+    /// When the lease of each ReadIndex request would expire, by term and context.
     requests: BTreeMap<(u64, Bytes), u64>,
-    /// Until when a lease may depend on each replica's responses.
-    confirmed_until: BTreeMap<ReplicaId, u64>,
+    /// Until when a lease may depend on each replica's responses, by replica and term.
+    confirmed_until: BTreeMap<(ReplicaId, u64), u64>,
+    /// The terms whose leader's process has ended.
+    pub(super) exits: BTreeSet<u64>,
     /// The terms whose leader has started a leadership transfer.
     transfers: BTreeSet<u64>,
 }
@@ -40,23 +38,35 @@ impl Invariants {
         }
     }
 
-    /// Checks that a replica does not vote while a lease may depend on its response, whether or not
-    /// that response reached the leader.
-    pub(super) fn check_no_vote_during_lease(&mut self, message: &Message, now: u64) {
+    /// Checks that a replica neither votes nor campaigns while a lease may depend on its response,
+    /// whether or not that response reached the leader. This covers the latest leader, and
+    /// [`Self::check_leaders`] covers earlier ones.
+    pub(super) fn check_no_vote_during_lease(
+        &mut self,
+        message: &Message,
+        sender: &Host,
+        now: u64,
+    ) {
         let request = (message.term, message.context.clone());
         match message.msg_type {
             MessageType::MsgHeartbeat if !message.context.is_empty() => {
-                self.requests.entry(request).or_insert(now);
+                self.requests.entry(request).or_insert(now + sender.real_lease());
             }
             MessageType::MsgHeartbeatResponse if !message.context.is_empty() => {
-                let until = self.confirmed_until.entry(message.from).or_default();
-                *until = (self.requests[&request] + MAX_LEASE).max(*until);
+                let until = self.confirmed_until.entry((message.from, message.term)).or_default();
+                *until = self.requests[&request].max(*until);
             }
             MessageType::MsgTimeoutNow => drop(self.transfers.insert(message.term)),
-            MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse => {
-                let is_bound = self.confirmed_until.get(&message.from) > Some(&now);
-                let is_transfer = self.transfers.contains(&(message.term - 1));
-                assert!(message.reject || !is_bound || is_transfer, "must not vote during a lease");
+            MessageType::MsgRequestVote
+            | MessageType::MsgRequestVoteResponse
+            | MessageType::MsgRequestPreVote
+            | MessageType::MsgRequestPreVoteResponse => {
+                let Some((term, _)) = self.leaders.range(..message.term).next_back() else {
+                    return;
+                };
+                let is_bound = self.confirmed_until.get(&(message.from, *term)) > Some(&now);
+                let has_ended = self.transfers.contains(term) || self.exits.contains(term);
+                assert!(message.reject || !is_bound || has_ended, "must not vote during a lease");
             }
             _ => {}
         }

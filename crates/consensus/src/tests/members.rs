@@ -85,7 +85,8 @@ fn a_leader_that_inherits_its_own_removal_has_no_lease_and_steps_down() {
     }
     assert_eq!(group.replicas[&new_leader].voters(), [1]);
     assert!(!group.replicas[&new_leader].is_leader());
-    group.tick(30);
+    // Replica 1 takes its absence for a slow write, and extends its election timeout.
+    group.tick(90);
     assert_eq!(group.leader().id(), 1);
 }
 

@@ -34,7 +34,8 @@ impl Network {
             Some((Outage::Cut, _)) => return Vec::new(),
             Some((Outage::Stalled, end)) => return vec![end - now],
             Some((Outage::Erratic, _)) => (1 + random.below(2), 1_500 * MS),
-            None if now >= FAULTS_END => (1, 5 * MS),
+            // A healthy connection keeps the order of its messages.
+            None if now >= FAULTS_END => return vec![2 * MS],
             None => match random.below(100) {
                 0..2 => (0, 0),
                 2..5 => (1, 3_000 * MS),

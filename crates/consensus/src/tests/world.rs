@@ -10,7 +10,7 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::disk::Disk;
 use super::faults::Profile;
-use super::host::{Host, OpResult, OpResults, OperationId};
+use super::host::{Host, OpResult, OpResults, OperationId, Signal};
 use super::invariants::{Invariants, check_sent, check_started};
 use super::network::Network;
 use crate::{LogFault, ReplicaId, VoteGuard, replica_id};
@@ -40,6 +40,8 @@ pub(super) enum Event {
         generation: u32,
     },
     Deliver(Message),
+    /// A keepalive or an exit notice reaches a host.
+    Signal(usize, Signal),
     /// A process's disk write completes.
     Written {
         host: usize,
@@ -88,10 +90,17 @@ fn new_disk(profile: &Profile) -> Disk {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::new(seed + 1);
-        let profile = Profile::new(&mut random);
+        let mut world = Self::starting_at(1, Profile::new(&mut random), random);
+        world.schedule(2_000 * MS, Event::Fault);
+        world.schedule(FAULTS_END, Event::Finish);
+        world
+    }
+
+    /// Creates a world that never ends. From [`FAULTS_END`] on, it has no random faults.
+    pub(super) fn starting_at(now: u64, profile: Profile, mut random: Random) -> Self {
         let host = |host| Host::new(replica_id(host, 1), new_disk(&profile), &mut random);
         let mut world = Self {
-            now: 1,
+            now,
             hosts: (0..N_HOSTS as u32).map(host).collect(),
             random,
             profile,
@@ -109,21 +118,24 @@ impl World {
         (0..3).for_each(|host| world.schedule(0, Event::Start(host)));
         (0..N_HOSTS).for_each(|host| world.schedule_within(2_000 * MS, Event::WriteSnapshot(host)));
         (0..N_CLIENTS).for_each(|client| world.schedule(0, Event::Client(client)));
-        world.schedule(2_000 * MS, Event::Fault);
-        world.schedule(FAULTS_END, Event::Finish);
         world
     }
 
     /// Runs to completion. Panics if an invariant is violated or the history is not linearizable.
     pub(super) fn run(mut self) -> Self {
-        while let Some(Reverse((at, number))) = self.events.pop() {
-            self.now = at;
-            if let Some(event) = self.scheduled[number].take() {
-                self.handle(event);
-            }
-        }
+        while self.step() {}
         assert_eq!(register::check(&self.history), Ok(()));
         self
+    }
+
+    /// Handles the next event. Returns `false` if there is none.
+    pub(super) fn step(&mut self) -> bool {
+        let Some(Reverse((at, number))) = self.events.pop() else { return false };
+        self.now = at;
+        if let Some(event) = self.scheduled[number].take() {
+            self.handle(event);
+        }
+        true
     }
 
     fn finish(&mut self) {
@@ -157,6 +169,13 @@ impl World {
             Event::Wake { host, generation } => {
                 if self.is_alive(host, generation) {
                     self.schedule(WAKE_INTERVAL, Event::Wake { host, generation });
+                    self.step_host(host);
+                    self.send_keepalives(host);
+                }
+            }
+            Event::Signal(host, signal) => {
+                if let Host { process: Some(process), lease: Some(_), .. } = &mut self.hosts[host] {
+                    process.signals.push(signal);
                     self.step_host(host);
                 }
             }
@@ -217,6 +236,7 @@ impl World {
 
     fn start(&mut self, host: usize) {
         if self.hosts[host].process.is_none() {
+            self.hosts[host].lease = *self.random.one_of(&self.profile.leases);
             self.disturb_write(host);
             match self.hosts[host].start(self.now) {
                 Ok(()) => {
@@ -229,6 +249,7 @@ impl World {
     }
 
     pub(super) fn stop(&mut self, host: usize) {
+        self.invariants.exits.extend(self.hosts[host].process.as_ref().and_then(|it| it.led_term));
         let lost = self.hosts[host].stop();
         self.record_results(
             lost.into_iter().map(|operation_id| (operation_id, OpResult::Unknown)).collect(),
@@ -306,9 +327,11 @@ impl World {
         let (leader_sends, writes) =
             (process.replica.is_leader() && !messages.is_empty(), process.is_writing());
         if writes {
+            let sync_time = process.n_fsyncs() * self.hosts[host].fsync_time;
             let is_slow = self.now < FAULTS_END && self.random.once_in(300);
             let longest = if is_slow { 3_000 * MS } else { 2 * MS };
-            self.schedule_within(longest, Event::Written { host, generation });
+            let duration = sync_time + self.random.next() % longest;
+            self.schedule(duration, Event::Written { host, generation });
         }
         if let Some(duration) = self.pause_after_send.take_if(|_| leader_sends) {
             self.hosts[host].paused_until = (self.now + duration).min(FAULTS_END);
@@ -344,7 +367,7 @@ impl World {
         self.disturb_election(host, &messages);
         for message in messages {
             check_sent(&message, &self.hosts[host], self.profile.is_everysec);
-            self.invariants.check_no_vote_during_lease(&message, self.now);
+            self.invariants.check_no_vote_during_lease(&message, &self.hosts[host], self.now);
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.schedule(1_000 * MS, Event::SnapshotSent(message.clone()));
             }
@@ -354,6 +377,36 @@ impl World {
                 for delay in self.network.delays((host, to), self.now, &mut self.random) {
                     self.schedule(delay, Event::Deliver(message.clone()));
                 }
+            }
+        }
+    }
+
+    /// Keepalives come from their own thread, which a write does not block, but a pause does.
+    fn send_keepalives(&mut self, host: usize) {
+        let sender = &self.hosts[host];
+        if let Some(leader) = sender.leader().filter(|_| sender.paused_until <= self.now)
+            && leader.keepalives_due_at().is_some_and(|due| due <= sender.clock(self.now))
+        {
+            self.broadcast(host, Signal::Keepalive { term: leader.term() });
+        }
+    }
+
+    /// Tells the other hosts that this host's process has exited, if it has led a term. The notice
+    /// stays published, so replicas also get it again much later.
+    pub(super) fn publish_exit(&mut self, host: usize) {
+        if let Host { id, process: Some(process), lease: Some(_), .. } = &self.hosts[host]
+            && let Some(term) = process.led_term
+        {
+            let notice = Signal::Exit { leader: *id, term };
+            self.broadcast(host, notice);
+            (0..N_HOSTS).for_each(|to| self.schedule_within(9_000 * MS, Event::Signal(to, notice)));
+        }
+    }
+
+    fn broadcast(&mut self, host: usize, signal: Signal) {
+        for to in (0..N_HOSTS).filter(|to| *to != host) {
+            for delay in self.network.delays((host, to), self.now, &mut self.random) {
+                self.schedule(delay, Event::Signal(to, signal));
             }
         }
     }

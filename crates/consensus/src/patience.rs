@@ -1,0 +1,57 @@
+//! Pure. Extends Raft's timeouts while disks are slow. A vote takes two fsyncs, so with fixed
+//! timeouts a candidate could give up before every reply. Longer timeouts are always safe.
+
+use std::time::Duration;
+
+use crate::timing::{MAX_PATIENCE, VOTE_HOLDOFF};
+
+/// Shorter delays fit into the ordinary timeouts.
+const MIN_DELAY: Duration = Duration::from_millis(250);
+/// Patience falls by one second in this many seconds, so it outlasts the pause between two writes
+/// of an idle shard.
+const DECAY_RATIO: u32 = 4;
+
+/// The time that a replica adds to its timeouts.
+#[derive(Debug, Default)]
+pub(crate) struct Patience(Duration);
+
+impl Patience {
+    pub(crate) const fn get(&self) -> Duration {
+        self.0
+    }
+
+    /// Allows for twice the time that a write, or the response of a quorum, has just taken.
+    pub(crate) fn on_delay(&mut self, delay: Duration) {
+        if delay >= MIN_DELAY {
+            self.0 = delay.saturating_mul(2).clamp(self.0, MAX_PATIENCE);
+        }
+    }
+
+    /// Backs off after a candidacy has timed out, since only the voters' disks may be slow.
+    pub(crate) fn on_failed_election(&mut self) {
+        self.on_delay(VOTE_HOLDOFF + self.0);
+    }
+
+    pub(crate) fn decay(&mut self, elapsed: Duration) {
+        self.0 = self.0.saturating_sub(elapsed / DECAY_RATIO);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patience_grows_up_to_its_limit_and_wears_off() {
+        let mut patience = Patience::default();
+        patience.on_delay(MIN_DELAY / 2);
+        assert_eq!(patience.get(), Duration::ZERO);
+        for seconds in [2, 6, 8, 8] {
+            patience.on_failed_election();
+            patience.on_delay(MIN_DELAY);
+            assert_eq!(patience.get(), Duration::from_secs(seconds));
+        }
+        patience.decay(MAX_PATIENCE * DECAY_RATIO);
+        assert_eq!(patience.get(), Duration::ZERO);
+    }
+}
