@@ -91,6 +91,8 @@ node:
   maxClients: null
   # CPU time after which a script or transaction is aborted. Defaults to 5000.
   maxScriptMilliseconds: null
+  # A leader that is silent for 1.25 times this lease is replaced. 200 to 800; defaults to 400.
+  leaseMilliseconds: null
   resources: {}
   affinity: {}
   # If null, pods are spread across nodes and zones when possible.

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use consensus::LeaseDuration;
 use handoff::ClusterId;
 use serde::{Deserialize, Serialize};
 use store::{Durability, MAX_KEY_BYTES, StoreConfig};
@@ -37,6 +38,9 @@ pub struct Config {
     pub metrics_address: Option<SocketAddr>,
     /// The replication settings, if this process is a replica.
     pub replication: Option<ReplicaConfig>,
+    /// The lease that a replica announces as leader. With `None`, it neither makes nor heeds such
+    /// announcements, which lets the simulation run earlier releases' timing.
+    pub lease: Option<LeaseDuration>,
     /// The command line without the program name. A host passes it on to its replicas.
     pub arguments: Vec<OsString>,
     /// The directory for the log files of replicas. Setting it makes this a host of `ringkv local`.
@@ -92,6 +96,7 @@ impl Config {
             addresses,
             metrics_address: None,
             replication: None,
+            lease: Some(LeaseDuration::default()),
             arguments: Vec::new(),
             replica_logs: None,
             access: Access::default(),

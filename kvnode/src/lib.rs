@@ -41,6 +41,7 @@ pub mod volumes;
 
 pub use app::Listeners;
 pub use config::{Addresses, Config, MemoryOptions, ReplicaAssignment, ReplicaConfig};
+pub use consensus::LeaseDuration;
 pub use host::{HostEntry, create_host_file, run_on_pool};
 pub use memory::ShardMemory;
 pub use ownership::RingSource;

@@ -26,6 +26,7 @@ imagePullSecrets:
 node:
   cacheBytes: 268435456
   maxScriptMilliseconds: 10000
+  leaseMilliseconds: 600
   maxClients: 2000
   resources:
     requests:

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use handoff::ClusterId;
 use kvnode::{
-    Access, Addresses, Config, HandoffLimits, ReplicaAssignment, ReplicaConfig, RingSource,
-    RunError, ScanPauses, StoreConfig,
+    Access, Addresses, Config, HandoffLimits, LeaseDuration, ReplicaAssignment, ReplicaConfig,
+    RingSource, RunError, ScanPauses, StoreConfig,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
@@ -62,6 +62,11 @@ pub(crate) struct NodeArgs {
     /// Confirm leadership with a quorum for every command instead of using leases
     #[arg(long)]
     no_leases: bool,
+    /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
+    /// replaced [default: 400]
+    #[arg(long, value_name = "MS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(LeaseDuration::MILLIS))]
+    lease_ms: Option<u64>,
     /// Run as a host of `ringkv local`, and write the replicas' logs to this directory
     #[arg(long, value_name = "DIR", requires = "coordinator", hide = true)]
     replica_logs: Option<PathBuf>,
@@ -218,6 +223,7 @@ fn config(args: NodeArgs) -> Config {
         max_clients_bytes: args.max_clients_bytes,
     });
     Config {
+        lease: args.lease_ms.map_or(defaults.lease, LeaseDuration::from_millis),
         replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {

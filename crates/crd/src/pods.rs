@@ -33,6 +33,12 @@ pub struct StoragePodSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 100, max = 60_000))]
     pub max_script_milliseconds: Option<i64>,
+    /// The length of a leader's lease in a replicated cluster, in milliseconds. Defaults to 400. A
+    /// leader that is silent for 1.25 times as long is replaced. Raise it if pauses of nodes or of
+    /// the network cause needless elections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 200, max = 800))]
+    pub lease_milliseconds: Option<i64>,
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub pod: PodSettings,

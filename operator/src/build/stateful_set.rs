@@ -66,6 +66,7 @@ fn container(cluster: &ValidCluster) -> Value {
     let limits = [
         ("--cache-bytes", node.cache_bytes),
         ("--max-clients", node.max_clients),
+        ("--lease-ms", node.lease_milliseconds),
         ("--max-script-ms", node.max_script_milliseconds),
     ];
     json!({

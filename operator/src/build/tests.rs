@@ -62,6 +62,7 @@ fn settings() -> Value {
 fn everything() -> Value {
     let (mut node, mut router) = (settings(), settings());
     node["cacheBytes"] = json!(268_435_456);
+    node["leaseMilliseconds"] = json!(600);
     node["maxScriptMilliseconds"] = json!(10_000);
     node["maxClients"] = json!(2_000);
     router["maxClients"] = json!(50_000);

@@ -1,7 +1,7 @@
 //! Pure. The limits that `ringkv local` passes on to its shards and its router.
 
 use clap::{Args, value_parser};
-use kvnode::Config;
+use kvnode::{Config, LeaseDuration};
 use serde::{Deserialize, Serialize};
 
 use crate::options::size;
@@ -41,6 +41,11 @@ pub(super) struct Limits {
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(Config::SCRIPT_MS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_script_ms: Option<u64>,
+    /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
+    /// replaced [default: 400; saved]
+    #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(LeaseDuration::MILLIS))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease_ms: Option<u64>,
 }
 
 impl Limits {
@@ -53,6 +58,7 @@ impl Limits {
             max_clients: self.max_clients.or(stored.max_clients),
             max_clients_bytes: self.max_clients_bytes.or(stored.max_clients_bytes),
             max_script_ms: self.max_script_ms.or(stored.max_script_ms),
+            lease_ms: self.lease_ms.or(stored.lease_ms),
         }
     }
 
@@ -77,6 +83,7 @@ impl Limits {
         self.router_options()
             .chain(option("cache-bytes", self.cache_bytes))
             .chain(option("max-script-ms", self.max_script_ms))
+            .chain(option("lease-ms", self.lease_ms))
             .chain(option("disk-reserve-bytes", self.disk_reserve_bytes))
     }
 }
@@ -108,9 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_script_limit_reaches_only_the_hosts() {
-        let limits = Limits::default().or(Limits { max_script_ms: Some(900), ..Limits::default() });
-        assert!(limits.host_options().eq(["--max-script-ms=900"]));
+    fn a_saved_script_limit_or_lease_reaches_only_the_hosts() {
+        let saved = Limits { max_script_ms: Some(900), lease_ms: Some(600), ..Limits::default() };
+        let limits = Limits::default().or(saved);
+        assert!(limits.host_options().eq(["--max-script-ms=900", "--lease-ms=600"]));
         assert_eq!(limits.router_options().count(), 0);
     }
 

@@ -20,6 +20,7 @@ spec:
   node:
     cacheBytes: 1048576
     maxScriptMilliseconds: 100
+    leaseMilliseconds: 200
     maxClients: 1000
     resources:
       requests:

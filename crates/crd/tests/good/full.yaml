@@ -24,6 +24,7 @@ spec:
   node:
     cacheBytes: 1099511627776
     maxScriptMilliseconds: 60000
+    leaseMilliseconds: 800
     maxClients: 1000000
     resources:
       requests:
