@@ -99,6 +99,7 @@ fn run_unreplicated(
         group: None,
         ports,
         desired: DesiredMembership::default(),
+        exited_leader: None,
         state: None,
     };
     let (api, commands) = HostApi::new(config);

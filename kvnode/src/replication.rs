@@ -66,6 +66,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
     let listener = app::listen(replication.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
     let api = ReplicaApi::new(address_file::load(&*volume));
+    api.state.send_modify(|state| state.process_id = Some(std::process::id()));
     let links = Arc::new(Links::new(config, replication, &disk, events.clone()));
     let raft_loop = RaftLoop::start(
         disk,

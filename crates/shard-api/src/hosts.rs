@@ -106,8 +106,10 @@ mod tests {
         let hosts = reported.iter().zip(1..).map(|(&(group, term, is_leader), number)| {
             let state = group.map(|_| ReplicaState { term, is_leader, ..ReplicaState::default() });
             let (incarnation, (ports, desired)) = (Incarnation(1), Default::default());
-            let replicas =
-                [("kv".into(), HostedReplica { incarnation, group, ports, desired, state })];
+            let replicas = [(
+                "kv".into(),
+                HostedReplica { incarnation, group, ports, desired, exited_leader: None, state },
+            )];
             let (address, is_reachable) = (([10, 0, 0, 1], number).into(), number != unreachable);
             (
                 number.to_string(),

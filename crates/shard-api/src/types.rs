@@ -20,7 +20,7 @@ pub use host::{
     DesiredMembership, HostAddresses, HostCommand, HostOperation, HostState, HostedReplica,
     PortRequest, ReplicaPorts,
 };
-pub use replica::{Membership, ReplicaState, SyncState};
+pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use snapshot::*;

@@ -1,20 +1,39 @@
 //! Pure. Derives each replica's membership, and the pod's readiness, from the hosts' reports.
 
-use shard_api::{DesiredMembership, HostState, HostedReplica, Hosts, Membership, SyncState};
+use shard_api::{
+    DesiredMembership, ExitedLeader, HostState, HostedReplica, Hosts, Membership, ReplicaState,
+    SyncState,
+};
 
 /// Builds the membership to send to the replica `own`. Unreachable hosts stay in it, because their
 /// replicas may still be running.
 pub(super) fn membership(shard: &str, own: &HostedReplica, hosts: &Hosts) -> Membership {
     let group = hosts.replicas_of(shard).filter(|(.., replica)| replica.group == own.group);
-    let group = group.filter(|(.., replica)| replica.ports.raft != 0);
-    let addresses =
-        group.map(|(name, host, replica)| (name.clone(), host.address_of(replica.ports.raft)));
+    let group: Vec<_> = group.filter(|(.., replica)| replica.ports.raft != 0).collect();
+    let exited_leaders = group.iter().filter_map(|(.., replica)| replica.exited_leader).collect();
+    let addresses = group
+        .into_iter()
+        .map(|(name, host, replica)| (name.clone(), host.address_of(replica.ports.raft)));
     let leaders = hosts.leaders(|_, _| true).into_iter();
     let peers = leaders
         .map(|(shard, (host, replica))| (shard.clone(), host.address_of(replica.ports.peer)));
     let DesiredMembership { version, voters, max_bytes_per_second } = own.desired.clone();
     let (addresses, peers) = (addresses.collect(), peers.collect());
-    Membership { version, addresses, desired_voters: voters, peers, max_bytes_per_second }
+    Membership {
+        version,
+        addresses,
+        desired_voters: voters,
+        peers,
+        exited_leaders,
+        max_bytes_per_second,
+    }
+}
+
+/// Returns the notice to publish after a child process has exited, given the last state that was
+/// reported on its port. That may be the state of an earlier host's child, which is still running.
+pub(super) fn exit_notice(last: &ReplicaState, process_id: Option<u32>) -> Option<ExitedLeader> {
+    let notice = ExitedLeader { replica_id: last.replica_id, term: last.term };
+    (last.is_leader && last.process_id == process_id).then_some(notice)
 }
 
 /// Returns the shards that still need this host's replica to catch up. The pod is ready only when
@@ -48,7 +67,7 @@ pub(super) fn waiting_shards<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a s
 #[cfg(test)]
 mod tests {
     use handoff::{ClusterId, Incarnation};
-    use shard_api::{Host, ReplicaPorts, ReplicaState};
+    use shard_api::{Host, ReplicaPorts};
 
     use super::*;
 
@@ -62,6 +81,7 @@ mod tests {
             group: Some(group),
             ports: ReplicaPorts { resp: 1, http: 2, peer: 3, raft: 4 },
             desired: DesiredMembership::default(),
+            exited_leader: None,
             state: Some(ReplicaState {
                 is_leader,
                 followers,
@@ -95,6 +115,24 @@ mod tests {
             leader.state.as_mut().unwrap().voters = vec![7];
             assert_eq!(waiting_shards(&own, &hosts), ["kv"], "only voters count");
         }
+    }
+
+    #[test]
+    fn only_the_exit_of_the_leaders_own_process_is_announced_and_only_to_its_group() {
+        let follower =
+            ReplicaState { replica_id: 5, term: 3, process_id: Some(7), ..ReplicaState::default() };
+        assert_eq!(exit_notice(&follower, Some(7)), None);
+        let leader = ReplicaState { is_leader: true, ..follower };
+        assert_eq!(exit_notice(&leader, Some(8)), None);
+
+        let mut exited = host(1, None, true);
+        exited.replicas.get_mut("kv").unwrap().exited_leader = exit_notice(&leader, Some(7));
+        let hosts = Hosts([("a".into(), exited)].into());
+        let notices = |group| {
+            membership("kv", &host(group, None, true).replicas["kv"], &hosts).exited_leaders
+        };
+        assert_eq!(notices(1), [ExitedLeader { replica_id: 5, term: 3 }]);
+        assert_eq!(notices(2), []);
     }
 
     #[test]

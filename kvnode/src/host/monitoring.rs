@@ -113,7 +113,14 @@ mod tests {
         let monitor = Arc::new(monitor);
         let digest = async |ports, state| {
             let (incarnation, desired) = (Incarnation(1), DesiredMembership::default());
-            let hosted = HostedReplica { incarnation, group: Some(1), ports, desired, state };
+            let hosted = HostedReplica {
+                incarnation,
+                group: Some(1),
+                ports,
+                desired,
+                exited_leader: None,
+                state,
+            };
             monitor.api.edit(|replicas| drop(replicas.insert("kv-0".into(), hosted)));
             tls_reports(State(Arc::clone(&monitor))).await.0.internal.unwrap().digest
         };

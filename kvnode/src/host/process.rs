@@ -12,6 +12,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use planted::Bug;
 use shard_api::{
     Access, HostedReplica, Hosts, MAX_UNRESPONSIVE, Membership, ReplicaPorts, ReplicaState,
     ShardClient, Watchdog,
@@ -25,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::api::HostApi;
-use super::membership::membership;
+use super::membership::{exit_notice, membership};
 use super::platform;
 use super::rebuild::RebuildPolicy;
 use super::volume::replica_dir;
@@ -105,10 +106,12 @@ impl Process {
         };
         self.edit(|replica| replica.ports = current);
         let unresponsive = Notify::new();
-        let status = tokio::select! {
-            status = self.run(current, &unresponsive, end) => status?,
-            never = self.poll(current.http, &unresponsive) => match never {},
+        let mut last_state = ReplicaState::default();
+        let (status, process_id) = tokio::select! {
+            exit = self.run(current, &unresponsive, end) => exit?,
+            never = self.poll(current.http, &unresponsive, &mut last_state) => match never {},
         };
+        self.publish_exit(&last_state, process_id);
         if status.code() == Some(shell::exit::UNAVAILABLE.into()) {
             *ports = None;
         } else if status.code() == Some(shell::exit::DAMAGED.into()) {
@@ -157,8 +160,9 @@ impl Process {
         ports: ReplicaPorts,
         unresponsive: &Notify,
         end: &CancellationToken,
-    ) -> io::Result<ExitStatus> {
+    ) -> io::Result<(ExitStatus, Option<u32>)> {
         let mut child = self.command(ports)?.spawn()?;
+        let process_id = child.id();
         let (mut stdin, shard) = (child.stdin.take(), &self.shard);
         let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
         loop {
@@ -182,12 +186,17 @@ impl Process {
                         None => log = None,
                     }
                 }
-                status = child.wait(), if log.is_none() => return status,
+                status = child.wait(), if log.is_none() => return Ok((status?, process_id)),
             }
         }
     }
 
-    async fn poll(&self, port: u16, unresponsive: &Notify) -> Infallible {
+    async fn poll(
+        &self,
+        port: u16,
+        unresponsive: &Notify,
+        last_state: &mut ReplicaState,
+    ) -> Infallible {
         let address = SocketAddr::new(own_address(&self.config), port).to_string();
         let Access { token, tls, .. } = &self.config.access;
         let client =
@@ -212,9 +221,18 @@ impl Process {
                 unresponsive.notify_one();
             }
             let state = state.ok();
+            match &state {
+                Some(state) => last_state.clone_from(state),
+                None if planted::is(Bug::NoticeBeforeExit) => {
+                    self.publish_exit(last_state, last_state.process_id);
+                }
+                None => {}
+            }
+            // A replica that becomes leader replaces its HTTP server, so retry once without delay.
+            let is_retry = known_generation.is_none();
             known_generation = state.as_ref().map(|state| state.generation);
             self.set_state(state);
-            if known_generation.is_none() {
+            if is_retry && known_generation.is_none() {
                 sleep(POLL_RETRY_DELAY).await;
             }
         }
@@ -223,6 +241,13 @@ impl Process {
     fn membership(&self) -> Membership {
         let own = self.api.replica(&self.shard);
         own.map(|own| membership(&self.shard, &own, &self.hosts.borrow())).unwrap_or_default()
+    }
+
+    /// Lets the followers of a process that has exited elect another leader at once.
+    fn publish_exit(&self, last_state: &ReplicaState, process_id: Option<u32>) {
+        if let Some(notice) = exit_notice(last_state, process_id) {
+            self.edit(|replica| replica.exited_leader = Some(notice));
+        }
     }
 
     fn set_state(&self, state: Option<ReplicaState>) {

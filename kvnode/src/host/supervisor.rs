@@ -192,7 +192,14 @@ impl Supervisor<'_> {
                 let (desired, state) = (DesiredMembership::default(), None);
                 replicas.insert(
                     shard.into(),
-                    HostedReplica { incarnation, group, ports, desired, state },
+                    HostedReplica {
+                        incarnation,
+                        group,
+                        ports,
+                        desired,
+                        exited_leader: None,
+                        state,
+                    },
                 );
             }
         });

@@ -54,6 +54,7 @@ impl Status {
                 generation: known.generation,
                 membership_version: peers.membership.version,
                 replica_id: replica.id(),
+                process_id: known.process_id,
                 term: replica.term(),
                 is_leader: is_serving,
                 leaderless_since_ms: self.leaderless_since_ms,

@@ -89,6 +89,7 @@ impl World {
             group,
             ports,
             desired: DesiredMembership::default(),
+            exited_leader: None,
             state,
         };
         self.host(host).replicas.insert(shard(shard_number), replica);

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
-use super::replica::ReplicaState;
+use super::replica::{ExitedLeader, ReplicaState};
 
 /// The response to `GET /host`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,9 @@ pub struct HostedReplica {
     pub desired: DesiredMembership,
     /// The replica's reported state; `None` if it is unreplicated or unreachable.
     pub state: Option<ReplicaState>,
+    /// The latest of the replica's processes that has led a term and exited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exited_leader: Option<ExitedLeader>,
 }
 
 /// The ports of a replica. Only a leader listens on `resp` and `peer`.

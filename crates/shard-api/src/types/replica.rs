@@ -20,8 +20,21 @@ pub struct Membership {
     /// resolve a handoff that left a range frozen, without waiting for a coordinator.
     #[serde(default)]
     pub peers: BTreeMap<String, String>,
+    /// The exit notices that the hosts of the group have published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exited_leaders: Vec<ExitedLeader>,
     /// The rate limit for snapshot transfers and handoffs, in bytes per second.
     pub max_bytes_per_second: Option<u64>,
+}
+
+/// An exit notice: a host has seen the exit of the process that led a term. Followers of that
+/// leader need not wait for its lease to expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitedLeader {
+    /// The ID of the replica.
+    pub replica_id: u64,
+    /// The term that it led.
+    pub term: u64,
 }
 
 /// The state of a replica, returned in response to a [`Membership`].
@@ -35,6 +48,9 @@ pub struct ReplicaState {
     /// The replica's ID. A replica that has lost its disk comes back with a new ID.
     #[serde(rename = "copy")]
     pub replica_id: u64,
+    /// The ID of the replica's process. Earlier releases do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process_id: Option<u32>,
     /// The replica's current Raft term.
     pub term: u64,
     /// Whether it is serving as the leader. If two replicas claim to be, the higher term wins.

@@ -57,6 +57,7 @@ pub(crate) fn hosts(n_up: usize) -> Option<Arc<Hosts>> {
             group: Some(1),
             ports: ReplicaPorts { http: 7300, ..ReplicaPorts::default() },
             desired: DesiredMembership { version: 4, voters, max_bytes_per_second: None },
+            exited_leader: None,
             state: Some(state),
         };
         let (address, replicas) =

@@ -115,8 +115,10 @@ fn a_shard_is_routed_to_the_last_leader_of_its_newest_group() {
             term.map(|term| ReplicaState { is_leader: true, term, ..ReplicaState::default() });
         let (incarnation, (ports, desired)) =
             (handoff::Incarnation(incarnation), Default::default());
-        let copies =
-            [("demo-0".into(), HostedReplica { incarnation, group, ports, desired, state })];
+        let copies = [(
+            "demo-0".into(),
+            HostedReplica { incarnation, group, ports, desired, exited_leader: None, state },
+        )];
         let (address, replicas) = (([10, 0, 0, host], 1).into(), copies.into());
         Hosts(
             [(String::new(), Host { address, is_reachable: true, refusal: None, replicas })].into(),

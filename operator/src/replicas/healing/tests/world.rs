@@ -163,7 +163,14 @@ impl World {
             };
             let incarnation = Incarnation(shard.trim_start_matches("demo-").parse().unwrap());
             let (ports, desired) = (shard_api::ReplicaPorts::default(), replica.desired.clone());
-            HostedReplica { incarnation, group: Some(1), ports, desired, state: Some(state) }
+            HostedReplica {
+                incarnation,
+                group: Some(1),
+                ports,
+                desired,
+                exited_leader: None,
+                state: Some(state),
+            }
         };
         let running = self.slots.iter().filter(|(pod, _)| self.runs(pod));
         let hosts = running.map(|(pod, slot)| {
