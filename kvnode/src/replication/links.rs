@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Message, MessageType, ReplicaId};
+use consensus::{LeaseDuration, Message, MessageType, ReplicaId};
 use engine::StagedCheckpoint;
 use net::link::{Link, LinkError};
 use net::{BoundedListener, Stream, StreamListener};
@@ -41,6 +41,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 pub(super) enum Event {
     /// A Raft message from a peer, and the memory of its entries.
     Raft(Message, Reservation),
+    /// The leader of this term is running.
+    Keepalive(u64),
     /// A `MsgSnapshot` whose files have all arrived.
     SnapshotReceived(Message, Box<dyn StagedCheckpoint>),
     /// Connected to a host's replica, which receives the frames sent on this channel.
@@ -91,6 +93,10 @@ pub(super) struct Links {
     id: ReplicaId,
     pub(super) assignment: ReplicaAssignment,
     pub(super) dialer: Dialer,
+    /// The lease that this replica announces to its peers as leader.
+    pub(super) lease: Option<LeaseDuration>,
+    /// How much longer than [`PEER_TIMEOUT`] a report may take, because disks are slow.
+    pub(super) patience: Mutex<Duration>,
     /// Replication is charged to this budget but never waits for it, because commits free it.
     pub(super) memory: MemoryBudget,
     /// The part of `memory` for messages that the Raft loop has yet to store.
@@ -145,6 +151,8 @@ impl Links {
             id: disk.id(),
             dialer: Dialer { group: assignment.group, access: config.access.clone() },
             assignment,
+            lease: config.lease,
+            patience: Mutex::default(),
             memory: config.memory.shared.clone(),
             received: config.memory.shared.part(MAX_RECEIVED_BYTES),
             files: disk.files(),
@@ -196,7 +204,12 @@ impl Links {
     /// for TLS. The Raft loop can then keep sending on this connection until the next one is up.
     async fn forward_reports(&self, host: &str, link: &mut Link) -> bool {
         loop {
-            match next_frame(link, PEER_TIMEOUT).await {
+            let mut frame = next_frame(link, PEER_TIMEOUT).await;
+            if matches!(frame, Err(PeerError::Timeout)) {
+                let patience = *self.patience.lock();
+                frame = next_frame(link, patience).await;
+            }
+            match frame {
                 Ok(Frame::Report(report)) => self.notify(Event::Reported(host.to_owned(), report)),
                 Err(PeerError::Refused(reason)) => return reason == TLS_REQUIRED,
                 _ => return false,
@@ -262,6 +275,7 @@ impl Links {
                     self.notify(Event::Raft(message, memory));
                     self.received.wait_while_overdrawn().await;
                 }
+                Frame::Keepalive(term) => self.notify(Event::Keepalive(term)),
                 Frame::Offer(n_bytes) => return self.receive_snapshot(link, n_bytes).await,
                 _ => return Err(MalformedFrame.into()),
             }

@@ -4,6 +4,7 @@
 //! The loop does its own disk writes. If the disk hangs, the loop hangs too, and the other replicas
 //! continue as if the whole host had failed.
 
+mod failover;
 mod role;
 
 use std::future::poll_fn;
@@ -13,7 +14,6 @@ use std::task::Poll;
 
 use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferReason,
-    keepalive_time,
 };
 use engine::{OnCommit, is_no_space};
 use shell::clock::since_boot;
@@ -25,13 +25,13 @@ use tokio_util::sync::CancellationToken;
 use super::keepalive::KeepaliveSender;
 use super::links::{Event, Links};
 use super::peers::Peers;
-use super::send_queue::entry_bytes;
 use super::snapshot::SnapshotSender;
 use super::status::Status;
 use super::storage::{Proposal, ReplicaStorage, ReplicatedEngine};
 use super::wire::Report;
 use crate::admin::ReplicaApi;
 use crate::config::ReplicaConfig;
+use failover::Failover;
 use role::Role;
 
 /// Ticks between rounds of disk maintenance, each of which also sends a report to the peers.
@@ -64,6 +64,7 @@ pub(super) struct RaftLoop {
     events: UnboundedReceiver<Event>,
     peers: Peers,
     keepalives: KeepaliveSender,
+    failover: Failover,
     /// The memory of the entries that have been received but not yet stored.
     received: Reservation,
     /// The memory of the log's cache, which includes the entry that is being committed.
@@ -101,7 +102,7 @@ impl RaftLoop {
         }
         let (replica, committed) = Replica::start(disk.id(), disk, since_boot())?;
         let mut raft_loop = Self {
-            replica,
+            replica: replica.with_fast_failover(links.lease),
             role: Role::Following,
             uses_leases: config.uses_leases,
             engine,
@@ -109,6 +110,7 @@ impl RaftLoop {
             pending: Proposals::default(),
             peers: Peers::new(Arc::clone(&links)),
             keepalives: KeepaliveSender::start(links.dialer.clone())?,
+            failover: Failover::default(),
             received: links.received.charge(0),
             cached: links.memory.charge(0),
             has_unsent_entries: false,
@@ -155,6 +157,7 @@ impl RaftLoop {
                 }
                 Ok(()) = membership.changed() => {
                     self.peers.set_membership(membership.borrow_and_update().clone());
+                    self.apply_exit_notices();
                 }
                 _ = ticks.tick() => self.tick()?,
             }
@@ -167,6 +170,7 @@ impl RaftLoop {
             self.replica.tick(since_boot());
             self.write().await?;
             self.advance_role();
+            self.share_timing();
         }
         let is_clean_shutdown = self.shutdown.stop.is_cancelled() && !self.may_have_lost_entries;
         if is_clean_shutdown { self.replica.log().close() } else { Ok(()) }
@@ -178,6 +182,7 @@ impl RaftLoop {
                 self.received.merge(memory);
                 self.receive(message)?;
             }
+            Event::Keepalive(term) => self.replica.on_keepalive(term, since_boot()),
             Event::SnapshotReceived(message, files) => {
                 // raft-rs handles one snapshot at a time. The sender of any other will retry.
                 if self.replica.log().staged.is_none() {
@@ -188,6 +193,7 @@ impl RaftLoop {
             Event::Connected(host, replica, frames) => {
                 self.peers.on_connected(host, replica, frames);
                 self.replica.on_peer_connected();
+                self.resend_vote();
             }
             Event::Reported(host, report) => self.on_report(&host, report),
             Event::Disconnected(host) => self.peers.on_disconnected(&host),
@@ -350,16 +356,6 @@ impl RaftLoop {
         Ok(())
     }
 
-    /// Prevents an election for as long as it may take to send, store or apply these entries.
-    fn keep_alive(&self, entries: &[Entry]) {
-        let duration = keepalive_time(entry_bytes(entries));
-        if !duration.is_zero() {
-            let messages = self.replica.keepalives().into_iter();
-            let keepalives = messages.filter_map(|message| self.peers.address(message));
-            self.keepalives.repeat(keepalives.collect(), duration);
-        }
-    }
-
     fn apply(&mut self, committed: &[Entry]) -> io::Result<()> {
         self.keep_alive(committed);
         let members = self.replica.members_after(committed);
@@ -372,7 +368,10 @@ impl RaftLoop {
 
     fn send(&mut self, messages: Vec<Message>) {
         let messages = self.replica.pace(messages, since_boot());
-        for message in messages.into_iter().filter(|message| self.vote_guard_allows(message)) {
+        for message in messages {
+            if !self.vote_guard_allows(&message) {
+                continue;
+            }
             match (self.peers.get(message.to), message.msg_type) {
                 (Some(connected), MessageType::MsgSnapshot) => {
                     let (links, engine, api) =
@@ -389,6 +388,9 @@ impl RaftLoop {
                 (Some(connected), _) => {
                     self.keep_alive(&message.entries);
                     connected.queue.send(message);
+                }
+                (None, MessageType::MsgRequestVoteResponse) if !message.reject => {
+                    self.failover.unsent_vote = Some(message);
                 }
                 (None, _) => {}
             }

@@ -215,10 +215,16 @@ async fn keepalives_are_repeated_on_their_own_connection() {
     tokio::spawn(
         links.listen(StreamListener::from_std(peer.listener.try_clone().unwrap()).unwrap()),
     );
-    for term in [1, 2] {
+    let keepalives = |term| {
         let message = Message { msg_type: MessageType::MsgHeartbeat, term, ..Message::default() };
-        let keepalive = Keepalive { host: "b".to_owned(), address: peer.address(), message };
-        sender.repeat(vec![keepalive], Duration::from_secs(600));
+        vec![Keepalive { host: "b".to_owned(), address: peer.address(), message }]
+    };
+    sender.postpone(keepalives(1), Some(Duration::ZERO));
+    for _ in 0..2 {
+        assert!(matches!(received.recv().await.unwrap(), Event::Keepalive(1)));
+    }
+    for term in [1, 2] {
+        sender.repeat(keepalives(term), Duration::from_secs(600));
         for _ in 0..2 {
             while !matches!(received.recv().await.unwrap(), Event::Raft(it, _) if it.term == term) {
             }

@@ -21,6 +21,7 @@ const GREETING: u8 = 1;
 const RAFT: u8 = 2;
 const CHUNK: u8 = 3;
 const OFFER: u8 = 4;
+const KEEPALIVE: u8 = 5;
 const WELCOME: u8 = 65;
 const REFUSED: u8 = 66;
 const ACK: u8 = 67;
@@ -56,6 +57,8 @@ pub(super) enum Frame {
     /// Identifies the intended receiver, and carries the cluster's token if there is one.
     Greeting(ReplicaAssignment, Option<Secret>),
     Raft(Message),
+    /// The leader of this term is running. An earlier release closes the connection in response.
+    Keepalive(u64),
     /// Announces a snapshot of about this many bytes. Its chunks follow, and then `MsgSnapshot`.
     Offer(u64),
     Chunk(CheckpointChunk),
@@ -83,6 +86,10 @@ impl Frame {
             Self::Raft(message) => {
                 bytes.put_u8(RAFT);
                 bytes.put_slice(&consensus::encode_message(message));
+            }
+            Self::Keepalive(term) => {
+                bytes.put_u8(KEEPALIVE);
+                bytes.put_u64(*term);
             }
             Self::Offer(n_bytes) => {
                 bytes.put_u8(OFFER);
@@ -138,6 +145,7 @@ impl Frame {
                 Self::Greeting(greeting, token.map_err(|_| MalformedFrame)?)
             }
             RAFT => Self::Raft(consensus::decode_message(frame).map_err(|_| MalformedFrame)?),
+            KEEPALIVE => Self::Keepalive(frame.try_get_u64().map_err(|_| MalformedFrame)?),
             OFFER => Self::Offer(frame.try_get_u64().map_err(|_| MalformedFrame)?),
             CHUNK => Self::Chunk(decode_chunk(frame).ok_or(MalformedFrame)?),
             REPORT => Self::Report(serde_json::from_slice(&frame).map_err(|_| MalformedFrame)?),
@@ -189,6 +197,7 @@ mod tests {
             Frame::Greeting(greeting.clone(), Some(token)),
             Frame::Greeting(greeting, None),
             Frame::Raft(message),
+            Frame::Keepalive(3),
             Frame::Offer(7),
             Frame::Chunk(CheckpointChunk { path: "1/v3".into(), bytes: "list".into() }),
             Frame::Report(Report {

@@ -27,9 +27,10 @@ pub(super) struct EarlyCampaign {
 impl<L: Log> Replica<L> {
     /// Makes a replica that has just started use and announce this lease as leader, and heed such
     /// announcements as follower. The caller must then send [keepalives](Self::keepalives_due_at).
+    /// With `None`, it keeps the timing of earlier releases.
     #[must_use]
-    pub fn with_fast_failover(self, lease: LeaseDuration) -> Self {
-        Self { announced_lease: Some(lease), ..self }
+    pub fn with_fast_failover(self, lease: Option<LeaseDuration>) -> Self {
+        Self { announced_lease: lease, ..self }
     }
 
     fn lease_duration(&self) -> LeaseDuration {
@@ -37,8 +38,15 @@ impl<L: Log> Replica<L> {
     }
 
     /// The time that this replica adds to its timeouts, because disks have recently been slow.
-    pub fn patience(&self) -> Duration {
+    pub fn patience(&mut self, now: Duration) -> Duration {
+        self.time_last_write(now);
         self.patience.get()
+    }
+
+    fn time_last_write(&mut self, now: Duration) {
+        if std::mem::take(&mut self.has_written) {
+            self.patience.on_delay(now.saturating_sub(self.last_tick));
+        }
     }
 
     /// On a leader, when the next lease renewal is overdue. From then on, its followers need
@@ -65,9 +73,7 @@ impl<L: Log> Replica<L> {
 
     /// Advances the replica's timers to `now`. Must be called at least once per [`TICK`].
     pub fn tick(&mut self, now: Duration) {
-        if std::mem::take(&mut self.has_written) {
-            self.patience.on_delay(now.saturating_sub(self.last_tick));
-        }
+        self.time_last_write(now);
         // A pause of this process must not count as silence from its peers. Dropping ticks is
         // always safe, because leases are measured by the clock.
         self.last_tick = self.last_tick.max(now.saturating_sub(MAX_CATCH_UP));
@@ -104,7 +110,7 @@ impl<L: Log> Replica<L> {
             StateRole::PreCandidate => PRE_VOTE_SPEEDUP,
             // The interval of the quorum check is fixed, so a patient leader drops ticks.
             StateRole::Leader => {
-                let slowdown = 1 + ticks_in(self.patience()) / ELECTION_TICKS;
+                let slowdown = 1 + ticks_in(self.patience.get()) / ELECTION_TICKS;
                 usize::from(self.n_ticks.is_multiple_of(slowdown.into()))
             }
             StateRole::Follower | StateRole::Candidate => 1,

@@ -41,7 +41,7 @@ impl Group {
         let mut group = Self::of_three();
         for id in ids {
             let replica = group.replicas.remove(id).unwrap();
-            group.replicas.insert(*id, replica.with_fast_failover(LeaseDuration::default()));
+            group.replicas.insert(*id, replica.with_fast_failover(Some(LeaseDuration::default())));
         }
         let now = group.now;
         group.leader().confirm_leadership(now);

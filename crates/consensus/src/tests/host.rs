@@ -104,10 +104,7 @@ impl Host {
             Err(StartError::Write(error)) => return Err(error),
             started => started.unwrap(),
         };
-        let replica = match self.lease {
-            Some(lease) => replica.with_fast_failover(lease),
-            None => replica,
-        };
+        let replica = replica.with_fast_failover(self.lease);
         let (pending, inbox, applied, writes, reads) = Default::default();
         let value = self.disk.value();
         let mut process = Process {
