@@ -35,6 +35,9 @@ use queue::{PendingRequest, Queue};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// The longest delay after a refused connection. Such an attempt costs little, and a restarted
+/// replica may become leader at the same address, which leaves the routing table unchanged.
+const MAX_DELAY_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 /// Timeout for replies from a shard's old address after the shard has moved.
 const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a reply that waits for memory tries again.
@@ -179,6 +182,9 @@ impl Upstream {
         self.has_moved.set(has_moved);
         if !self.connected.get() {
             self.on_disconnected(None);
+        } else if has_moved {
+            // A leader that was replaced for its silence has used up its timeout already.
+            self.check_timeouts(self.thread.now());
         }
         self.wake();
     }
@@ -233,6 +239,7 @@ impl Upstream {
             let limits = self.thread.reply_limits();
             let connecting = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
             let opened = timeout(*shard_timeout, connecting).await;
+            let mut max_delay = BACKOFF.max();
             match opened.unwrap_or_else(|_| Err(io::Error::other("timed out"))) {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(_) if self.retired.get() => break,
@@ -257,6 +264,9 @@ impl Upstream {
                     }
                 }
                 Err(error) => {
+                    if error.kind() == io::ErrorKind::ConnectionRefused {
+                        max_delay = MAX_DELAY_AFTER_REFUSAL;
+                    }
                     self.tls_failure.replace(is_tls_failure(&error).then(|| error.to_string()));
                     if logged.insert(&error) {
                         tracing::warn!(shard = %self.shard, %error, "cannot reach a shard");
@@ -264,7 +274,7 @@ impl Upstream {
                 }
             }
             if !self.retired.get() {
-                sleep(backoff.next_jittered(&OsRng)).await;
+                sleep(backoff.next_jittered(&OsRng).min(max_delay)).await;
             }
         }
         self.on_disconnected(None);
