@@ -164,9 +164,16 @@ impl ShardClient {
     }
 
     /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state's
-    /// generation equals `known`.
-    pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
-        let path = format!("admin/v1/host{}", long_poll_query(known));
+    /// generation equals `known`. `is_for_router` tells the host that routers can reach it.
+    pub async fn host(
+        &self,
+        address: &str,
+        known: Option<u64>,
+        is_for_router: bool,
+    ) -> Result<HostState, ClientError> {
+        // Only a poll that follows a response shows that traffic flows in both directions.
+        let marker = if is_for_router && known.is_some() { "&router=true" } else { "" };
+        let path = format!("admin/v1/host{}{marker}", long_poll_query(known));
         self.send(address, Method::GET, &path, Bytes::new()).await
     }
 

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::Token;
 use crate::client::{ClientError, ShardClient};
 use crate::hosts::{Host, Hosts, Refusal};
+use crate::router_contact::RouterContact;
 
 /// The timeout of a long poll. A host responds after a second even if nothing has changed.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,6 +30,7 @@ pub struct HostWatch {
     cluster: ClusterId,
     pollers: BTreeMap<String, (SocketAddr, AbortOnDropHandle<()>)>,
     known: watch::Sender<Hosts>,
+    routers: RouterContact,
 }
 
 impl HostWatch {
@@ -36,13 +38,32 @@ impl HostWatch {
     #[must_use]
     pub fn new(cluster: ClusterId, token: Option<&Token>) -> Self {
         let client = ShardClient::new(POLL_TIMEOUT).with_token(token);
-        Self { client, cluster, pollers: BTreeMap::new(), known: watch::Sender::default() }
+        Self {
+            client,
+            cluster,
+            pollers: BTreeMap::new(),
+            known: watch::Sender::default(),
+            routers: RouterContact::default(),
+        }
     }
 
     /// Makes the polls use TLS whenever the internal mode says so. Call it before [`Self::follow`].
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> Self {
         Self { client: self.client.with_tls(tls), ..self }
+    }
+
+    /// Tells the hosts that the polls come from a router, so that leadership can move to a host
+    /// that routers reach. Call it before [`Self::follow`].
+    #[must_use]
+    pub fn for_router(self) -> Self {
+        self.on_behalf_of(RouterContact::permanent())
+    }
+
+    /// Like [`Self::for_router`], but only while `routers` are polling this process.
+    #[must_use]
+    pub fn on_behalf_of(self, routers: RouterContact) -> Self {
+        Self { routers, ..self }
     }
 
     /// Subscribes to changes in the hosts' reported state.
@@ -72,11 +93,13 @@ impl HostWatch {
         let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
         let mut host =
             Host { address, is_reachable: false, refusal: None, replicas: BTreeMap::new() };
+        let routers = self.routers.clone();
         let mut generation = None;
         let mut backoff = BACKOFF;
         async move {
             loop {
-                let reported = client.host(&address.to_string(), generation).await;
+                let reported =
+                    client.host(&address.to_string(), generation, routers.is_recent()).await;
                 let refusal = match &reported {
                     Ok(_) => None,
                     Err(error) => diagnose(error, &host).await,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use shard_api::{Accepted, HostCommand, HostState, HostedReplica};
+use serde::Deserialize;
+use shard_api::{Accepted, HostCommand, HostState, HostedReplica, RouterContact};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -22,6 +23,7 @@ type ResultSender = oneshot::Sender<Result<(), ApiError>>;
 #[derive(Clone)]
 pub(super) struct HostApi {
     pub(super) state: watch::Sender<HostState>,
+    pub(super) routers: RouterContact,
     commands: mpsc::Sender<(HostCommand, ResultSender)>,
 }
 
@@ -38,7 +40,8 @@ impl HostApi {
         let state =
             HostState { generation, cluster: config.cluster, name, replicas: BTreeMap::new() };
         let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
-        let api = Self { state: watch::Sender::new(state), commands };
+        let api =
+            Self { state: watch::Sender::new(state), routers: RouterContact::default(), commands };
         (api.clone(), CommandQueue { api, receiver })
     }
 
@@ -92,7 +95,20 @@ pub(super) fn outdated() -> ApiError {
     ApiError::new(409, "outdated order", "see GET /admin/v1/host, and plan again")
 }
 
-async fn state(State(api): State<HostApi>, Query(known): Query<LongPollQuery>) -> Json<HostState> {
+#[derive(Deserialize)]
+struct PollerQuery {
+    #[serde(default, rename = "router")]
+    is_router: bool,
+}
+
+async fn state(
+    State(api): State<HostApi>,
+    Query(known): Query<LongPollQuery>,
+    Query(poller): Query<PollerQuery>,
+) -> Json<HostState> {
+    if poller.is_router {
+        api.routers.record();
+    }
     Json(known.wait_for_change(&api.state, |state| state.generation).await)
 }
 

@@ -26,6 +26,7 @@ pub(super) fn membership(shard: &str, own: &HostedReplica, hosts: &Hosts) -> Mem
         peers,
         exited_leaders,
         max_bytes_per_second,
+        ..Membership::default()
     }
 }
 

@@ -240,7 +240,11 @@ impl Process {
 
     fn membership(&self) -> Membership {
         let own = self.api.replica(&self.shard);
-        own.map(|own| membership(&self.shard, &own, &self.hosts.borrow())).unwrap_or_default()
+        let group = own.map(|own| membership(&self.shard, &own, &self.hosts.borrow()));
+        Membership {
+            is_polled_by_routers: self.api.routers.is_recent(),
+            ..group.unwrap_or_default()
+        }
     }
 
     /// Lets the followers of a process that has exited elect another leader at once.

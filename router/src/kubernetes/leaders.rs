@@ -22,7 +22,8 @@ impl Leaders {
     pub(super) fn follow(&mut self, cluster: ClusterId, hosts: &BTreeMap<String, SocketAddr>) {
         let (watch, _) = self.watch.get_or_insert_with(|| {
             let watch = HostWatch::new(cluster, self.access.token.as_ref())
-                .with_tls(self.access.tls.clone());
+                .with_tls(self.access.tls.clone())
+                .for_router();
             let reports = watch.subscribe();
             (watch, reports)
         });

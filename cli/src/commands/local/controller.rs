@@ -10,8 +10,8 @@ use handoff::Shard;
 use placement::{Desired, Groups, Infrastructure, ReplicaGroup, View};
 use rebalance::{Coordinator, ShardRole, Status};
 use shard_api::{
-    ClientError, HostCommand, HostOperation, HostWatch, Hosts, RingMembership, ShardAddresses,
-    ShardClient,
+    ClientError, HostCommand, HostOperation, HostWatch, Hosts, RingMembership, RouterContact,
+    ShardAddresses, ShardClient,
 };
 use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::rng::{OsRng, Rng as _};
@@ -37,6 +37,8 @@ const RANDOM_BITS: u32 = 20;
 pub(super) struct Controller {
     pub(super) fleet: Arc<Fleet>,
     pub(super) coordinator: Coordinator,
+    /// The router learns the leaders from the coordinator, so the hosts are polled on its behalf.
+    pub(super) routers: RouterContact,
     /// Where the coordinator reaches each shard.
     addresses: watch::Sender<BTreeMap<String, ShardAddresses>>,
     replace_after: Duration,
@@ -63,7 +65,15 @@ impl Controller {
         let client = ShardClient::new(MAX_COMMAND_TIME)
             .with_token(fleet.connectivity.secrets.token())
             .with_tls(fleet.connectivity.certificates.internal.clone());
-        Self { fleet, coordinator, addresses, replace_after, client, state: Mutex::default() }
+        Self {
+            fleet,
+            coordinator,
+            routers: RouterContact::default(),
+            addresses,
+            replace_after,
+            client,
+            state: Mutex::default(),
+        }
     }
 
     /// Runs until it is dropped. Observing and reconciling are separate loops, so a host that is
@@ -73,7 +83,8 @@ impl Controller {
             self.fleet.cluster().cluster_id,
             self.fleet.connectivity.secrets.token(),
         )
-        .with_tls(self.fleet.connectivity.certificates.internal.clone());
+        .with_tls(self.fleet.connectivity.certificates.internal.clone())
+        .on_behalf_of(self.routers.clone());
         let (mut reports, latest) = (hosts.subscribe(), hosts.subscribe());
         let mut cluster = self.fleet.watch();
         let observing = async {

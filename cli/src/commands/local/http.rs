@@ -196,6 +196,10 @@ async fn membership(
     query: Result<Query<MembershipQuery>, QueryRejection>,
 ) -> ApiResult<RingMembership> {
     let after = query.map_err(|error| ApiError::bad_request(error.body_text()))?.0.after;
+    // Shards also read the membership, but only routers wait for changes.
+    if after.is_some() {
+        api.routers.record();
+    }
     let mut memberships = api.coordinator.watch_membership();
     let changed = memberships.wait_for(|membership| {
         membership.as_ref().is_some_and(|membership| Some(membership.generation) != after)

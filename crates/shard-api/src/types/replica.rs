@@ -23,6 +23,9 @@ pub struct Membership {
     /// The exit notices that the hosts of the group have published.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exited_leaders: Vec<ExitedLeader>,
+    /// Whether routers are polling the replica's host.
+    #[serde(default)]
+    pub is_polled_by_routers: bool,
     /// The rate limit for snapshot transfers and handoffs, in bytes per second.
     pub max_bytes_per_second: Option<u64>,
 }
