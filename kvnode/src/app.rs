@@ -19,7 +19,7 @@ use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
 use crate::usage::UsageMeter;
-use crate::{encryption, maintenance};
+use crate::{encryption, maintenance, router_silence};
 
 /// The sockets of a shard, bound but not yet served.
 #[derive(Debug)]
@@ -196,6 +196,14 @@ pub(crate) async fn supervise(
         parts.requests.clone(),
         drain.token(),
     ));
+    if let Some(replica) = &opened.replica {
+        let lacks_routers = Arc::clone(&replica.lacks_routers);
+        shell::task::spawn(router_silence::watch(
+            parts.requests.clone(),
+            parts.owned.clone(),
+            lacks_routers,
+        ));
+    }
     let mut control = shell::task::spawn(control::run(opened, parts, drain.token()));
     let unexplained =
         |part: &'static str| Err::<(), _>(RunError::ended(part, &"no error was reported"));

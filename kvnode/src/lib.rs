@@ -23,6 +23,7 @@ mod metrics;
 mod metrics_port;
 mod ownership;
 mod replication;
+mod router_silence;
 mod run_error;
 mod server;
 #[cfg(feature = "simulation")]

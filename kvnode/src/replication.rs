@@ -15,6 +15,7 @@ mod send_queue;
 mod snapshot;
 mod status;
 mod storage;
+mod succession;
 mod survey;
 mod wire;
 

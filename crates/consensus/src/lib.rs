@@ -7,8 +7,10 @@
 //!
 //! `planted::is` enables a deliberate bug in test builds. Otherwise it is a constant `false`.
 
+mod cooldown;
 mod discard;
 mod followers;
+mod fsync_latency;
 mod guard;
 mod holdoff;
 mod id;
@@ -27,12 +29,15 @@ mod vote_guard;
 #[cfg(test)]
 mod tests;
 
+pub use cooldown::{Cooldown, GrayTransfer};
 pub use discard::{Witness, confirms_discard};
 pub use followers::Follower;
+pub use fsync_latency::FsyncLatency;
 pub use guard::LogFault;
 pub use id::{ReplicaId, replica_id};
 pub use leadership::{
-    Fitness, HealthIssue, TransferReason, may_discard_data, transfer_reason, transfer_target,
+    Fitness, HealthIssue, Symptoms, TransferPolicy, TransferReason, Vitals, may_discard_data,
+    transfer_target,
 };
 pub use log::{Log, Write};
 pub use message::{

@@ -4,6 +4,7 @@ mod crashes;
 mod disk;
 mod failover;
 mod faults;
+mod gray_failures;
 mod group;
 mod guard;
 mod host;

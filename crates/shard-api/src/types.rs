@@ -4,6 +4,7 @@
 //! incarnation of the volume that it is meant for.
 
 mod host;
+mod leader_change;
 mod replica;
 mod snapshot;
 mod tag_migration;
@@ -20,6 +21,7 @@ pub use host::{
     DesiredMembership, HostAddresses, HostCommand, HostOperation, HostState, HostedReplica,
     PortRequest, ReplicaPorts,
 };
+pub use leader_change::{LeaderChange, LeaderChangeCause};
 pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};

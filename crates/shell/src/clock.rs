@@ -108,6 +108,17 @@ pub fn thread_time() -> Duration {
     time.try_into().unwrap_or_default()
 }
 
+/// How long the calling thread has waited for a CPU in total, which includes throttling by a quota.
+/// It is zero in a simulation, and if the kernel does not report it. Each call reads a file.
+pub fn scheduling_delay() -> Duration {
+    if cfg!(feature = "simulation") {
+        return Duration::ZERO;
+    }
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let nanoseconds = statistics.split(' ').nth(1).and_then(|field| field.parse().ok());
+    Duration::from_nanos(nanoseconds.unwrap_or(0))
+}
+
 #[cfg(not(feature = "simulation"))]
 fn since_epoch() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use axum::extract::{Query, State};
@@ -13,6 +13,7 @@ use axum::{Json, Router};
 use net::{StdListener, TcpListener};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use shard_api::router_protocol::Replication;
 use shard_api::{Access, Membership, Peers, ReplicaState, SyncState};
@@ -40,6 +41,8 @@ pub(crate) struct ReplicaApi {
     pub(crate) rate_limit: RateLimit,
     /// The number of snapshots open for backups or exports, which a leadership transfer would end.
     pub(crate) open_snapshots: Gauge,
+    /// Set while the shard owns ranges, but hears from no router.
+    pub(crate) lacks_routers: Arc<AtomicBool>,
 }
 
 impl ReplicaApi {
@@ -52,6 +55,7 @@ impl ReplicaApi {
             metrics,
             rate_limit,
             open_snapshots,
+            lacks_routers: Arc::default(),
         }
     }
 
@@ -125,6 +129,16 @@ pub(crate) struct ReplicaMetrics {
     pub(crate) snapshots_in_progress: Gauge,
     pub(crate) snapshot_bytes: Counter,
     pub(crate) divergences: Counter,
+    pub(crate) fsyncs: FsyncHistogram,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FsyncHistogram(pub(crate) Histogram);
+
+impl Default for FsyncHistogram {
+    fn default() -> Self {
+        Self(Histogram::new(exponential_buckets(0.000_25, 2.0, 16)))
+    }
 }
 
 impl ReplicaMetrics {
@@ -144,6 +158,7 @@ impl ReplicaMetrics {
         );
         registry.register("fill_bytes", "Snapshot bytes sent", it.snapshot_bytes);
         registry.register("differences", "Replicas found to have diverged", it.divergences);
+        registry.register("fsync_seconds", "Duration of the fsyncs of the Raft log", it.fsyncs.0);
     }
 }
 

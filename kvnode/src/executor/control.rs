@@ -50,6 +50,9 @@ impl Executor {
                 }
             }
             ControlRequest::Sample(replicas) => self.sample(since_boot(), replicas),
+            ControlRequest::CountCommands { counted } => {
+                let _ = counted.send(self.metrics.total_commands());
+            }
             ControlRequest::Expire { keys, removed } => {
                 let now_ms = self.now_ms();
                 keys.iter().for_each(|key| self.expire(key, now_ms));

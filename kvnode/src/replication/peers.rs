@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus::{ConfState, Fitness, Follower, HealthIssue, Message, ReplicaId, VoteGuard};
+use consensus::{ConfState, Fitness, Follower, HealthIssue, Message, ReplicaId, Vitals, VoteGuard};
 use shard_api::Membership;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::AbortOnDropHandle;
@@ -103,6 +103,11 @@ impl Peers {
         Some(Keepalive { host: host.clone(), address: peer.address.clone(), message })
     }
 
+    /// The host of a replica, even if the connection to it has been lost.
+    pub(super) fn host_of(&self, id: ReplicaId) -> Option<&String> {
+        self.by_host.iter().find(|(_, peer)| peer.last_id == Some(id)).map(|(host, _)| host)
+    }
+
     /// The IDs of the desired voters. An unreachable host yields `None`, because its replica may
     /// have been replaced by one with a new ID.
     pub(super) fn desired_voter_ids(&self, own: ReplicaId) -> Vec<Option<ReplicaId>> {
@@ -124,17 +129,24 @@ impl Peers {
 
     /// The fitness of a host's replica to lead. Until the desired voters are known, all hosts count
     /// as desired and none is preferred.
-    pub(super) fn fitness(&self, host: &str, health_issue: Option<HealthIssue>) -> Fitness {
+    pub(super) fn fitness(
+        &self,
+        host: &str,
+        health_issue: Option<HealthIssue>,
+        vitals: Vitals,
+    ) -> Fitness {
         let desired = &self.membership.desired_voters;
         let rank = desired.iter().position(|it| it == host);
-        Fitness { health_issue, rank: if desired.is_empty() { Some(usize::MAX) } else { rank } }
+        let rank = if desired.is_empty() { Some(usize::MAX) } else { rank };
+        Fitness { health_issue, rank, vitals }
     }
 
     /// Pairs each connected follower that has sent a report with its fitness.
     pub(super) fn with_fitness(&self, followers: &[Follower]) -> Vec<(Follower, Fitness)> {
         let known = followers.iter().filter_map(|follower| {
             let connected = self.get(follower.id)?;
-            Some((*follower, self.fitness(&connected.host, connected.report?.health_issue)))
+            let Report { health_issue, leadership, .. } = connected.report?;
+            Some((*follower, self.fitness(&connected.host, health_issue, leadership.vitals)))
         });
         known.collect()
     }

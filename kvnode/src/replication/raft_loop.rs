@@ -13,9 +13,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use consensus::{
-    Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferReason,
+    Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferPolicy,
+    TransferReason,
 };
 use engine::{OnCommit, is_no_space};
+use shard_api::LeaderChangeCause;
 use shell::clock::since_boot;
 use shell::memory::Reservation;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -56,6 +58,7 @@ pub(super) struct ShutdownTokens {
 pub(super) struct RaftLoop {
     replica: Replica<ReplicaStorage>,
     role: Role,
+    transfers: TransferPolicy,
     uses_leases: bool,
     engine: Arc<ReplicatedEngine>,
     proposals: UnboundedReceiver<Proposal>,
@@ -104,6 +107,7 @@ impl RaftLoop {
         let mut raft_loop = Self {
             replica: replica.with_fast_failover(links.lease),
             role: Role::Following,
+            transfers: TransferPolicy::default(),
             uses_leases: config.uses_leases,
             engine,
             proposals,
@@ -125,6 +129,7 @@ impl RaftLoop {
             may_have_lost_entries,
             should_be_rebuilt: false,
         };
+        raft_loop.replica.log().fsyncs.histogram = Some(raft_loop.api.metrics.fsyncs.0.clone());
         raft_loop.apply(&committed)?;
         // Publish the state before serving it, so the replica is never mistaken for an empty one.
         raft_loop.maintain_storage()?;
@@ -236,7 +241,7 @@ impl RaftLoop {
             return Ok(());
         }
         if message.msg_type == MessageType::MsgTimeoutNow {
-            self.status.transfer_term = Some(message.term);
+            self.status.succession.record_end(message.term, LeaderChangeCause::Transferred);
         }
         // A follower catches up only in reply to its own messages, as far as its queue has room.
         let room = self.peers.get(message.from).map_or(0, |it| it.queue.room() as u64);
@@ -247,6 +252,7 @@ impl RaftLoop {
     }
 
     fn on_report(&mut self, host: &str, report: Report) {
+        self.on_leadership_report(report.leadership);
         if let Some(replica) = self.peers.on_report(host, report)
             && let Some((own, other)) = self.replica.log().digest.zip(report.digest)
             && self.replica.is_leader()
@@ -291,6 +297,7 @@ impl RaftLoop {
             self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping).or(health_issue);
         let (digest, last) = (disk.digest, disk.last_entry());
         let is_complete = self.replica.has_caught_up() && !self.may_have_lost_entries;
+        let leadership = self.leadership_report();
         self.links.report.send_replace(Report {
             health_issue,
             free_bytes,
@@ -299,6 +306,7 @@ impl RaftLoop {
             voters: self.replica.voters().try_into().ok().filter(|_| is_complete),
             stored_bytes: self.links.files.n_bytes(),
             lacks_space: self.links.snapshot_error.lock().as_ref().is_some_and(is_no_space),
+            leadership,
         });
         let voters = followers.iter().filter(|it| it.is_voter);
         let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus::{Follower, Replica, ReplicaId};
-use shard_api::{ReplicaState, SyncState};
+use shard_api::{LeaderChange, LeaderChangeCause, ReplicaState, SyncState};
 use shell::clock::{Clock as _, SystemClock};
 
 use super::peers::Peers;
 use super::storage::ReplicaStorage;
+use super::succession::Succession;
 use crate::admin::ReplicaApi;
 
 /// The reported state that Raft itself does not track.
@@ -18,11 +19,20 @@ pub(super) struct Status {
     pub(super) snapshots: BTreeMap<ReplicaId, u8>,
     /// Replicas that an audit has found to differ from this one.
     pub(super) diverged: BTreeSet<ReplicaId>,
-    /// The term in which this replica last received `MsgTimeoutNow`.
-    pub(super) transfer_term: Option<u64>,
-    /// The last known leader and its term.
-    leader: Option<(ReplicaId, u64)>,
+    pub(super) succession: Succession,
+    leader: Option<Leader>,
+    previous_leader: Option<Leader>,
     leaderless_since_ms: Option<u64>,
+}
+
+/// A leader that this process has known.
+struct Leader {
+    id: ReplicaId,
+    term: u64,
+    /// `None` if it is this replica, or has not been connected to.
+    host: Option<String>,
+    /// When this process learned of it, in Unix milliseconds.
+    since_ms: u64,
 }
 
 impl Status {
@@ -62,6 +72,8 @@ impl Status {
                 voters: replica.voters(),
                 error: error_message,
                 followers: states.collect(),
+                has_slow_disk: replica.log().fsyncs.latency.is_suspect(now),
+                leader_change: is_serving.then(|| self.leader_change()).flatten(),
             };
             let is_new = state != *known;
             *known = ReplicaState { generation: state.generation + u64::from(is_new), ..state };
@@ -78,6 +90,17 @@ impl Status {
         }
     }
 
+    /// The cause may become known only after the election, so it is not stored.
+    fn leader_change(&self) -> Option<LeaderChange> {
+        let leader = self.leader.as_ref()?;
+        let previous = self.previous_leader.as_ref();
+        Some(LeaderChange {
+            cause: self.succession.cause(previous.map(|it| it.term), leader.term)?,
+            from: previous.and_then(|it| it.host.clone()),
+            at_ms: leader.since_ms,
+        })
+    }
+
     fn record_leader(
         &mut self,
         api: &ReplicaApi,
@@ -85,30 +108,29 @@ impl Status {
         peers: &Peers,
     ) {
         let term = replica.term();
-        let Some(leader) = replica.leader() else {
+        let Some(id) = replica.leader() else {
             if self.leader.is_some() {
                 self.leaderless_since_ms.get_or_insert_with(|| SystemClock::new().unix_ms());
             }
             return;
         };
         self.leaderless_since_ms = None;
-        let previous = self.leader.replace((leader, term));
-        if previous == self.leader {
+        let host = peers.host_of(id);
+        if let Some(known) = self.leader.as_mut().filter(|it| it.id == id && it.term == term) {
+            known.host = known.host.take().or_else(|| host.cloned());
             return;
         }
-        api.metrics.leader_changes.inc_by(u64::from(previous.is_some()));
-        if leader != replica.id() {
-            tracing::info!(
-                term,
-                host = peers.get(leader).map(|it| &it.host),
-                "following a new leader"
-            );
-        } else if self.transfer_term == term.checked_sub(1) {
-            tracing::info!(term, "became leader through a leadership transfer");
-        } else if previous.is_some() {
-            tracing::warn!(term, "became leader after the previous leader timed out");
-        } else {
-            tracing::info!(term, "became leader after finding no leader at startup");
+        let since_ms = SystemClock::new().unix_ms();
+        self.previous_leader =
+            self.leader.replace(Leader { id, term, host: host.cloned(), since_ms });
+        api.metrics.leader_changes.inc_by(u64::from(self.previous_leader.is_some()));
+        match self.leader_change().map(|change| change.cause) {
+            _ if id != replica.id() => tracing::info!(term, host, "following a new leader"),
+            Some(cause @ (LeaderChangeCause::Crashed | LeaderChangeCause::Unresponsive)) => {
+                tracing::warn!(term, "became leader because {cause}");
+            }
+            Some(cause) => tracing::info!(term, "became leader because {cause}"),
+            None => tracing::info!(term, "became leader after finding no leader at startup"),
         }
     }
 }

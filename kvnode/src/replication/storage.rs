@@ -8,6 +8,7 @@ mod directory;
 mod disk;
 mod entries;
 mod files;
+mod fsync_meter;
 mod leader;
 mod metadata;
 mod power_loss;

@@ -8,11 +8,11 @@
 //! the path, a CRC-32 of the data (4) and the data.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use consensus::{HealthIssue, LastEntry, Message, ReplicaId};
+use consensus::{GrayTransfer, HealthIssue, LastEntry, Message, ReplicaId, Vitals};
 use engine::CheckpointChunk;
 use net::link::LENGTH_BYTES;
 use serde::{Deserialize, Serialize};
-use shard_api::Secret;
+use shard_api::{LeaderChangeCause, Secret};
 
 use super::storage::Digest;
 use crate::config::ReplicaAssignment;
@@ -50,6 +50,19 @@ pub(super) struct Report {
     /// Whether the replica needs a snapshot that does not fit next to its data.
     #[serde(default)]
     pub(super) lacks_space: bool,
+    #[serde(default)]
+    pub(super) leadership: LeadershipReport,
+}
+
+/// The part of a report that leadership transfers depend on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct LeadershipReport {
+    pub(super) vitals: Vitals,
+    /// The group's latest transfer for a gray failure, whichever replica made it.
+    pub(super) gray_transfer: Option<GrayTransfer>,
+    /// The term whose leadership the replica is giving up, and why.
+    pub(super) resignation: Option<(u64, LeaderChangeCause)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -208,6 +221,10 @@ mod tests {
                 voters: Some([1, 2, u64::MAX]),
                 stored_bytes: 4,
                 lacks_space: true,
+                leadership: LeadershipReport {
+                    resignation: Some((5, LeaderChangeCause::SlowDisk)),
+                    ..LeadershipReport::default()
+                },
             }),
             Frame::Welcome(u64::MAX),
             Frame::Refused("why".to_owned()),

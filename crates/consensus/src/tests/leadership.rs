@@ -1,11 +1,17 @@
 //! Tests of leadership transfers, elections, and the proposals of a deposed leader.
 
+use std::time::Duration;
+
 use super::group::Group;
 use crate::timing::MIN_STABLE_TIME;
 use crate::{
-    Fitness, Follower, HealthIssue, Proposals, Replica, TICK, TransferReason, may_discard_data,
-    transfer_reason, transfer_target,
+    Fitness, Follower, HealthIssue, Proposals, Replica, Symptoms, TICK, TransferPolicy,
+    TransferReason, Vitals, may_discard_data, transfer_target,
 };
+
+fn transfer_reason(own: Fitness, others: &[(Follower, Fitness)]) -> Option<TransferReason> {
+    TransferPolicy::default().reason(own, Symptoms::default(), others, Duration::ZERO)
+}
 
 /// Replicas 2 and 3 as seen by the leader, each with the given fitness.
 fn others(group: &mut Group, fitness: [Fitness; 2]) -> Vec<(Follower, Fitness)> {
@@ -13,12 +19,12 @@ fn others(group: &mut Group, fitness: [Fitness; 2]) -> Vec<(Follower, Fitness)> 
     group.leader().followers(now).into_iter().zip(fitness).collect()
 }
 
-const fn healthy(rank: usize) -> Fitness {
-    Fitness { health_issue: None, rank: Some(rank) }
+fn healthy(rank: usize) -> Fitness {
+    Fitness { health_issue: None, rank: Some(rank), vitals: Vitals::default() }
 }
 
-const fn with(health_issue: HealthIssue, rank: usize) -> Fitness {
-    Fitness { health_issue: Some(health_issue), rank: Some(rank) }
+fn with(health_issue: HealthIssue, rank: usize) -> Fitness {
+    Fitness { health_issue: Some(health_issue), rank: Some(rank), vitals: Vitals::default() }
 }
 
 #[test]
@@ -38,18 +44,21 @@ fn an_unhealthy_leader_transfers_leadership_to_a_healthier_replica() {
             [&two, &one, &none].map(|others| transfer_reason(with(health_issue, 0), others));
         assert_eq!(found, expected.map(|it| it.then_some(TransferReason::Unhealthy(health_issue))));
     }
-    assert_eq!([&two, &one, &none].map(|it| transfer_target(it)), [Some(2), Some(3), Some(3)]);
+    assert_eq!(
+        [&two, &one, &none].map(|it| transfer_target(TransferReason::NotDesired, it)),
+        [Some(2), Some(3), Some(3)]
+    );
     assert_eq!([&two, &one].map(|it| may_discard_data(it)), [true, false]);
     assert_eq!(transfer_reason(healthy(0), &two), None);
-    let not_desired = Fitness { health_issue: None, rank: None };
+    let not_desired = Fitness { rank: None, ..healthy(0) };
     assert_eq!(transfer_reason(not_desired, &two), Some(TransferReason::NotDesired));
 }
 
 #[test]
 fn only_an_unhealthy_leader_cannot_wait() {
-    use TransferReason::{NotDesired, Preferred, Unhealthy};
-    let reasons = [Unhealthy(HealthIssue::Stopping), NotDesired, Preferred];
-    assert_eq!(reasons.map(TransferReason::is_urgent), [true, false, false]);
+    use TransferReason::{NotDesired, Preferred, SlowDisk, Unhealthy, Unreachable};
+    let reasons = [Unhealthy(HealthIssue::Stopping), SlowDisk, Unreachable, NotDesired, Preferred];
+    assert_eq!(reasons.map(TransferReason::is_urgent), [true, true, true, false, false]);
 }
 
 #[test]
@@ -58,7 +67,7 @@ fn leadership_returns_to_the_preferred_replica_once_it_is_stable() {
     let after = |group: &mut Group, n_ticks| {
         group.tick(n_ticks);
         let others = others(group, [healthy(0), healthy(2)]);
-        (transfer_reason(healthy(1), &others), transfer_target(&others))
+        (transfer_reason(healthy(1), &others), transfer_target(TransferReason::Preferred, &others))
     };
     let stable_ticks = MIN_STABLE_TIME.div_duration_f64(TICK) as u32;
     let offline = group.replicas.remove(&2).unwrap();

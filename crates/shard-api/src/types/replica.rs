@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::leader_change::LeaderChange;
+
 /// The body of `POST /copy`: the current and desired members of a replica group. The replicas
 /// themselves elect the leader and decide when to promote or remove a voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,12 @@ pub struct ReplicaState {
     pub error: Option<String>,
     /// On a leader, the state of each reachable follower, by host name.
     pub followers: BTreeMap<String, SyncState>,
+    /// Whether its fsyncs have been slow in the last minute. Unlike an error, this is no reason to
+    /// replace the replica.
+    #[serde(default)]
+    pub has_slow_disk: bool,
+    /// On a leader, how it took over. `None` if it found no leader when it started.
+    pub leader_change: Option<LeaderChange>,
 }
 
 /// The replication state of one replica.

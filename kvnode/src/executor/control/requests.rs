@@ -60,6 +60,8 @@ pub(crate) enum ControlRequest {
     Stored { stored: Stored, large_keys: Vec<LargeKey> },
     /// Takes a sample for INFO and publishes the current statistics to routers.
     Sample(ReplicaSample),
+    /// Returns the number of commands received so far, including the routers' long polls.
+    CountCommands { counted: oneshot::Sender<u64> },
     /// Removes these records if they are still expired and this shard serves them.
     Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
     /// Deletes a batch of the pages that a garbage list stands for, if they are served.

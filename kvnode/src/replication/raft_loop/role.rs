@@ -1,13 +1,16 @@
 //! Shell. The transitions of a replica between following, leading and transferring leadership.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use consensus::{
-    HealthIssue, ReplicaId, TransferReason, may_discard_data, transfer_reason, transfer_target,
+    HealthIssue, ReplicaId, Symptoms, TransferReason, Vitals, may_discard_data, transfer_target,
 };
 use shell::clock::since_boot;
 
 use super::RaftLoop;
+use crate::replication::succession::cause_of;
+use crate::replication::wire::LeadershipReport;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,14 +31,25 @@ impl RaftLoop {
         let Role::Leading { term } = self.role else { return };
         let (now, own) = (since_boot(), self.replica.id());
         let others = self.peers.with_fitness(&self.replica.followers(now));
-        let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue());
+        let vitals = self.vitals(now);
+        let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue(), vitals);
+        let symptoms = Symptoms {
+            slow_fsync: self.replica.log().fsyncs.latency.sustained(now),
+            lacks_routers: self.api.lacks_routers.load(Relaxed),
+        };
         let is_backing_up = self.api.open_snapshots.get() > 0;
-        match transfer_reason(fitness, &others).filter(|it| it.is_urgent() || !is_backing_up) {
-            // Skip the drain, which cannot finish while the disk hangs.
-            Some(reason @ TransferReason::Unhealthy(HealthIssue::DiskHangs)) => {
+        let reason = self.transfers.reason(fitness, symptoms, &others, now);
+        match reason.filter(|it| it.is_urgent() || !is_backing_up) {
+            // Skip the drain, which needs both the disk and the routers.
+            Some(
+                reason @ (TransferReason::Unhealthy(HealthIssue::DiskHangs)
+                | TransferReason::Unreachable),
+            ) => {
+                self.announce_resignation(term, reason);
                 self.transfer_leadership(reason);
             }
             Some(reason) => {
+                self.announce_resignation(term, reason);
                 self.role = Role::Draining { term, reason, until: now + DRAIN_TIMEOUT };
                 self.shutdown.drain.cancel();
             }
@@ -52,15 +66,50 @@ impl RaftLoop {
         }
     }
 
+    fn vitals(&mut self, now: Duration) -> Vitals {
+        let latency = &self.replica.log().fsyncs.latency;
+        Vitals {
+            fsync_latency: latency.recent(now),
+            has_slow_disk: latency.is_suspect(now),
+            is_polled: Some(self.peers.membership.is_polled_by_routers),
+        }
+    }
+
+    pub(super) fn leadership_report(&mut self) -> LeadershipReport {
+        let now = since_boot();
+        let vitals = self.vitals(now);
+        let gray_transfer = self.transfers.cooldown.latest(now);
+        LeadershipReport { vitals, gray_transfer, ..self.links.report.borrow().leadership }
+    }
+
+    pub(super) fn on_leadership_report(&mut self, report: LeadershipReport) {
+        if let Some(transfer) = report.gray_transfer {
+            self.transfers.cooldown.learn(transfer, since_boot());
+        }
+        if let Some((term, cause)) = report.resignation {
+            self.status.succession.record_end(term, cause);
+        }
+    }
+
+    /// Reports the reason and the cooldown at once, because this process is about to forget them.
+    fn announce_resignation(&mut self, term: u64, reason: TransferReason) {
+        if reason.is_gray_failure() {
+            self.transfers.cooldown.start(term, since_boot());
+        }
+        let resignation = Some((term, cause_of(reason)));
+        let leadership = LeadershipReport { resignation, ..self.leadership_report() };
+        self.links.report.send_modify(|report| report.leadership = leadership);
+    }
+
     pub(super) fn transfer_leadership(&mut self, reason: TransferReason) {
         let now = since_boot();
         let others = self.peers.with_fitness(&self.replica.followers(now));
-        let Some(next) = transfer_target(&others) else {
+        let Some(next) = transfer_target(reason, &others) else {
             self.role = Role::Stopped;
             return;
         };
         let to = self.peers.get(next).map(|connected| &connected.host);
-        if matches!(reason, TransferReason::Unhealthy(issue) if issue != HealthIssue::Stopping) {
+        if reason.is_urgent() && reason != TransferReason::Unhealthy(HealthIssue::Stopping) {
             tracing::warn!(to, "transferring leadership: {reason}");
         } else {
             tracing::info!(to, "transferring leadership: {reason}");

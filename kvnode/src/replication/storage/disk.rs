@@ -28,6 +28,7 @@ use super::audit::{AUDIT_KEY, Auditor, Digest};
 use super::directory::{DirectoryKind, inspect};
 use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
+use super::fsync_meter::FsyncMeter;
 use super::leader::{Proposal, ReplicatedEngine};
 use super::metadata::{Content, ReplicaMetadata};
 use super::power_loss;
@@ -70,6 +71,7 @@ pub(crate) struct ReplicaStorage {
     /// already hold changes from entries after the audit, which would cause false mismatches.
     replay_end: u64,
     auditor: Auditor,
+    pub(crate) fsyncs: FsyncMeter,
     /// The encoded barrier entry, which changes no data and forces a log sync.
     barrier: Vec<u8>,
 }
@@ -167,6 +169,7 @@ impl ReplicaStorage {
             staged: None,
             digest: None,
             auditor: Auditor::starting_at(OsRng.next_u64()),
+            fsyncs: FsyncMeter::default(),
             barrier: barrier(),
         })
     }

@@ -41,13 +41,14 @@ impl Log for ReplicaStorage {
         let should_sync = self.config.durability == Durability::Always
             || entries.iter().any(|entry| *entry.data == self.barrier);
         for entry in entries {
+            self.fsyncs.n_unsynced_bytes += entry.data.len();
             self.append_entry(entry.clone(), should_sync)?;
         }
         if should_sync { self.sync() } else { Ok(()) }
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.engine.sync().map_err(to_io)
+        self.fsyncs.measure(|| self.engine.sync()).map_err(to_io)
     }
 
     /// The staged files replace the tables and the log at the next start. They record their own
