@@ -1,5 +1,6 @@
 //! Pure. Builds the Kubernetes events that the operator publishes on a KvCluster.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use crd::{
@@ -7,6 +8,7 @@ use crd::{
 };
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
+use shard_api::LeaderChangeCause;
 
 use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
@@ -205,10 +207,6 @@ pub(crate) fn between(
         );
         warning("VolumeReplacementScheduled", "Heal", &note)
     }));
-    events.extend(leader_changes(before, after).map(|(shard, from, to)| {
-        let note = format!("the leader of shard {shard} moved from pod {from} to pod {to}");
-        normal("LeaderChanged", format!("Lead/{shard}/{to}"), &note)
-    }));
     events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
 }
@@ -263,15 +261,26 @@ fn of_security(before: &KvClusterStatus, after: &KvClusterStatus) -> impl Iterat
     })
 }
 
-/// Returns each shard whose leader has changed, with the pods of the old and the new leader.
-pub(crate) fn leader_changes<'a>(
-    before: &'a KvClusterStatus,
-    after: &'a KvClusterStatus,
-) -> impl Iterator<Item = (&'a String, &'a String, &'a String)> {
-    after.servers.iter().filter_map(|shard| {
-        let from = before.servers.iter().find(|it| it.name == shard.name)?.leader.as_ref()?;
-        Some((&shard.name, from, shard.leader.as_ref().filter(|to| *to != from)?))
-    })
+/// Returns an event for each shard whose leader has changed. `causes` is indexed by shard.
+pub(crate) fn of_leader_changes(
+    before: &KvClusterStatus,
+    after: &KvClusterStatus,
+    causes: &BTreeMap<String, LeaderChangeCause>,
+) -> Vec<Event> {
+    let events = after.servers.iter().filter_map(|shard| {
+        let name = &shard.name;
+        let from = before.servers.iter().find(|it| it.name == *name)?.leader.as_ref()?;
+        let to = shard.leader.as_ref().filter(|to| *to != from)?;
+        let mut action = format!("Lead/{name}/{to}");
+        let mut note = format!("the leader of shard {name} moved from pod {from} to pod {to}");
+        if let Some(cause) = causes.get(name) {
+            // A series shows only its first note.
+            action += &format!("/{cause:?}");
+            note += &format!(" because {cause}");
+        }
+        Some(normal("LeaderChanged", action, &note))
+    });
+    events.collect()
 }
 
 fn of_rebalance(

@@ -9,6 +9,7 @@ mod observe;
 mod report;
 mod security;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use kube::Resource as _;
 use kube::runtime::controller::Action;
 use kube::runtime::events::Event;
 use rebalance::Rebalance;
+use shard_api::LeaderChangeCause;
 
 use self::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
@@ -44,6 +46,8 @@ struct Reconcile<'a> {
 /// What a reconcile has to report.
 struct Report {
     status: KvClusterStatus,
+    /// Why the leader of each shard last changed.
+    leader_change_causes: BTreeMap<String, LeaderChangeCause>,
     last_rebalance: Option<Rebalance>,
     /// When to reconcile again even if nothing changes.
     requeue: Option<Duration>,

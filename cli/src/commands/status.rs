@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
 use shard_api::CollectionSize;
+use shell::clock::{Clock as _, SystemClock};
 
 use crate::cluster_api::{self, StatusResponse};
 use crate::cluster_client::{ClusterClient, block_on};
@@ -100,8 +101,23 @@ pub(crate) fn report(response: &StatusResponse) -> String {
         }
         _ => problems::text(listed),
     });
-    let sections = [Some(text(&response.status)), host_table(&response.status), problems];
+    let changes = leader_changes(&response.status, SystemClock::new().unix_ms());
+    let sections = [Some(text(&response.status)), changes, host_table(&response.status), problems];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+/// Says when and why the leadership of each shard last moved, if any has.
+fn leader_changes(status: &Status, now_ms: u64) -> Option<String> {
+    let lines = status.shards.iter().filter_map(|shard| {
+        let group = shard.replication.as_ref()?;
+        let change = group.leader_change.as_ref()?;
+        let from = change.from.as_ref().map_or_else(String::new, |host| format!(" from {host}"));
+        let to = group.leader.as_ref()?;
+        let age = humanize::duration(Duration::from_millis(now_ms.saturating_sub(change.at_ms)));
+        let cause = change.cause;
+        Some(format!("{}: leadership moved{from} to {to} {age} ago, because {cause}\n", shard.name))
+    });
+    Some(lines.collect::<String>()).filter(|text| !text.is_empty())
 }
 
 /// Renders the usage of the hosts that lead a shard, if any reports it.
@@ -210,7 +226,7 @@ fn key_tables(status: &Status) -> String {
 mod tests {
     use handoff::{Incarnation, Shard};
     use rebalance::{LostVolume, PairProgress, Rebalance, ReplicationStatus, ShardRole};
-    use shard_api::{HotKey, KeyName, LargeKey, SyncState};
+    use shard_api::{HotKey, KeyName, LargeKey, LeaderChange, LeaderChangeCause, SyncState};
 
     use super::*;
 
@@ -288,6 +304,23 @@ restore it, or accept the loss with `ringkv accept-loss kv-2`
     }
 
     #[test]
+    fn the_output_says_why_leadership_moved() {
+        let cause = LeaderChangeCause::Crashed;
+        let replication = Some(ReplicationStatus {
+            leader: Some("b".into()),
+            leader_change: Some(LeaderChange { cause, from: Some("a".into()), at_ms: 1_000 }),
+            ..ReplicationStatus::default()
+        });
+        let shard = ShardStatus { name: "kv-0".into(), replication, ..ShardStatus::default() };
+        let status = Status { shards: vec![shard], ..Status::default() };
+        assert_eq!(
+            leader_changes(&status, 4_200).unwrap(),
+            "kv-0: leadership moved from a to b 3.2 s ago, because the previous leader crashed\n"
+        );
+        assert_eq!(leader_changes(&Status::default(), 0), None);
+    }
+
+    #[test]
     fn the_output_shows_lagging_replicas_and_hot_and_large_keys() {
         let replication = ReplicationStatus {
             desired: 3,
@@ -297,9 +330,7 @@ restore it, or accept the loss with `ringkv accept-loss kv-2`
                 .map(|(host, state)| (host.to_owned(), state))
                 .into(),
             lag_ms: [("b".into(), 999), ("c".into(), 3_200)].into(),
-            settled: false,
-            survivor: None,
-            errors: [].into(),
+            ..ReplicationStatus::default()
         };
         let (name, replication) = ("kv-0".to_owned(), Some(replication));
         let hot =

@@ -203,10 +203,13 @@ impl ReplicaGroup {
         let in_sync = hosts.values().filter(|it| **it == SyncState::InSync).count();
         let errors =
             self.reachable().filter_map(|(host, it)| Some((host.clone(), it.error.clone()?)));
+        let slow = self.reachable().filter(|(_, state)| state.has_slow_disk);
         ReplicationStatus {
             desired: replication_factor,
             in_sync,
             leader: self.leader().map(ToOwned::to_owned),
+            leader_change: self.leader_state().and_then(|(_, state)| state.leader_change.clone()),
+            slow_disks: slow.map(|(host, _)| host.clone()).collect(),
             settled: replication_factor > 1
                 && self.has_desired_voters()
                 && in_sync == replication_factor

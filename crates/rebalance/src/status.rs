@@ -6,7 +6,7 @@ use std::time::Duration;
 use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::{HotKey, LargeKey, Problem, SyncState, Usage};
+use shard_api::{HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -165,6 +165,12 @@ pub struct ReplicationStatus {
     pub in_sync: usize,
     /// The leader's host, if there is a leader.
     pub leader: Option<String>,
+    /// When and why that leader took over. `None` if it has led since the group started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_change: Option<LeaderChange>,
+    /// The hosts whose replicas have had slow fsyncs in the last minute.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_disks: Vec<String>,
     /// The state of each existing replica, by host.
     pub hosts: BTreeMap<String, SyncState>,
     /// How far each follower is behind the leader in milliseconds, by host. Filled in by the

@@ -78,6 +78,10 @@ pub enum Kind {
     RecentErrors,
     /// A replica is unreachable, lagging or faulty, but its shard is serving.
     ReplicaUnhealthy,
+    /// A replica's fsyncs are slow.
+    SlowDisk,
+    /// Leadership has recently left a slow disk, or a leader that routers could not reach.
+    LeaderMoved,
     /// A volume is running out of space.
     DiskAlmostFull,
     /// A process is close to its memory limit.
@@ -105,7 +109,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 25] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -119,6 +123,8 @@ impl Kind {
         Self::ClusterDeleted,
         Self::RecentErrors,
         Self::ReplicaUnhealthy,
+        Self::SlowDisk,
+        Self::LeaderMoved,
         Self::DiskAlmostFull,
         Self::MemoryAlmostFull,
         Self::DataIncomplete,
@@ -201,6 +207,8 @@ impl Problem {
             Kind::ShardUnreachable
             | Kind::DiskFull
             | Kind::CommandsFailing
+            | Kind::SlowDisk
+            | Kind::LeaderMoved
             | Kind::DiskAlmostFull
             | Kind::MemoryAlmostFull
             | Kind::DataIncomplete => self.remedy.as_str(),

@@ -90,3 +90,19 @@ fn a_lower_or_missing_replication_factor_is_a_warning() {
         assert_eq!(event.as_deref(), expected);
     }
 }
+
+#[test]
+fn a_leader_change_names_its_cause_if_that_is_known() {
+    let led_by = |pod: &str| {
+        let shard =
+            crd::ShardSummary { name: "a".into(), leader: Some(pod.into()), ..Default::default() };
+        KvClusterStatus { servers: vec![shard], ..KvClusterStatus::default() }
+    };
+    let note = |to, causes| of_leader_changes(&led_by("a"), &led_by(to), causes).pop()?.note;
+    let known = BTreeMap::from([("a".to_owned(), LeaderChangeCause::Crashed)]);
+    let unknown = BTreeMap::new();
+    let moved = "the leader of shard a moved from pod a to pod b";
+    assert_eq!(note("a", &known), None);
+    assert_eq!(note("b", &unknown).unwrap(), moved);
+    assert_eq!(note("b", &known).unwrap(), format!("{moved} because the previous leader crashed"));
+}

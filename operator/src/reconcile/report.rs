@@ -1,6 +1,7 @@
 //! Shell. The last phase of a reconcile: derives the status, writes it if it has changed, and
 //! publishes events.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use kube::Resource as _;
 use kube::api::{Patch, PatchParams};
 use rebalance::Rebalance;
 use serde_json::{Value, json};
+use shard_api::LeaderChangeCause;
 
 use super::act::Outcome;
 use super::context::{name_of, revision_of};
@@ -58,7 +60,16 @@ impl Reconcile<'_> {
             // No event tells when this warning expires.
             (!view.observed.revoked_tokens.is_empty()).then_some(BLOCKED_INTERVAL)
         };
-        Report { status, last_rebalance: view.ring.last_rebalance.clone(), requeue, error }
+        let causes = view.observed.replication.groups.iter().filter_map(|(shard, group)| {
+            Some((shard.clone(), group.status.leader_change.as_ref()?.cause))
+        });
+        Report {
+            status,
+            leader_change_causes: causes.collect(),
+            last_rebalance: view.ring.last_rebalance.clone(),
+            requeue,
+            error,
+        }
     }
 
     /// Writes the report, or the error that prevented one. Returns when to reconcile again.
@@ -71,9 +82,10 @@ impl Reconcile<'_> {
             Ok(_) => FIELDS.iter().map(String::as_str).collect(),
             Err(_) => FIELDS_ON_FAILURE.to_vec(),
         };
-        let Report { status, last_rebalance, requeue, error } =
-            result.unwrap_or_else(|error| Report {
+        let Report { status, leader_change_causes, last_rebalance, requeue, error } = result
+            .unwrap_or_else(|error| Report {
                 status: without_announcements(before.clone()),
+                leader_change_causes: BTreeMap::new(),
                 last_rebalance: None,
                 requeue: None,
                 error: Some(error),
@@ -90,7 +102,7 @@ impl Reconcile<'_> {
         let requeue = [requeue, due_in, check_in].into_iter().flatten().min();
         let is_stored = next == before || self.write_status(&next, &fields).await?;
         if is_stored {
-            self.publish_changes(&before, &next, last_rebalance).await;
+            self.publish_changes(&before, &next, &leader_change_causes, last_rebalance).await;
             let is_timeout = matches!(error, Some(ReconcileError::TimedOut(_)));
             if next.observed_generation == generation && !is_timeout {
                 let (name, revision) = (name_of(self.object), revision_of(self.object));
@@ -172,10 +184,12 @@ impl Reconcile<'_> {
         &mut self,
         before: &KvClusterStatus,
         next: &KvClusterStatus,
+        causes: &BTreeMap<String, LeaderChangeCause>,
         last_rebalance: Option<Rebalance>,
     ) {
-        let n_changes = events::leader_changes(before, next).count();
-        self.context.metrics.replication.count_leader_changes(&name_of(self.object), n_changes);
+        let changes = events::of_leader_changes(before, next, causes);
+        self.context.metrics.replication.count_leader_changes(&name_of(self.object), changes.len());
+        self.publish(changes).await;
         let end = last_rebalance.as_ref().map(|it| (it.epoch, it.duration_ms));
         let ended = last_rebalance.filter(|_| end != self.memory.last_rebalance_end);
         let ended = ended.as_ref().map(rebalance_status);

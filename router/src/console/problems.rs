@@ -12,6 +12,7 @@ pub(crate) use shard_api::health::{Kind, Problem};
 use crate::routing::table::Table;
 
 mod capacity;
+mod gray_failures;
 mod keys;
 mod security;
 mod service;
@@ -88,6 +89,7 @@ fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     problems.extend(capacity::problems(facts));
     problems.extend(facts.kubernetes.iter().flat_map(|cluster| cluster.problems.clone()));
     problems.extend(service::problems(facts, &problems));
+    problems.extend(gray_failures::problems(facts));
     problems.extend(security::problems(facts));
     problems.extend(facts.status.into_iter().flat_map(keys::problems));
     problems.sort_by_key(|problem| problem.severity);

@@ -21,8 +21,14 @@ const POLL_PAUSE: Duration = Duration::from_secs(5);
 const OUTAGE_POLL_PAUSE: Duration = Duration::from_secs(1);
 /// A shorter outage, such as an election, is not reported.
 const MIN_OUTAGE: Duration = Duration::from_secs(10);
-/// The warnings that the operator cannot see for itself.
-const WARNINGS: [Kind; 3] = [Kind::DiskAlmostFull, Kind::MemoryAlmostFull, Kind::DataIncomplete];
+/// The warnings that the operator does not derive for itself.
+const WARNINGS: [Kind; 5] = [
+    Kind::DiskAlmostFull,
+    Kind::MemoryAlmostFull,
+    Kind::DataIncomplete,
+    Kind::SlowDisk,
+    Kind::LeaderMoved,
+];
 
 /// What the routers report. One that does not respond, or is of an older release, adds nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

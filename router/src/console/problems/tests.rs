@@ -4,7 +4,10 @@ use rebalance::{
     SurvivingReplica,
 };
 use ring::RingDocument;
-use shard_api::{HotKey, KeyName, LargeKey, RingMembership, ShardAddresses, SyncState};
+use shard_api::{
+    HotKey, KeyName, LargeKey, LeaderChange, LeaderChangeCause, RingMembership, ShardAddresses,
+    SyncState,
+};
 
 use super::keys::{MIN_BUSY_COMMANDS_PER_SECOND, MIN_HARMFUL_KEY_BYTES, MIN_HOT_SHARE};
 use super::*;
@@ -297,4 +300,24 @@ fn long_lists_are_shortened_and_names_keep_their_case() {
     assert_eq!(list(&names[..MAX_NAMES]), "a, b, c and d");
     assert_eq!(list(&names), "a, b, c and 2 others");
     assert_eq!(["kv-0 is full", "no space."].map(sentence), ["kv-0 is full.", "No space."]);
+}
+
+#[test]
+fn slow_disks_and_recent_moves_for_gray_failures_are_listed() {
+    use LeaderChangeCause::{Crashed, SlowDisk, Unreachable};
+    let mut case = Case::new(true);
+    for (shard, cause) in [SlowDisk, Unreachable, Crashed].into_iter().enumerate() {
+        let change = LeaderChange { cause, from: Some("kv-2".into()), at_ms: case.now_ms };
+        case.group(shard).leader_change = Some(change);
+        case.group(shard).slow_disks = vec!["kv-2".into()];
+    }
+    let expected = [
+        "Disk writes are slow on host kv-2.",
+        "The leadership of shard kv-0 left host kv-2 because the previous leader's disk was slow.",
+        "The leadership of shard kv-1 left host kv-2 because no router could reach the previous \
+         leader.",
+    ];
+    assert_eq!(case.summaries(), expected);
+    case.now_ms += gray_failures::MAX_MOVE_AGE_MS;
+    assert_eq!(case.summaries(), expected[..1]);
 }
