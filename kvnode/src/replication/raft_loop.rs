@@ -11,6 +11,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferPolicy,
@@ -36,8 +37,8 @@ use crate::config::ReplicaConfig;
 use failover::Failover;
 use role::Role;
 
-/// Ticks between rounds of disk maintenance, each of which also sends a report to the peers.
-const REPORT_TICKS: u64 = 5;
+/// Time between rounds of disk maintenance, each of which also sends a report to the peers.
+const REPORT_INTERVAL: Duration = Duration::from_millis(240);
 /// Ticks between audits, in which all replicas checksum the same range to detect divergence.
 const AUDIT_TICKS: u64 = 100;
 /// A read that lasts this many ticks counts as hung. No ticks pass while the process is paused.
@@ -78,6 +79,7 @@ pub(super) struct RaftLoop {
     status: Status,
     shutdown: ShutdownTokens,
     n_ticks: u64,
+    reported_at: Duration,
     reads_hang: bool,
     is_format_raised: bool,
     /// Set after a power loss, until the replica has caught up with a leader.
@@ -124,6 +126,7 @@ impl RaftLoop {
             status: Status::default(),
             shutdown,
             n_ticks: 0,
+            reported_at: since_boot(),
             reads_hang: false,
             is_format_raised: false,
             may_have_lost_entries,
@@ -272,7 +275,8 @@ impl RaftLoop {
             self.replica.log().mark_intact()?;
             self.may_have_lost_entries = false;
         }
-        if self.n_ticks.is_multiple_of(REPORT_TICKS) {
+        if since_boot() >= self.reported_at + REPORT_INTERVAL {
+            self.reported_at = since_boot();
             self.maintain_storage()?;
         }
         if self.n_ticks.is_multiple_of(AUDIT_TICKS)
