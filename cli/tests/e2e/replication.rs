@@ -1,6 +1,7 @@
 //! Replicated shards: unreachable hosts, failing disks, and changes of the replication factor.
 //! `ringkv-torture` covers kills, pauses and partitions in bulk.
 
+mod gray_failures;
 mod healing;
 
 use std::fs;

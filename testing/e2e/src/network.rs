@@ -31,12 +31,12 @@ pub use rules::Party;
 pub(crate) use rules::{Effect, Rule, Rules};
 
 /// The address that the processes of a cluster advertise to each other.
-pub(crate) const REACHED_AT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub const REACHED_AT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// Interval between polls for new ports.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running proxy.
-pub(crate) struct Network {
+pub struct Network {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<anyhow::Result<()>>>,
 }
@@ -53,7 +53,7 @@ struct Shared {
 
 impl Network {
     /// Starts the proxy, given the cluster's data directory and its coordinator's port.
-    pub(crate) fn start(data: &Path, coordinator: u16) -> anyhow::Result<Self> {
+    pub fn start(data: &Path, coordinator: u16) -> anyhow::Result<Self> {
         let shared = Arc::new(Shared {
             cluster_file: data.join("cluster.json"),
             supervisor: AtomicU32::new(0),
@@ -70,13 +70,18 @@ impl Network {
     }
 
     /// Sets the process ID of the current supervisor.
-    pub(crate) fn set_supervisor(&self, id: u32) {
+    pub fn set_supervisor(&self, id: u32) {
         self.shared.supervisor.store(id, Ordering::Relaxed);
     }
 
     /// Replaces all rules.
     pub(crate) fn set_rules(&self, rules: Rules) {
         self.shared.rules.send_replace(rules);
+    }
+
+    /// Replaces all rules with one that holds the traffic from one process to another.
+    pub fn hold(&self, from: Party, to: Party) {
+        self.set_rules(Rules(vec![Rule { from: Some(from), to: Some(to), effect: Effect::Hold }]));
     }
 
     /// Returns the total number of connections and the number whose origin was not identified.
