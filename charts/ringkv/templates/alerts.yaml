@@ -13,7 +13,8 @@
 {{- $targets = printf `{namespace=~%q, kvcluster!=""}` (join "|" .) }}
 {{- end }}
 {{- $critical := replace "}" `, severity="critical"}` $targets }}
-{{- $warnings := replace "}" `, kind=~"MemoryAlmostFull|DataIncomplete|ReloadFailed"}` $targets }}
+{{- $warnings := replace "}" `, kind=~"MemoryAlmostFull|DataIncomplete|ReloadFailed|SlowDisk"}` $targets }}
+{{- $unreached := replace "}" `, kind=~"ShardDown|ShardUnreachable|DataLost"}` $targets }}
 {{- /* The value does not exist after `helm upgrade --reuse-values` from an earlier release. */}}
 {{- $runbook := .Values.prometheusRule.runbookUrl | default "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md" }}
 apiVersion: monitoring.coreos.com/v1
@@ -140,6 +141,20 @@ spec:
             summary: {{ $pod }} cannot route some keys
             description: >-
               The router does not know the owner of every range, so commands on those keys fail.
+        # A router that is cut off from a whole pod takes the replicas on it to be down.
+        - alert: RingkvRouterCutOff
+          expr: >-
+            max by (namespace, kvcluster, pod) (ringkv_router_problems{{ $unreached }}) == 1
+            and on (namespace, kvcluster)
+            max by (namespace, kvcluster, pod) (ringkv_router_problems{{ $unreached }}) == 0
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvroutercutoff
+            summary: {{ $pod }} cannot reach a shard that other routers reach
+            description: >-
+              Its clients' commands fail, and leadership will not move. Check its node's network.
         # A single failover causes a few, and does not last long enough to fire this.
         - alert: RingkvUnknownOutcomes
           expr: >-

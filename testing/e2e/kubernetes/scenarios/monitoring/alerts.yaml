@@ -189,6 +189,29 @@ tests:
               description: >-
                 It serves clients, but needs attention. "kubectl ringkv status" has the remedy.
 
+  - name: one router of a cluster is cut off, and all routers of another
+    interval: 1m
+    input_series:
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/demo", pod="a", kind="ShardUnreachable"}
+        values: 0 1x5
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/demo", pod="b", kind="ShardUnreachable"}
+        values: 0x6
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/quiet", pod="c", kind="ShardUnreachable"}
+        values: 1x6
+      - series: ringkv_router_problems{namespace="shop", kvcluster="shop/quiet", pod="d", kind="ShardUnreachable"}
+        values: 1x6
+    alert_rule_test:
+      - {alertname: RingkvRouterCutOff, eval_time: 2m, exp_alerts: []}
+      - alertname: RingkvRouterCutOff
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, kvcluster: shop/demo, pod: a}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvroutercutoff
+              summary: Pod shop/a cannot reach a shard that other routers reach
+              description: >-
+                Its clients' commands fail, and leadership will not move. Check its node's network.
+
   - name: one table stays incomplete, and another is so only briefly
     interval: 1m
     input_series:
