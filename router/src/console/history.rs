@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::Incarnation;
+use rebalance::Status;
 use ring::RangeMap;
 use serde::Serialize;
-use shard_api::ShardView;
+use shard_api::{LeaderChangeCause, ShardView};
 
 use crate::routing::table::Table;
 
@@ -58,6 +59,7 @@ enum Change {
         shard: String,
         previous: Placement,
         host: Option<String>,
+        cause: Option<LeaderChangeCause>,
     },
 }
 
@@ -69,13 +71,17 @@ impl Change {
                 ("scaling", format!("Scaling from {from} to {}", shards(to)))
             }
             Self::Scaled { to } => ("scaled", format!("Scaled to {}", shards(to))),
-            Self::NewProcess { shard, previous: Placement::Replicated(_), host: None } => {
+            Self::NewProcess { shard, previous: Placement::Replicated(_), host: None, .. } => {
                 ("failover", format!("Shard {shard} failed over"))
             }
-            Self::NewProcess { shard, previous: Placement::Replicated(old), host: Some(new) }
-                if old.as_ref() != Some(new) =>
-            {
-                ("failover", format!("Shard {shard} failed over to its replica on {new}"))
+            Self::NewProcess {
+                shard,
+                previous: Placement::Replicated(old),
+                host: Some(new),
+                cause,
+            } if old.as_ref() != Some(new) => {
+                let why = cause.map_or_else(String::new, |cause| format!(" because {cause}"));
+                ("failover", format!("Shard {shard} failed over to its replica on {new}{why}"))
             }
             Self::NewProcess { shard, .. } => ("restart", format!("Shard {shard} restarted")),
         }
@@ -182,7 +188,8 @@ impl History {
         let mut placement = Placement::Unreplicated;
         match known {
             Some(Process { has_exited: true, placement: previous, .. }) => {
-                self.push(now_ms, Change::NewProcess { shard: name.clone(), previous, host: None });
+                let shard = name.clone();
+                self.push(now_ms, Change::NewProcess { shard, previous, host: None, cause: None });
             }
             Some(known) => placement = known.placement,
             None => {}
@@ -202,6 +209,21 @@ impl History {
         let process =
             Process { incarnation, address, view: view.view, placement, has_exited: false };
         self.processes.insert(name.clone(), process);
+    }
+
+    /// Adds the cause to each shard's latest failover, once the status shows the same leader.
+    pub(crate) fn observe_status(&mut self, status: &Status) {
+        let groups =
+            status.shards.iter().filter_map(|it| Some((&it.name, it.replication.as_ref()?)));
+        let mut groups: BTreeMap<_, _> = groups.collect();
+        for (_, change) in self.changes.iter_mut().rev() {
+            if let Change::NewProcess { shard, host, cause, .. } = change
+                && let Some(group) = groups.remove(&*shard)
+                && group.leader == *host
+            {
+                *cause = group.leader_change.as_ref().map(|it| it.cause);
+            }
+        }
     }
 
     fn push(&mut self, at_ms: u64, change: Change) {

@@ -120,6 +120,7 @@ pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, H
         Administration::Kubernetes { inspector, .. } => inspector.status(recount).await?,
     };
     figures::add(&mut status, &api.statistics(), recount);
+    api.0.metrics.history.lock().observe_status(&status);
     Ok(status)
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use consensus::{Entry, Message, TICK, keepalive_time};
+use shard_api::LeaderChangeCause;
 use shell::clock::since_boot;
 
 use super::RaftLoop;
@@ -23,6 +24,10 @@ impl RaftLoop {
     pub(super) fn apply_exit_notices(&mut self) {
         for notice in &self.peers.membership.exited_leaders {
             self.replica.on_leader_exit(notice.replica_id, notice.term, since_boot());
+            // A hung leader may be killed long after it has been replaced.
+            if !self.replica.is_leader() {
+                self.status.succession.record_end(notice.term, LeaderChangeCause::Crashed);
+            }
         }
     }
 

@@ -1,4 +1,5 @@
-use shard_api::{RangeClaim, RingMembership};
+use rebalance::{ReplicationStatus, ShardStatus};
+use shard_api::{LeaderChange, RangeClaim, RingMembership};
 
 use super::*;
 use crate::routing::table::tests::{membership, view};
@@ -108,6 +109,26 @@ fn a_failover_names_the_new_host_once_it_is_known() {
         "failover: Shard kv-0 failed over to its replica on h0",
     ];
     assert_eq!(texts(&history), expected);
+}
+
+#[test]
+fn only_the_latest_failover_gets_the_cause_of_its_leader() {
+    let mut history = History::default();
+    for host in ["h0", "h1", "h0", "h1"] {
+        observe(&mut history, host, 1, Some(host));
+    }
+    for (leader, expected) in [("h0", [false; 3]), ("h1", [false, false, true])] {
+        let change = LeaderChange { cause: LeaderChangeCause::Crashed, from: None, at_ms: 1 };
+        let replication = Some(ReplicationStatus {
+            leader: Some(leader.into()),
+            leader_change: Some(change),
+            ..ReplicationStatus::default()
+        });
+        let shard = ShardStatus { name: "kv-0".into(), replication, ..ShardStatus::default() };
+        history.observe_status(&Status { shards: vec![shard], ..Status::default() });
+        let explained = texts(&history).into_iter().map(|it| it.ends_with("leader crashed"));
+        assert_eq!(explained.collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
