@@ -14,8 +14,8 @@ const MIN_PLAUSIBLE_BYTES: u64 = 64 << 10;
 /// Limits that are saved in cluster.json. `None` selects the default of the shard or router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct Limits {
-    /// Size of each shard's read cache [default: a quarter of the memory limit, or an eighth of the
-    /// machine's memory, divided among the shards; saved]
+    /// Size of each shard's read cache [default: up to a quarter of the memory limit, or an eighth
+    /// of the machine's memory, divided among the shards; saved]
     #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     cache_bytes: Option<u64>,
