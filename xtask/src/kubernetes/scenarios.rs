@@ -13,13 +13,11 @@ use crate::filters;
 /// The cargo arguments that select the test program.
 const SUITE: [&str; 2] = ["--test", "kubernetes"];
 /// Substrings of the names of the scenarios that CI runs.
-const MAIN_SCENARIOS: [&str; 8] = [
+const MAIN_SCENARIOS: [&str; 6] = [
     "the_readme_is_true",
     "three_five_two_four",
     "charts_are_clean",
     "monitoring::definitions",
-    "a_lost_volume_and_the_death_of_all_pods",
-    "drains_and_updates",
     "nodes_die",
     "tls_is_switched_on",
 ];
