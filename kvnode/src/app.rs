@@ -1,5 +1,8 @@
 //! Shell. The lifecycle of a shard: binds its listeners, starts its threads and shuts them down.
 
+#[cfg(feature = "simulation")]
+pub(crate) mod simulated;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

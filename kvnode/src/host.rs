@@ -30,6 +30,8 @@ use crate::{app, unreplicated};
 use api::{CommandQueue, HostApi};
 pub(crate) use metrics::merge as merge_metrics;
 pub(crate) use process::own_address;
+#[cfg(feature = "simulation")]
+pub use process::simulated::{Launch, launches};
 use volume::{Entry, Volume};
 pub use volume::{Entry as HostEntry, create_host_file};
 
@@ -57,6 +59,25 @@ pub fn run_on_pool(
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
     run_until(config, &|data| Ok(data.start_on(threads)), stop)
+}
+
+/// Runs a host in a simulation until `stop` completes and its replicas have exited. A new volume
+/// starts in replicated mode. The caller must serve the host's [`launches`].
+///
+/// # Errors
+/// Fails if the host cannot start.
+#[cfg(feature = "simulation")]
+pub async fn run_simulated(config: &Config, stop: impl Future) -> Result<(), RunError> {
+    let volume = Volume::new(config);
+    volume.restore(&[].into())?;
+    let stopping = CancellationToken::new();
+    let entries = volume.load()?.unwrap_or_default();
+    let mut running = Box::pin(supervisor::run(config, entries, &stopping));
+    tokio::select! {
+        outcome = &mut running => return outcome,
+        _ = stop => stopping.cancel(),
+    }
+    running.await
 }
 
 /// Starts the data thread of an unreplicated shard.

@@ -1,29 +1,27 @@
-//! Shell. Runs a whole shard on the simulation's single thread, with a simulated disk.
+//! Shell. The entry points for the simulation: an unreplicated shard, a host and a replica
+//! (docs/adr/0042-replicated-simulation.md).
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use engine::Engine;
+use engine::{Engine, exit_on_failure};
 use handoff::Decisions;
 use handoff::invariants::{Records, Stored};
-use ring::{RangeSet, RingRange};
-use shard_api::{RangeClaim, ShardView};
+use ring::RingRange;
+use shell::blocking;
 use shell::clock::Clock;
-use shell::simulation;
-use store::{Durability, Record, Store, StoreConfig, StoreError};
-use tokio::sync::{oneshot, watch};
-use tokio::task::spawn_local;
+use store::{Durability, OpenError, Record, Store, StoreConfig, StoreError};
 
-use crate::app::{self, Listeners, Parts};
+use crate::app::Listeners;
+pub use crate::app::simulated::Probe;
+use crate::app::simulated::serve;
 use crate::config::Config;
 use crate::control;
-use crate::executor::PublishedView;
+pub use crate::host::{Launch, launches, run_simulated as run_host};
 use crate::ownership::read_decisions;
+pub use crate::replication::Exit;
+pub use crate::replication::simulated::{RaftView, ReplicaProbe};
 use crate::run_error::RunError;
-
-/// Maximum interval between the store's commit and sync steps, in microseconds.
-const MAX_STEP_US: u64 = 3_000;
 
 /// The environment that the simulation provides to a shard.
 pub struct Environment {
@@ -33,22 +31,6 @@ pub struct Environment {
     pub wall: Arc<dyn Clock>,
     /// Called at startup with a probe for the shard.
     pub on_start: Box<dyn FnOnce(Probe)>,
-}
-
-/// Lets the simulation observe which ranges a running shard serves.
-#[derive(Debug)]
-pub struct Probe(watch::Receiver<PublishedView>);
-
-impl Probe {
-    /// Returns the ranges being served, or `None` if the view is unchanged since the last call.
-    pub fn serving(&mut self) -> Option<RangeSet> {
-        if !self.0.has_changed().unwrap_or(false) {
-            return None;
-        }
-        let view: ShardView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;
-        let serves = |claim: &RangeClaim| view.admitted && !claim.frozen;
-        Some(view.ranges.ranges_where(serves))
-    }
 }
 
 /// Reads the decisions stored in `engine`. Returns `None` if there are none yet.
@@ -85,22 +67,16 @@ pub async fn run(
 ) -> Result<(), RunError> {
     let Environment { engine, wall, on_start } = environment;
     let listeners = Listeners::open(config)?;
-    let open = |_: &_| Ok(Store::without_thread(engine, config.store));
-    let opened = control::open_parts(config, control::lock(config)?, wall, open)?;
-    let store = opened.store.clone();
-    spawn_local(async move {
-        loop {
-            let pause = Duration::from_micros(simulation::next_u64() % MAX_STEP_US);
-            tokio::time::sleep(pause).await;
-            store.step();
-        }
+    let owned = config.clone();
+    let opening = blocking::allow(async move {
+        control::open_parts(&owned, control::lock(&owned)?, wall, |dir| {
+            Store::with_engine(engine, owned.store, exit_on_failure(dir))
+                .map_err(|source| OpenError::from_io(dir, source))
+        })
     });
-    let Parts { data, control, drain } = app::assemble(config, listeners, &opened)?;
-    let mut view = data.executor.watch_view();
-    view.mark_changed();
-    on_start(Probe(view));
-    let (ended, mut end) = oneshot::channel();
-    spawn_local(async move { ended.send(data.serve().await) });
-    let outcome = app::supervise(opened, control, drain, &mut end, stop).await;
-    if end.is_terminated() { outcome } else { outcome.and(app::data_thread_result(end.await)) }
+    let prepare = |data| {
+        on_start(Probe::of(&data));
+        data
+    };
+    serve(config, listeners, opening.await?, prepare, stop).await
 }

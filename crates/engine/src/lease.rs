@@ -37,6 +37,11 @@ impl Lease {
         if by < *self.confirmed.borrow() { Ok(()) } else { Err(by) }
     }
 
+    /// When the lease expires, unless it has been revoked.
+    pub fn expiry(&self) -> Option<Duration> {
+        Some(Duration::from_nanos(self.until.load(Ordering::Acquire))).filter(|it| !it.is_zero())
+    }
+
     /// Extends the lease to `until`, or revokes it if that is `None`. `confirmed` is the send time
     /// of the latest request that a quorum has acknowledged.
     pub fn renew(&self, until: Option<Duration>, confirmed: Option<Duration>) {

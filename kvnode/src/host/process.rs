@@ -1,14 +1,16 @@
 //! Shell. Supervises a replica's process: restarts it, sends it its membership and polls its state.
 
+#[cfg(not(feature = "simulation"))]
+mod child;
 mod healing;
+#[cfg(feature = "simulation")]
+pub(super) mod simulated;
 
 use std::convert::Infallible;
-use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,8 +21,6 @@ use shard_api::{
 };
 use shell::backoff::Backoff;
 use shell::clock::since_boot;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Command;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -29,8 +29,11 @@ use super::api::HostApi;
 use super::membership::{exit_notice, membership};
 use super::platform;
 use super::rebuild::RebuildPolicy;
-use super::volume::replica_dir;
 use crate::config::Config;
+#[cfg(not(feature = "simulation"))]
+use child::Child;
+#[cfg(feature = "simulation")]
+use simulated::Child;
 
 /// How long a replica may take to respond. A long poll takes about a second.
 pub(super) const MAX_RESPONSE_TIME: Duration = Duration::from_secs(2);
@@ -120,39 +123,6 @@ impl Process {
         Ok(status)
     }
 
-    /// The command line of the host, followed by the options that differ.
-    fn command(&self, ports: ReplicaPorts) -> io::Result<Command> {
-        let (config, shard) = (&self.config, &self.shard);
-        let at = |port| SocketAddr::new(config.addresses.http.ip(), port).to_string().into();
-        let options: [(&str, OsString); 8] = [
-            ("--name", shard.into()),
-            ("--host", config.name.clone().into()),
-            ("--group", self.group.to_string().into()),
-            ("--data", replica_dir(config, shard).into()),
-            ("--resp", at(ports.resp)),
-            ("--http", at(ports.http)),
-            ("--peer", at(ports.peer)),
-            ("--copy", at(ports.raft)),
-        ];
-        let mut command = Command::from(shell::program::command()?);
-        command
-            .args(&config.arguments)
-            .args(options.into_iter().flat_map(|(name, value)| [name.into(), value]))
-            .arg("--exit-with-stdin")
-            .stdin(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
-        if let Some(logs) = &config.replica_logs {
-            let host = &config.name;
-            let name = if shard == host { shard.clone() } else { format!("{shard}@{host}") };
-            // The two names together may be too long for a file name.
-            let path = logs.join(format!("{name:.240}.log"));
-            // A separate process group keeps Ctrl-C from stopping the replica before the router.
-            command.stderr(File::options().create(true).append(true).open(path)?).process_group(0);
-        }
-        Ok(command)
-    }
-
     /// Returns only once the process has exited, so that a second one never starts on its store.
     /// Even a killed process does not exit while it is in uninterruptible disk sleep.
     async fn run(
@@ -161,32 +131,26 @@ impl Process {
         unresponsive: &Notify,
         end: &CancellationToken,
     ) -> io::Result<(ExitStatus, Option<u32>)> {
-        let mut child = self.command(ports)?.spawn()?;
+        let shard = &self.shard;
+        let mut child = Child::spawn(&self.config, shard, self.group, ports)?;
         let process_id = child.id();
-        let (mut stdin, shard) = (child.stdin.take(), &self.shard);
-        let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
+        let mut is_ending = false;
         loop {
             tokio::select! {
-                // Stop the replica by closing stdin: a signal could be lost while it re-executes.
-                () = end.cancelled(), if stdin.is_some() => {
-                    stdin = None;
+                () = end.cancelled(), if !is_ending => {
+                    is_ending = true;
+                    child.request_stop();
                     // A replica that is about to be rebuilt may be blocked on its disk.
                     if !self.stop.is_cancelled() {
-                        child.start_kill()?;
+                        child.kill()?;
                     }
                 }
                 () = unresponsive.notified() => {
                     let timeout = MAX_UNRESPONSIVE;
                     tracing::error!(shard, ?timeout, "replica is unresponsive; killing it");
-                    child.start_kill()?;
+                    child.kill()?;
                 }
-                line = async { log.as_mut()?.next_line().await.transpose() }, if log.is_some() => {
-                    match line.transpose()? {
-                        Some(line) => drop(writeln!(io::stderr(), "{line} copy_of={shard}")),
-                        None => log = None,
-                    }
-                }
-                status = child.wait(), if log.is_none() => return Ok((status?, process_id)),
+                status = child.wait() => return Ok((status?, process_id)),
             }
         }
     }

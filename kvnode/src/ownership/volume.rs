@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use handoff::ClusterId;
@@ -88,7 +87,7 @@ impl VolumeLock {
         loop {
             match FileLock::try_acquire(&path).map_err(failed)? {
                 Some(lock) => return Ok(Self { _lock: lock, path }),
-                None if started.elapsed() < wait => thread::sleep(LOCK_RETRY),
+                None if started.elapsed() < wait => shell::blocking::sleep(LOCK_RETRY),
                 None => return Err(VolumeError::Locked { dir: dir.to_owned() }),
             }
         }

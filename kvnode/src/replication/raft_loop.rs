@@ -86,6 +86,8 @@ pub(super) struct RaftLoop {
     may_have_lost_entries: bool,
     /// Set when a leader steps down because it is damaged, and two other voters are healthy.
     pub(super) should_be_rebuilt: bool,
+    #[cfg(feature = "simulation")]
+    pub(super) term_and_leadership: tokio::sync::watch::Sender<(u64, bool)>,
 }
 
 impl RaftLoop {
@@ -131,6 +133,8 @@ impl RaftLoop {
             is_format_raised: false,
             may_have_lost_entries,
             should_be_rebuilt: false,
+            #[cfg(feature = "simulation")]
+            term_and_leadership: Default::default(),
         };
         raft_loop.replica.log().fsyncs.histogram = Some(raft_loop.api.metrics.fsyncs.0.clone());
         raft_loop.apply(&committed)?;
@@ -176,6 +180,8 @@ impl RaftLoop {
                 self.handle_event(event)?;
             }
             self.replica.tick(since_boot());
+            #[cfg(feature = "simulation")]
+            self.term_and_leadership.send_replace((self.replica.term(), self.replica.is_leader()));
             self.write().await?;
             self.advance_role();
             self.share_timing();

@@ -2,23 +2,30 @@
 
 use std::net::TcpListener;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread::Scope;
+use std::time::Duration;
 
 use consensus::{Message, MessageType};
 use engine::{Change, ColumnFamily, DiskVolume, Engine as _, OnFailure};
 use handoff::ClusterId;
-use net::Tls;
 use net::link::Link;
+use net::{StreamListener, Tls};
 use parking_lot::Mutex;
 use shard_api::{Membership, ReplicaState};
+use store::Store;
 use testkit::until;
 use tls::Mode;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::keepalive::{Keepalive, KeepaliveSender};
-use super::storage::ReplicatedEngine;
+use super::links::{Event, Links};
+use super::raft_loop::{RaftLoop, ShutdownTokens};
+use super::storage::{ReplicaStorage, ReplicatedEngine};
 use super::wire::Frame;
 use super::*;
+use crate::admin::ReplicaApi;
 use crate::config::ReplicaAssignment;
 use crate::encryption::TLS_REQUIRED;
 use crate::tests::certificates::Certificates;

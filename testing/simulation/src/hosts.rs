@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod coordinator;
 pub(crate) mod directory;
+pub(crate) mod machine;
 pub(crate) mod queues;
 pub(crate) mod router;
 pub(crate) mod shard;
