@@ -1,34 +1,42 @@
 //! Shell. Checks the protocol's invariants against the simulated disks and the running shards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
+use engine::Engine;
 use handoff::Decisions;
 use handoff::invariants::{self, Records, Snapshot};
 use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
 use ring::{HashTags, RangeSet, Ring};
 
-use crate::pages;
+use crate::pages::{self, Census};
 use crate::shared::Shared;
 
-/// Checks OneOwner: no two running shards serve the same range at this instant. Also checks the
-/// pages in each range that a shard has started to serve.
+/// The stored state of each shard, by name.
+pub(crate) type Stores = BTreeMap<String, Arc<dyn Engine>>;
+
+/// Checks OneOwner for unreplicated shards, and the pages in each range that one of them has
+/// started to serve.
 pub(crate) fn one_owner(shared: &Shared) -> anyhow::Result<()> {
     let mut is_changed = false;
     for (name, probe) in shared.probes.borrow_mut().iter_mut() {
         if let Some(serving) = probe.serving() {
             let before = shared.serving.borrow_mut().insert(name.clone(), serving.clone());
-            count_garbage(shared, name, &serving.subtract(&before.unwrap_or_default()))?;
+            if let Some(disk) = shared.disks.borrow().get(name).cloned() {
+                census(shared, name, disk.engine, &serving.subtract(&before.unwrap_or_default()))?;
+            }
             is_changed = true;
         }
     }
-    if !is_changed {
-        return Ok(());
-    }
-    let serving = shared.serving.borrow();
+    if is_changed { no_overlap(&shared.serving.borrow()) } else { Ok(()) }
+}
+
+/// Checks OneOwner: no two shards serve the same range at this instant.
+pub(crate) fn no_overlap(serving: &BTreeMap<String, RangeSet>) -> anyhow::Result<()> {
     let mut seen: Vec<(&String, &RangeSet)> = Vec::new();
-    for (name, ranges) in serving.iter() {
+    for (name, ranges) in serving {
         for (other, others) in &seen {
             let both = ranges.intersection(others);
             ensure!(both.is_empty(), "OneOwner: {name} and {other} serve {both:?}");
@@ -39,20 +47,24 @@ pub(crate) fn one_owner(shared: &Shared) -> anyhow::Result<()> {
 }
 
 /// Checks that no collection lacks a page, and that no page is left behind.
-pub(crate) fn no_garbage(shared: &Shared) -> anyhow::Result<()> {
-    for name in shared.disks.borrow().keys() {
-        let n_pages = count_garbage(shared, name, &RangeSet::full())?;
+pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()> {
+    for (name, engine) in stores {
+        let n_pages = census(shared, name, Arc::clone(engine), &RangeSet::full())?.n_garbage;
         ensure!(n_pages == 0, "NoGarbage: {name} keeps {n_pages} pages of former collections");
     }
     Ok(())
 }
 
-/// Checks the collections in some ranges of a shard, and returns the number of other pages there.
-fn count_garbage(shared: &Shared, name: &str, ranges: &RangeSet) -> anyhow::Result<usize> {
-    let Some(disk) = shared.disks.borrow().get(name).cloned() else { return Ok(0) };
-    let census = pages::check(&disk, ranges).map_err(|error| anyhow!("{error:#} on {name}"))?;
+/// Checks the collections in some ranges of a shard.
+pub(crate) fn census(
+    shared: &Shared,
+    name: &str,
+    engine: Arc<dyn Engine>,
+    ranges: &RangeSet,
+) -> anyhow::Result<Census> {
+    let census = pages::check(engine, ranges).map_err(|error| anyhow!("{error:#} on {name}"))?;
     shared.n_pages.set(shared.n_pages.get() + census.n_reachable);
-    Ok(census.n_garbage)
+    Ok(census)
 }
 
 /// Checks LastOut for a shard that is about to be removed.
@@ -66,7 +78,11 @@ pub(crate) fn last_out(shared: &Shared, name: &str) -> anyhow::Result<()> {
 }
 
 /// Checks that the cluster has converged to the desired state, with no work pending.
-pub(crate) fn converged(shared: &Shared) -> anyhow::Result<()> {
+pub(crate) fn converged(
+    shared: &Shared,
+    stores: &Stores,
+    serving: &BTreeMap<String, RangeSet>,
+) -> anyhow::Result<()> {
     let desired = shared.desired.borrow().clone();
     let Some(document) = shared.document.borrow().1.clone() else { bail!("there is no ring") };
     let members: Vec<String> = document.members.iter().map(|one| one.name.clone()).collect();
@@ -84,17 +100,16 @@ pub(crate) fn converged(shared: &Shared) -> anyhow::Result<()> {
     );
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
     ensure!(document.supports_store_format_13(), "the ring has format {}", document.format);
-    let disks = shared.disks.borrow().clone();
-    let left: Vec<&String> = disks.keys().filter(|name| !desired.contains(name)).collect();
+    let left: Vec<&String> = stores.keys().filter(|name| !desired.contains(name)).collect();
     ensure!(left.is_empty(), "{left:?} have not been removed");
 
     let mut shards: Vec<(Decisions, Records)> = Vec::new();
-    for (name, disk) in &disks {
-        let decisions = decisions(Arc::clone(&disk.engine) as _)?;
+    for (name, engine) in stores {
+        let decisions = decisions(Arc::clone(engine))?;
         let decisions = decisions.ok_or_else(|| anyhow!("{name} has no stored decisions"))?;
-        let serving = shared.serving.borrow().get(name).cloned().unwrap_or_default();
+        let serving = serving.get(name).cloned().unwrap_or_default();
         ensure!(serving == decisions.owned().ranges(), "{name} does not serve what it owns");
-        shards.push((decisions, records(Arc::clone(&disk.engine) as _)?));
+        shards.push((decisions, records(Arc::clone(engine))?));
     }
     let snapshots: Vec<Snapshot<'_>> = shards
         .iter()

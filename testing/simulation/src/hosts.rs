@@ -2,13 +2,23 @@
 
 pub(crate) mod backup;
 pub(crate) mod client;
+pub(crate) mod controller;
 pub(crate) mod coordinator;
 pub(crate) mod directory;
+mod discovery;
 pub(crate) mod machine;
 pub(crate) mod queues;
 pub(crate) mod router;
 pub(crate) mod shard;
 mod subscriber;
+pub(crate) mod types;
+
+use std::rc::Rc;
+
+use shard_api::HostAddresses;
+
+use crate::plan::{Host, MACHINES, Workload};
+use crate::shared::Shared;
 
 /// The RESP port of shards and routers.
 pub(crate) const RESP_PORT: u16 = 6379;
@@ -19,4 +29,26 @@ pub(crate) const PEER_PORT: u16 = 6400;
 /// The wildcard address on which a simulated host listens.
 pub(crate) fn any(port: u16) -> std::net::SocketAddr {
     (std::net::Ipv4Addr::UNSPECIFIED, port).into()
+}
+
+/// Runs one client of the run's workload.
+pub(crate) async fn run_client(shared: Rc<Shared>, number: usize) -> turmoil::Result {
+    match shared.workload {
+        Workload::Strings => client::run(shared, number).await,
+        Workload::Queues => queues::run(shared, number).await,
+        Workload::Types => types::run(shared, number).await,
+    }
+}
+
+/// The addresses of the hosts of a replicated cluster.
+fn host_addresses(shared: &Shared) -> HostAddresses {
+    let names = (0..MACHINES).map(|number| Host::Shard(number).name());
+    names
+        .filter_map(|name| shared.address(&name).map(|ip| (name, (ip, HTTP_PORT).into())))
+        .collect()
+}
+
+/// A random number in `0..limit`.
+fn below(limit: usize) -> usize {
+    shell::simulation::next_u64() as usize % limit
 }

@@ -3,11 +3,15 @@
 
 mod checks;
 mod clock;
+mod collection;
+mod coverage;
+mod driver;
 mod history;
 mod hosts;
 mod ledger;
 mod pages;
 mod plan;
+mod replicated;
 mod shared;
 mod snapshot;
 mod trace;
@@ -15,11 +19,17 @@ mod watchdog;
 mod world;
 
 use std::process::ExitCode;
+use std::rc::Rc;
+use std::time::Duration;
 
 use clap::Parser;
 use rand::SeedableRng as _;
+use shell::simulation;
 
-use plan::Workload;
+use driver::Report;
+use plan::{Plan, Workload};
+use shared::Shared;
+use trace::Trace;
 
 /// Runs one seed and prints a one-line JSON report. Fails if it finds a violation.
 #[derive(Parser)]
@@ -31,13 +41,16 @@ struct Arguments {
     /// What the clients do.
     #[arg(long, value_enum, default_value_t)]
     workload: Workload,
+    /// Give each shard three replicas.
+    #[arg(long)]
+    replicated: bool,
     /// Print every event. Set RUST_LOG to also print the programs' logs.
     #[arg(long)]
     trace: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, workload, trace } = Arguments::parse();
+    let Arguments { seed, workload, replicated, trace } = Arguments::parse();
     // Make the libraries' clocks and randomness, such as hash table order, deterministic too.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
@@ -54,7 +67,10 @@ fn main() -> ExitCode {
         // With a trace, the thread may sleep because a pager is not reading it.
         watchdog::start(seed);
     }
-    let (report, outcome) = world::run(seed, workload, trace);
+    let plan = if replicated { Plan::replicated(seed) } else { Plan::of(seed) };
+    let mut report = Report { seed, ..Report::default() };
+    let outcome = run(plan.adapted_to(workload), workload, Trace::new(trace), &mut report);
+    report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));
     println!("{}", serde_json::to_string(&report).unwrap_or_default());
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -62,5 +78,19 @@ fn main() -> ExitCode {
             eprintln!("seed {seed}: {error:#}");
             ExitCode::FAILURE
         }
+    }
+}
+
+fn run(plan: Plan, workload: Workload, trace: Trace, report: &mut Report) -> anyhow::Result<()> {
+    let seed = report.seed;
+    simulation::seed(seed);
+    simulation::set_max_disk_delay(Duration::from_micros(plan.disk_max_us));
+    // Use tmpfs: the file system is not simulated, so its speed should not matter.
+    let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
+    let shared = Shared::new(plan, workload, trace, root.path());
+    if shared.plan.is_replicated {
+        driver::run(&mut replicated::World::new(Rc::clone(&shared), seed)?, &shared, report)
+    } else {
+        driver::run(&mut world::World::new(Rc::clone(&shared), seed)?, &shared, report)
     }
 }

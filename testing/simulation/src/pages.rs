@@ -8,10 +8,9 @@ use anyhow::{Context as _, ensure};
 use btree::{Corrupt, Direction, PageNo, PageSource};
 use bytes::Bytes;
 use commands::collection::Head;
+use engine::Engine;
 use ring::{PageRange, RangeSet};
-use store::{Durability, OWNER_PAGE, Record, RecordKey, Store, StoreConfig};
-
-use crate::shared::Disk;
+use store::{Durability, Kind, OWNER_PAGE, Record, RecordKey, Store, StoreConfig};
 
 /// The result of [`check`].
 pub(crate) struct Census {
@@ -19,6 +18,8 @@ pub(crate) struct Census {
     pub(crate) n_reachable: usize,
     /// Number of pages that no key refers to, or whose key has a TTL.
     pub(crate) n_garbage: usize,
+    /// The type of each collection that has pages.
+    pub(crate) paged: Vec<Kind>,
 }
 
 /// The pages that no tree has read yet, and the collection that is being read.
@@ -33,8 +34,7 @@ impl PageSource for Unread<'_> {
 }
 
 /// Checks NoMissingPage: every collection in `ranges` has all its pages, and shares none.
-pub(crate) fn check(disk: &Disk, ranges: &RangeSet) -> anyhow::Result<Census> {
-    let engine = Arc::clone(&disk.engine);
+pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Result<Census> {
     let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
     let (mut pages, mut heads) = (BTreeMap::new(), Vec::new());
     for entry in ranges.iter().flat_map(|range| store.scan(range, None)) {
@@ -45,16 +45,18 @@ pub(crate) fn check(disk: &Disk, ranges: &RangeSet) -> anyhow::Result<Census> {
         if key.as_page().is_some() {
             pages.insert(key, value);
         } else if kind.is_tree() && expiry_ms.is_none() {
-            heads.push((key, Head::decode(&value)?));
+            heads.push((key, kind, Head::decode(&value)?));
         }
     }
     let n_pages = pages.len();
-    for (key, head) in heads {
+    let mut paged = Vec::new();
+    for (key, kind, head) in heads {
         let Some(range) = head.pages(&key) else { continue };
         read_whole(&key, &head, &mut Unread(&mut pages, range))
             .with_context(|| format!("NoMissingPage: {}", key.key().escape_ascii()))?;
+        paged.push(kind);
     }
-    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len() })
+    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len(), paged })
 }
 
 fn read_whole(key: &RecordKey, head: &Head, pages: &mut Unread<'_>) -> anyhow::Result<()> {

@@ -4,6 +4,10 @@ use judge::random::Random;
 
 /// Maximum number of shards at any time.
 pub(crate) const MAX_SHARDS: usize = 6;
+/// Number of machines of a replicated cluster. One of them may be spare.
+pub(crate) const MACHINES: usize = 4;
+/// Number of replicas of each replicated shard.
+pub(crate) const REPLICAS: usize = 3;
 pub(crate) const ROUTERS: usize = 2;
 /// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
@@ -18,7 +22,7 @@ const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
 
-/// What the clients do. A seed has the same faults under either workload.
+/// What the clients do. A seed has the same faults under every workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Workload {
     /// Read and write strings.
@@ -26,15 +30,20 @@ pub(crate) enum Workload {
     Strings,
     /// Push to and pop from lists, and publish and receive messages.
     Queues,
+    /// Change values of every type, in ordinary and in colocated databases, and flush those.
+    Types,
 }
 
 /// The configuration and event schedule of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
+    pub(crate) is_replicated: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
     /// Number of clients, each with one connection.
     pub(crate) clients: usize,
+    /// Multiplies the time that clients wait between operations.
+    pub(crate) think_factor: u64,
     /// Number of keys that all clients read and write.
     pub(crate) shared_keys: u32,
     /// Number of keys loaded at the start.
@@ -120,11 +129,13 @@ pub(crate) enum Event {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut rng = Rng(Random::new(seed));
+        let mut rng = Rng::new(seed);
         let faults_end_ms = rng.between(FAULTS_MS.0, FAULTS_MS.1).into();
         let mut plan = Self {
+            is_replicated: false,
             shards: rng.between(1, 4) as usize,
             clients: rng.between(2, 4) as usize,
+            think_factor: 1,
             shared_keys: rng.between(4, 40),
             bulk_keys: rng.between(0, 400),
             chunk_bytes: rng.between(100, 6_000) as usize,
@@ -153,6 +164,33 @@ impl Plan {
         plan.tick_ms = TICKS_MS[rng.below(TICKS_MS.len())];
         plan.hash_tags_at_ms = rng.chance(25).then(|| plan.some_time(&mut rng));
         plan
+    }
+
+    /// The configuration of a replicated run, whose events have a schedule of their own.
+    pub(crate) fn replicated(seed: u64) -> Self {
+        let plan = Self::of(seed);
+        Self {
+            is_replicated: true,
+            shards: REPLICAS + plan.shards % 2,
+            // A replicated write costs several times as much CPU time.
+            think_factor: 4,
+            bulk_keys: plan.bulk_keys / 4,
+            disk_max_us: plan.disk_max_us / 8,
+            tick_ms: plan.tick_ms + 3,
+            hash_tags_at_ms: None,
+            events: Vec::new(),
+            ..plan
+        }
+    }
+
+    /// Leaves out the events that a workload cannot be checked under.
+    pub(crate) fn adapted_to(mut self, workload: Workload) -> Self {
+        // Collections need hash tags, and their migration often lasts until the end of the run.
+        self.hash_tags_at_ms.take_if(|_| workload != Workload::Strings);
+        if workload == Workload::Types {
+            self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
+        }
+        self
     }
 
     fn add_scales(&mut self, rng: &mut Rng) {
@@ -252,19 +290,27 @@ impl Plan {
 }
 
 /// The source of the plan's random choices.
-struct Rng(Random);
+pub(crate) struct Rng(Random);
 
 impl Rng {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Random::new(seed))
+    }
+
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        *self.0.one_of(choices)
+    }
+
     /// A random number in `low..=high`.
-    fn between(&mut self, low: u32, high: u32) -> u32 {
+    pub(crate) fn between(&mut self, low: u32, high: u32) -> u32 {
         low + self.0.below(high - low + 1)
     }
 
-    fn below(&mut self, limit: usize) -> usize {
+    pub(crate) fn below(&mut self, limit: usize) -> usize {
         self.0.below(u32::try_from(limit).unwrap_or(u32::MAX)) as usize
     }
 
-    fn chance(&mut self, percent: u32) -> bool {
+    pub(crate) fn chance(&mut self, percent: u32) -> bool {
         self.0.below(100) < percent
     }
 }

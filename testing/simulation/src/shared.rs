@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use engine::MemoryEngine;
@@ -13,9 +14,10 @@ use handoff::ClusterId;
 use kvnode::simulated::Probe;
 use rebalance::Coordinator;
 use ring::{RangeSet, RingDocument};
-use shard_api::ShardAddresses;
+use shard_api::{Hosts, ShardAddresses};
 use tokio::sync::watch;
 
+use crate::coverage::Coverage;
 use crate::history::History;
 use crate::ledger::Ledger;
 use crate::plan::{Host, Plan, QUEUES, Workload};
@@ -57,6 +59,7 @@ pub(crate) struct Shared {
     pub(crate) plan: Plan,
     pub(crate) workload: Workload,
     pub(crate) trace: Trace,
+    pub(crate) coverage: Coverage,
     pub(crate) history: RefCell<History>,
     pub(crate) ledgers: RefCell<[Ledger; QUEUES]>,
     /// The IDs of the messages whose publication was acknowledged.
@@ -74,6 +77,10 @@ pub(crate) struct Shared {
     /// The leading coordinator, once it has started. `leader` is its index.
     pub(crate) coordinator: RefCell<Option<Coordinator>>,
     pub(crate) leader: Cell<usize>,
+    /// Whether the controller sees every replica in its place and in sync.
+    pub(crate) is_settled: Cell<bool>,
+    /// The hosts' reports, if the controller has seen them change since they were last checked.
+    pub(crate) reports: RefCell<Hosts>,
     pub(crate) phase: Cell<Phase>,
     /// Number of clients that have finished their workload and have no request in flight.
     pub(crate) n_idle: Cell<usize>,
@@ -95,6 +102,7 @@ impl Shared {
             plan,
             workload,
             trace,
+            coverage: Coverage::default(),
             history: RefCell::default(),
             ledgers: RefCell::default(),
             published: RefCell::default(),
@@ -107,6 +115,8 @@ impl Shared {
             serving: RefCell::default(),
             coordinator: RefCell::default(),
             leader: Cell::new(0),
+            is_settled: Cell::new(false),
+            reports: RefCell::default(),
             phase: Cell::new(Phase::Workload),
             n_idle: Cell::new(0),
             n_finished: Cell::new(0),
@@ -116,6 +126,18 @@ impl Shared {
             root: root.to_owned(),
             n_directories: Cell::new(0),
         })
+    }
+
+    pub(crate) fn network(&self, seed: u64) -> turmoil::Builder {
+        let mut builder = turmoil::Builder::new();
+        builder
+            .rng_seed(seed)
+            .tick_duration(Duration::from_millis(self.plan.tick_ms))
+            .min_message_latency(Duration::ZERO)
+            .max_message_latency(Duration::from_millis(self.plan.latency_max_ms))
+            .simulation_duration(Duration::from_secs(3_600))
+            .tcp_capacity(1_024);
+        builder
     }
 
     /// Adds a line to the trace. Must be called from within a simulated host.
@@ -147,7 +169,7 @@ impl Shared {
         Ok(Some(Disk { dir: self.new_dir(name)?, engine: Arc::new(engine) }))
     }
 
-    fn new_dir(&self, name: &str) -> anyhow::Result<PathBuf> {
+    pub(crate) fn new_dir(&self, name: &str) -> anyhow::Result<PathBuf> {
         self.n_directories.set(self.n_directories.get() + 1);
         let dir = self.root.join(format!("{name}.{}", self.n_directories.get()));
         std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;

@@ -1,111 +1,69 @@
-//! Shell. Drives one run: creates the hosts, injects the planned events, and checks the invariants.
+//! Shell. An unreplicated cluster: creates its hosts, and injects the planned events.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
-use serde::Serialize;
+use anyhow::{anyhow, bail};
 use shard_api::ShardAddresses;
 use shell::simulation;
 use turmoil::Sim;
 
-use crate::checks;
+use crate::checks::{self, Stores};
+use crate::driver::{Cluster, Report};
 use crate::hosts::{self, HTTP_PORT, PEER_PORT, RESP_PORT};
-use crate::plan::{
-    COORDINATORS, Event, Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, Plan, ROUTERS, Workload,
-};
-use crate::shared::{Phase, Request, Shared};
-use crate::trace::Trace;
+use crate::plan::{COORDINATORS, Event, Host, MAX_SHARDS, ROUTERS};
+use crate::shared::{Request, Shared};
 
-/// Time allowed for the cluster to converge after the last fault.
-const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
-/// Interval between convergence checks.
-const POLL_INTERVAL_MS: u64 = 50;
-/// Time allowed for the garbage collector after the final reads, and the interval between checks.
-const GARBAGE_TIMEOUT_MS: u64 = 120_000;
-const GARBAGE_POLL_INTERVAL_MS: u64 = 500;
-/// Time allowed for the final reads.
-const FINAL_READS_TIMEOUT_MS: u64 = 300_000;
-
-/// The summary of one run, printed as JSON.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Report {
-    pub(crate) seed: u64,
-    pub(crate) operations: u64,
-    pub(crate) errors: u64,
-    pub(crate) scales: u64,
-    pub(crate) faults: u64,
-    /// Number of snapshots that were read in full and checked.
-    pub(crate) snapshots: u64,
-    /// Number of pages that were read as part of a collection.
-    pub(crate) pages: usize,
-    /// Simulated duration of the run, including the final reads.
-    pub(crate) simulated_ms: u64,
-    /// Time from the end of the faults until the cluster converged.
-    pub(crate) rest_ms: u64,
-    pub(crate) ring_epoch: u64,
-    /// The hash of the trace, which must be the same in every run of a seed.
-    pub(crate) trace: String,
-    pub(crate) violation: Option<String>,
-}
-
-/// Runs one seed. Returns its report, and an error if it found a violation.
-pub(crate) fn run(seed: u64, workload: Workload, is_shown: bool) -> (Report, anyhow::Result<()>) {
-    let mut report = Report { seed, ..Report::default() };
-    let outcome = attempt(seed, workload, is_shown, &mut report);
-    report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));
-    (report, outcome)
-}
-
-fn attempt(
-    seed: u64,
-    workload: Workload,
-    is_shown: bool,
-    report: &mut Report,
-) -> anyhow::Result<()> {
-    let mut plan = Plan::of(seed);
-    // Collections need hash tags, and their migration often lasts until the end of the run.
-    plan.hash_tags_at_ms.take_if(|_| workload == Workload::Queues);
-    simulation::seed(seed);
-    simulation::set_max_disk_delay(Duration::from_micros(plan.disk_max_us));
-    // Use tmpfs: the file system is not simulated, so its speed should not matter.
-    let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
-    let shared = Shared::new(plan, workload, Trace::new(is_shown), root.path());
-    let mut world = World::new(Rc::clone(&shared), seed)?;
-    let outcome = world.run_plan(report);
-    let history = shared.history.borrow();
-    report.operations = history.n_operations;
-    report.errors = history.n_errors;
-    report.snapshots = shared.n_snapshots.get();
-    report.pages = shared.n_pages.get();
-    report.simulated_ms = world.now_ms();
-    report.trace = format!("{:016x}", shared.trace.hash());
-    let document = shared.document.borrow().1.clone();
-    report.ring_epoch = document.map_or(0, |document| document.epoch);
-    let violations = history.violations();
-    if let Some(first) = violations.first() {
-        bail!("{first}{}", if violations.len() > 1 { " (and more)" } else { "" });
-    }
-    outcome
-}
-
-struct World<'a> {
+/// An unreplicated cluster.
+pub(crate) struct World<'a> {
     shared: Rc<Shared>,
     sim: Sim<'a>,
     /// Hosts that have been killed and not yet restarted.
     down: Vec<Host>,
 }
 
+impl Cluster for World<'_> {
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn step(&mut self) -> anyhow::Result<()> {
+        self.sim.step().map_err(|error| anyhow!("a host has failed: {error}"))?;
+        let requests = std::mem::take(&mut *self.shared.requests.borrow_mut());
+        for request in requests {
+            self.serve(request)?;
+        }
+        checks::one_owner(&self.shared)
+    }
+
+    fn run_faults(&mut self, report: &mut Report) -> anyhow::Result<()> {
+        let events = self.shared.plan.events.clone();
+        let faults_end_ms = self.shared.plan.faults_end_ms;
+        for (at_ms, event) in events.into_iter().filter(|(at, _)| *at <= faults_end_ms) {
+            self.run_until(at_ms)?;
+            report.scales += u64::from(matches!(event, Event::Scale(_)));
+            report.faults += u64::from(!matches!(event, Event::Scale(_)));
+            self.inject(event)?;
+        }
+        self.heal_all();
+        Ok(())
+    }
+
+    fn converged(&mut self) -> anyhow::Result<()> {
+        self.accept_losses();
+        checks::converged(&self.shared, &self.stores(), &self.shared.serving.borrow())
+    }
+
+    fn stores(&self) -> Stores {
+        let disks = self.shared.disks.borrow();
+        disks.iter().map(|(name, disk)| (name.clone(), Arc::clone(&disk.engine) as _)).collect()
+    }
+}
+
 impl World<'_> {
-    fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
-        let sim = turmoil::Builder::new()
-            .rng_seed(seed)
-            .tick_duration(Duration::from_millis(shared.plan.tick_ms))
-            .min_message_latency(Duration::ZERO)
-            .max_message_latency(Duration::from_millis(shared.plan.latency_max_ms))
-            .simulation_duration(Duration::from_secs(3_600))
-            .tcp_capacity(1_024)
-            .build();
+    pub(crate) fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
+        let sim = shared.network(seed).build();
         let mut world = Self { shared, sim, down: Vec::new() };
         world.add_hosts()?;
         Ok(world)
@@ -132,10 +90,7 @@ impl World<'_> {
                     Host::Router(_) => Box::pin(hosts::router::run(shared, name)),
                     Host::Coordinator(number) => Box::pin(hosts::coordinator::run(shared, number)),
                     Host::Directory => Box::pin(hosts::directory::run(shared)),
-                    Host::Client(number) if shared.workload == Workload::Queues => {
-                        Box::pin(hosts::queues::run(shared, number))
-                    }
-                    Host::Client(number) => Box::pin(hosts::client::run(shared, number)),
+                    Host::Client(number) => Box::pin(hosts::run_client(shared, number)),
                     Host::Backup => Box::pin(hosts::backup::run(shared)),
                 }
             };
@@ -144,78 +99,8 @@ impl World<'_> {
         Ok(())
     }
 
-    fn run_plan(&mut self, report: &mut Report) -> anyhow::Result<()> {
-        let events = self.shared.plan.events.clone();
-        let faults_end_ms = self.shared.plan.faults_end_ms;
-        for (at_ms, event) in events.into_iter().filter(|(at, _)| *at <= faults_end_ms) {
-            self.run_until(at_ms)?;
-            report.scales += u64::from(matches!(event, Event::Scale(_)));
-            report.faults += u64::from(!matches!(event, Event::Scale(_)));
-            self.inject(event)?;
-        }
-        self.heal_all();
-        let healed_ms = self.now_ms();
-        let mut next_poll_ms = healed_ms;
-        let mut convergence = Err(anyhow!("convergence was never checked"));
-        while self.now_ms() < healed_ms + CONVERGENCE_TIMEOUT_MS {
-            self.step()?;
-            if self.now_ms() >= next_poll_ms {
-                next_poll_ms += POLL_INTERVAL_MS;
-                self.accept_losses();
-                convergence = checks::converged(&self.shared);
-                if convergence.is_ok() {
-                    break;
-                }
-            }
-        }
-        convergence.context("EventuallyDone")?;
-        report.rest_ms = self.now_ms() - healed_ms;
-        self.advance_clocks();
-        self.shared.phase.set(Phase::ReadAll);
-        let until_ms = self.now_ms() + FINAL_READS_TIMEOUT_MS;
-        while self.shared.n_finished.get() < self.shared.plan.clients {
-            self.step()?;
-            if self.now_ms() > until_ms {
-                bail!("the clients did not finish the final reads");
-            }
-        }
-        checks::converged(&self.shared).context("EventuallyDone, after the last reads")?;
-        self.wait_for_garbage_collection()
-    }
-
-    fn wait_for_garbage_collection(&mut self) -> anyhow::Result<()> {
-        let until_ms = self.now_ms() + GARBAGE_TIMEOUT_MS;
-        loop {
-            let outcome = checks::no_garbage(&self.shared);
-            if outcome.is_ok() || self.now_ms() > until_ms {
-                return outcome;
-            }
-            self.run_until(self.now_ms() + GARBAGE_POLL_INTERVAL_MS)?;
-        }
-    }
-
-    fn run_until(&mut self, at_ms: u64) -> anyhow::Result<()> {
-        while self.now_ms() < at_ms {
-            self.step()?;
-        }
-        Ok(())
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
     fn log(&self, line: &str) {
         self.shared.trace.add(self.sim.elapsed().as_millis(), line);
-    }
-
-    fn step(&mut self) -> anyhow::Result<()> {
-        self.sim.step().map_err(|error| anyhow!("a host has failed: {error}"))?;
-        let requests = std::mem::take(&mut *self.shared.requests.borrow_mut());
-        for request in requests {
-            self.serve(request)?;
-        }
-        checks::one_owner(&self.shared)
     }
 
     /// Manages processes and volumes in place of Kubernetes or the supervisor of `ringkv local`.
@@ -371,15 +256,6 @@ impl World<'_> {
         self.shared.coordinator.replace(None);
         self.down.retain(|down| *down != Host::Coordinator(next));
         self.sim.bounce(Host::Coordinator(next).name());
-    }
-
-    /// Sets all clocks to the maximum offset, so that short TTLs expire whichever clock set them.
-    fn advance_clocks(&self) {
-        for shard in 0..MAX_SHARDS {
-            if let Some(address) = self.shared.address(&Host::Shard(shard).name()) {
-                simulation::set_clock_offset(address, MAX_CLOCK_OFFSET_MS.into());
-            }
-        }
     }
 
     fn each_other(&self, host: Host, act: impl Fn(&Sim<'_>, String, String)) {

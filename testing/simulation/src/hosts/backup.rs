@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::client::Connection;
-use super::{HTTP_PORT, RESP_PORT};
+use super::{HTTP_PORT, RESP_PORT, below};
 use crate::plan::{Host, ROUTERS};
 use crate::shared::{Phase, Request, Shared};
 use crate::snapshot::{self, step_key};
@@ -184,8 +184,4 @@ impl Backup {
         self.log(&format!("{method} {url}: {failure}"));
         Ok(None)
     }
-}
-
-fn below(limit: usize) -> usize {
-    next_u64() as usize % limit
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::BytesMut;
 use judge::INCR;
 use judge::append::Action as Increment;
@@ -22,6 +22,9 @@ use super::RESP_PORT;
 use crate::plan::ROUTERS;
 use crate::shared::{Phase, Shared};
 
+/// The register of [`use_hot_key`].
+pub(crate) const HOT_KEY: &str = "hot";
+const MAX_HOT_KEY_THINK_US: u64 = 150_000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before reconnecting, and between polls while waiting for the other clients.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
@@ -36,19 +39,25 @@ const MAX_TRACKED_DELETIONS: usize = 8;
 
 /// Runs the workload and the final reads, reconnecting after errors. Then idles forever.
 pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
-    let mut client = Client {
-        shared,
-        number,
-        n_preloaded: 0,
-        n_temporary: 0,
-        deleted: Vec::new(),
-        is_idle: false,
-    };
+    let mut client = Client::new(shared, number);
     loop {
         match client.run_workload().await {
             Ok(()) => break,
             Err(error) => client.log(&format!("reconnects: {error:#}")),
         }
+        sleep(RETRY_INTERVAL).await;
+    }
+    client.shared.n_finished.set(client.shared.n_finished.get() + 1);
+    std::future::pending().await
+}
+
+/// Reads and writes only [`HOT_KEY`], through one router. The other clients soon all wait for any
+/// shard that has failed, whereas these keep using its former and its new leader side by side.
+pub(crate) async fn use_hot_key(shared: Rc<Shared>, router: usize) -> turmoil::Result {
+    let number = shared.plan.clients + router;
+    let mut client = Client::new(shared, number);
+    while let Err(error) = client.run_hot_key(router).await {
+        client.log(&format!("reconnects: {error:#}"));
         sleep(RETRY_INTERVAL).await;
     }
     client.shared.n_finished.set(client.shared.n_finished.get() + 1);
@@ -65,6 +74,28 @@ struct Client {
 }
 
 impl Client {
+    const fn new(shared: Rc<Shared>, number: usize) -> Self {
+        Self { shared, number, n_preloaded: 0, n_temporary: 0, deleted: Vec::new(), is_idle: false }
+    }
+
+    /// The client of the first router only reads, so that no commit ever holds it up.
+    async fn run_hot_key(&mut self, router: usize) -> anyhow::Result<()> {
+        let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
+        while self.shared.phase.get() == Phase::Workload {
+            if router > 0 {
+                self.write(&mut connection, HOT_KEY).await?;
+            }
+            sleep(Duration::from_micros(next_u64() % MAX_HOT_KEY_THINK_US)).await;
+            self.read(&mut connection, HOT_KEY).await?;
+        }
+        // The run ends only once every router can write again, and reach all shards.
+        for words in [&["INCR", "progress"][..], &["DBSIZE"]] {
+            let reply = connection.call(words).await?;
+            ensure!(reply.as_integer().is_some(), "{reply:?}");
+        }
+        Ok(())
+    }
+
     fn log(&self, text: &str) {
         self.shared.log(&format!("client-{} {text}", self.number));
     }
@@ -78,9 +109,12 @@ impl Client {
         }
         let mut random = Random::new(next_u64());
         while self.shared.phase.get() == Phase::Workload {
-            sleep(Duration::from_micros(next_u64() % MAX_THINK_US)).await;
+            sleep(Duration::from_micros(
+                next_u64() % (MAX_THINK_US * self.shared.plan.think_factor),
+            ))
+            .await;
             match next_u64() % 13 {
-                0..=3 => self.write(&mut connection).await?,
+                0..=3 => self.write(&mut connection, &self.some_key()).await?,
                 4..=6 => self.read_any(&mut connection).await?,
                 7 => self.increment(&mut connection).await?,
                 8 if next_u64().is_multiple_of(2) => {
@@ -140,12 +174,11 @@ impl Client {
         Ok(())
     }
 
-    async fn write(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
-        let key = self.some_key();
+    async fn write(&self, connection: &mut Connection, key: &str) -> anyhow::Result<()> {
         let value = self.shared.history.borrow_mut().new_value();
         let called = self.shared.history.borrow_mut().tick();
         let text = value.to_string();
-        let reply = connection.call(&["SET", &key, &text]).await;
+        let reply = connection.call(&["SET", key, &text]).await;
         let (action, shown) = match &reply {
             Ok(Value::Simple(_)) => (Action::Write(value), "OK".to_owned()),
             Ok(Value::Error(error)) => {
@@ -159,7 +192,7 @@ impl Client {
             other => (Action::Uncertain(value), format!("{other:?}")),
         };
         self.record(&format!("SET {key} {value}"), &shown, matches!(action, Action::Write(_)));
-        self.shared.history.borrow_mut().record(&key, action, called);
+        self.shared.history.borrow_mut().record(key, action, called);
         reply.map(drop)
     }
 

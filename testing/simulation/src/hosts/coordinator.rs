@@ -9,6 +9,8 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::directory::DirectoryStore;
+use super::types;
+use crate::plan::Workload;
 use crate::shared::{CLUSTER, Request, Shared};
 
 /// Interval between attempts to start, and between updates of the desired shards.
@@ -28,9 +30,7 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     if shared.leader.get() != number {
         return std::future::pending().await;
     }
-    let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
-    config.virtual_nodes = shared.plan.virtual_nodes;
-    config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
+    let config = config(&shared);
     // A deposed leader keeps running until it finds that it has been superseded.
     while shared.leader.get() == number {
         lead(&shared, number, &config).await;
@@ -38,8 +38,20 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     std::future::pending().await
 }
 
-/// Runs until another coordinator takes over or replaces the ring document.
-async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
+pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
+    let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
+    config.virtual_nodes = shared.plan.virtual_nodes;
+    config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
+    config.colocated = (shared.workload == Workload::Types).then(types::colocated_databases);
+    config
+}
+
+/// Starts a coordinator as soon as the directory responds.
+pub(super) async fn start(
+    shared: &Shared,
+    number: usize,
+    config: &CoordinatorConfig,
+) -> Coordinator {
     shared.log(&format!("coordinator-{number} starts"));
     let coordinator = loop {
         let directory = shared.directory.subscribe();
@@ -52,6 +64,12 @@ async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
     if shared.leader.get() == number {
         shared.coordinator.replace(Some(coordinator.clone()));
     }
+    coordinator
+}
+
+/// Runs until another coordinator takes over or replaces the ring document.
+async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
+    let coordinator = start(shared, number, config).await;
     let _tasks = [
         Task(spawn_local(start_desired(Rc::clone(shared), number, coordinator.clone()))),
         Task(spawn_local(remove_retired(Rc::clone(shared), number, coordinator.clone()))),

@@ -1,12 +1,12 @@
 //! Shell. Stands in for the Kubernetes API server: it stores the ring document, updates it by
-//! compare-and-swap, and serves the addresses of the shards.
+//! compare-and-swap, and serves the addresses of the shards and hosts.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
 use net::http::{HttpClient, Security};
@@ -14,15 +14,18 @@ use net::{Sharing, TcpListener, listen};
 use rebalance::{RingStore, RingStoreError};
 use ring::RingDocument;
 use serde::{Deserialize, Serialize};
-use shard_api::RingMembership;
+use shard_api::{HostAddresses, PortRequest, ReplicaPorts, RingMembership};
 use tokio::sync::watch;
 
-use super::{HTTP_PORT, any};
+use super::{HTTP_PORT, any, host_addresses};
+use crate::plan::{Host, MACHINES};
 use crate::shared::Shared;
 
 pub(crate) const URL: &str = "http://directory:5000";
 /// How long a long poll waits for a change.
-const LONG_POLL: Duration = Duration::from_secs(1);
+pub(super) const LONG_POLL: Duration = Duration::from_secs(1);
+/// The replicas of each shard listen on four consecutive ports, starting here.
+const FIRST_REPLICA_PORT: u16 = 7_000;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -32,8 +35,8 @@ struct DirectoryState {
 }
 
 #[derive(Deserialize)]
-struct After {
-    after: Option<u64>,
+pub(super) struct After {
+    pub(super) after: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,7 +52,10 @@ pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
     let routes = Router::new()
         .route("/membership", get(membership))
         .route("/document", get(load).put(swap))
-        .with_state(state);
+        .with_state(state)
+        .route("/replica-ports", post(replica_ports))
+        .route("/hosts", post(hosts))
+        .with_state(host_addresses(&shared));
     let listener = TcpListener::from_std(listen(any(HTTP_PORT), Sharing::Exclusive)?)?;
     net::http::serve(listener, routes, Security::default(), std::future::pending()).await;
     Ok(())
@@ -66,6 +72,22 @@ async fn membership(
     let shards = state.shards.borrow().clone();
     let document = document.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     Ok(Json(RingMembership { generation, document, shards }))
+}
+
+async fn hosts(
+    State(hosts): State<HostAddresses>,
+    Json(known): Json<HostAddresses>,
+) -> Json<HostAddresses> {
+    if known == hosts {
+        tokio::time::sleep(LONG_POLL).await;
+    }
+    Json(hosts)
+}
+
+async fn replica_ports(Json(request): Json<PortRequest>) -> Result<Json<ReplicaPorts>, StatusCode> {
+    let number = (0..MACHINES).find(|number| Host::Shard(*number).name() == request.shard);
+    let first = FIRST_REPLICA_PORT + 4 * number.ok_or(StatusCode::CONFLICT)? as u16;
+    Ok(Json(ReplicaPorts { resp: first, http: first + 1, peer: first + 2, raft: first + 3 }))
 }
 
 async fn load(State(state): State<DirectoryState>) -> Json<Option<RingDocument>> {

@@ -10,9 +10,10 @@ use resp::Value;
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
-use super::RESP_PORT;
 use super::client::Connection;
 use super::subscriber::{self, CHANNEL};
+use super::{RESP_PORT, below};
+use crate::collection::element;
 use crate::plan::{QUEUES, ROUTERS};
 use crate::shared::{Phase, Shared};
 
@@ -43,7 +44,7 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     std::future::pending().await
 }
 
-enum Outcome {
+pub(super) enum Outcome {
     Done(Value),
     Refused,
     Unknown,
@@ -65,7 +66,8 @@ struct Session<'a> {
 impl Session<'_> {
     /// Waits for a think time. Returns whether the workload continues.
     async fn think(&self) -> bool {
-        sleep(Duration::from_micros(next_u64() % MAX_THINK_US)).await;
+        sleep(Duration::from_micros(next_u64() % (MAX_THINK_US * self.shared.plan.think_factor)))
+            .await;
         self.shared.phase.get() == Phase::Workload
     }
 
@@ -257,12 +259,6 @@ fn queue_keys(queue: usize) -> [String; 2] {
     ["waiting", "active"].map(|name| format!("{name}-{{queue-{queue}}}"))
 }
 
-/// The element with this ID. A few are longer than a page.
-fn element(id: u64) -> String {
-    let n_bytes = if id.is_multiple_of(50) { 1_500 } else { id as usize % 7 * 30 };
-    format!("{id}:{}", "x".repeat(n_bytes))
-}
-
 /// Returns the IDs of the elements in a reply. Fails if one is damaged.
 fn ids_of(reply: &Value) -> anyhow::Result<Vec<u64>> {
     match reply {
@@ -278,8 +274,4 @@ fn ids_of(reply: &Value) -> anyhow::Result<Vec<u64>> {
         }
         _ => Ok(Vec::new()),
     }
-}
-
-fn below(limit: usize) -> usize {
-    next_u64() as usize % limit
 }

@@ -4,12 +4,13 @@ use std::rc::Rc;
 
 use router::{Config, Source};
 
-use super::{HTTP_PORT, RESP_PORT, any};
+use super::{HTTP_PORT, RESP_PORT, any, directory, discovery};
 use crate::shared::Shared;
 
 /// Runs the router until the simulation crashes the host.
 pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
-    let source = Source::Coordinator(super::directory::URL.to_owned());
+    let url = if shared.plan.is_replicated { discovery::start(&shared)? } else { directory::URL };
+    let source = Source::Coordinator(url.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = 1;
     shared.log(&format!("{name} starts"));

@@ -1,6 +1,7 @@
 //! Shell. Runs a real shard on a simulated host.
 
 use std::net::Ipv4Addr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,25 +18,7 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     let Some(disk) = shared.disks.borrow().get(&name).cloned() else {
         return std::future::pending().await;
     };
-    let addresses = Addresses {
-        resp: any(RESP_PORT),
-        http: any(HTTP_PORT),
-        peer: any(PEER_PORT),
-        ring_source: RingSource::Coordinator(super::directory::URL.to_owned()),
-    };
-    let durability =
-        if shared.plan.syncs_always { Durability::Always } else { Durability::EverySec };
-    let mut config = Config::new(name.clone(), CLUSTER, disk.dir.clone(), addresses);
-    config.store = StoreConfig::small(durability);
-    config.handoff = HandoffLimits {
-        chunk_bytes: shared.plan.chunk_bytes,
-        window_bytes: shared.plan.chunk_bytes as u64 * 4,
-        capture_bytes: shared.plan.capture_bytes,
-        trim_delay: Duration::ZERO,
-        // Throttling would put the thread to sleep between deletions and stall the simulation.
-        trim_records_per_second: u64::MAX,
-        ..HandoffLimits::DEFAULT
-    };
+    let config = config(&shared, &name, disk.dir.clone());
     let host = shared.address(&name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let probes = Rc::clone(&shared);
     let environment = Environment {
@@ -49,4 +32,28 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     shared.log(&format!("{name} starts"));
     kvnode::simulated::run(&config, environment, std::future::pending()).await?;
     Err(format!("{name} exited unexpectedly").into())
+}
+
+/// The configuration of a shard, or of a host of replicas.
+pub(crate) fn config(shared: &Shared, name: &str, dir: PathBuf) -> Config {
+    let addresses = Addresses {
+        resp: any(RESP_PORT),
+        http: any(HTTP_PORT),
+        peer: any(PEER_PORT),
+        ring_source: RingSource::Coordinator(super::directory::URL.to_owned()),
+    };
+    let durability =
+        if shared.plan.syncs_always { Durability::Always } else { Durability::EverySec };
+    let mut config = Config::new(name.to_owned(), CLUSTER, dir, addresses);
+    config.store = StoreConfig::small(durability);
+    config.handoff = HandoffLimits {
+        chunk_bytes: shared.plan.chunk_bytes,
+        window_bytes: shared.plan.chunk_bytes as u64 * 4,
+        capture_bytes: shared.plan.capture_bytes,
+        trim_delay: Duration::ZERO,
+        // Throttling would put the thread to sleep between deletions and stall the simulation.
+        trim_records_per_second: u64::MAX,
+        ..HandoffLimits::DEFAULT
+    };
+    config
 }

@@ -1,0 +1,50 @@
+//! Pure. Counts how often a run reaches the situations that the simulation exists to test. A
+//! campaign fails if its seeds pass without ever reaching one of them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+
+/// A situation that a campaign must reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Situation {
+    /// A leader was replaced without having transferred its leadership.
+    Failover,
+    /// The same, while the shard was the source or the target of an open handoff.
+    FailoverDuringHandoff,
+    /// The same, while the shard had frozen a range.
+    FailoverWhileFrozen,
+    /// The followers learned of their leader's exit from its host.
+    ExitNotice,
+    TransferFromSlowDisk,
+    TransferFromUnreachableLeader,
+    /// A replica had fallen so far behind that a Raft snapshot replaced its data.
+    RaftSnapshot,
+    /// Two replicas had applied the same entries, and their states were compared.
+    ReplicasCompared,
+    /// After a failover or a handoff, a leader took over a collection of this type that had pages.
+    PagedHash,
+    PagedList,
+    PagedSet,
+    PagedSortedSet,
+    PagedStream,
+    /// A transaction changed keys without a common hash tag in a colocated database.
+    ColocatedTransaction,
+    Flush,
+}
+
+#[derive(Default)]
+pub(crate) struct Coverage(RefCell<BTreeMap<Situation, u64>>);
+
+impl Coverage {
+    pub(crate) fn count(&self, situation: Situation) {
+        *self.0.borrow_mut().entry(situation).or_default() += 1;
+    }
+
+    /// The count of every situation by name, including those that were never reached.
+    pub(crate) fn counts(&self) -> BTreeMap<String, u64> {
+        let count = |situation| self.0.borrow().get(situation).copied().unwrap_or(0);
+        Situation::value_variants().iter().map(|it| (format!("{it:?}"), count(it))).collect()
+    }
+}
