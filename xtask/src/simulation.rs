@@ -1,10 +1,11 @@
 //! Shell. `cargo xtask simulate` runs `testing/simulation` with many seeds. Each seed gets its own
 //! process, so that a crash or a hang is reported like any other violation.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,11 +22,19 @@ const SEED_CPU_LIMIT: &str = "--cpu=120";
 const SEED_TIMEOUT_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
-/// One seed in this many runs the workload `queues`, and the others `strings`.
+/// One unreplicated seed in this many runs the workload `queues`, and the others `strings`.
 const QUEUES_EVERY: u64 = 4;
+/// The workloads that replicated seeds run in turn.
+const REPLICATED_WORKLOADS: [&str; 3] = ["strings", "types", "queues"];
+/// This many replicated seeds must reach every situation that the simulation counts.
+const SEEDS_FOR_FULL_COVERAGE: u64 = 100;
+/// The situations that even the replicated seeds of CI must reach.
+const COMMON_SITUATIONS: [&str; 2] = ["FailoverDuringHandoff", "ReplicasCompared"];
 /// The campaign that CI runs.
-const SHORT: Campaign = Campaign { from: 1, seeds: 16, twice: 2 };
-const FULL: Campaign = Campaign { from: 1, seeds: 300, twice: 20 };
+const SHORT: Campaign =
+    Campaign { from: 1, seeds: 6, twice: 1, replicated: 8, replicated_twice: 1 };
+const FULL: Campaign =
+    Campaign { from: 1, seeds: 300, twice: 20, replicated: 1_000, replicated_twice: 1_000 };
 
 /// Run the simulation with many seeds; the defaults are those of `cargo xtask test --full`
 #[derive(Clone, Copy, Debug, Args)]
@@ -33,12 +42,45 @@ pub(crate) struct Campaign {
     /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = FULL.from)]
     from: u64,
-    /// Number of seeds
+    /// Number of seeds with unreplicated shards
     #[arg(long, value_name = "N", default_value_t = FULL.seeds)]
     seeds: u64,
-    /// Run the first N seeds twice to check that they are deterministic
+    /// Run the first N of them twice to check that they are deterministic
     #[arg(long, value_name = "N", default_value_t = FULL.twice)]
     twice: u64,
+    /// Number of seeds with replicated shards
+    #[arg(long, value_name = "N", default_value_t = FULL.replicated)]
+    replicated: u64,
+    /// Run the first N of those twice
+    #[arg(long, value_name = "N", default_value_t = FULL.replicated_twice)]
+    replicated_twice: u64,
+}
+
+impl Campaign {
+    /// The flags of each seed, and whether it runs twice.
+    fn runs(self) -> Vec<(String, bool)> {
+        let unreplicated = (self.from..self.from + self.seeds)
+            .map(|seed| (flags(seed, workload_of(seed)), seed < self.from + self.twice));
+        let replicated = (self.from..self.from + self.replicated)
+            .map(|seed| (replicated_flags(seed), seed < self.from + self.replicated_twice));
+        unreplicated.chain(replicated).collect()
+    }
+
+    fn must_reach(self, situation: &str) -> bool {
+        self.replicated >= SEEDS_FOR_FULL_COVERAGE
+            || self.replicated >= SHORT.replicated && COMMON_SITUATIONS.contains(&situation)
+    }
+}
+
+/// The flags of the simulation for an unreplicated seed.
+pub(crate) fn flags(seed: u64, workload: &str) -> String {
+    format!("--seed {seed} --workload {workload}")
+}
+
+/// The flags of the simulation for a replicated seed.
+pub(crate) fn replicated_flags(seed: u64) -> String {
+    let workload = REPLICATED_WORKLOADS[(seed % 3) as usize];
+    format!("{} --replicated", flags(seed, workload))
 }
 
 /// Builds the simulation and runs the campaign that the flags describe.
@@ -80,10 +122,12 @@ pub(crate) fn build(options: Options) -> anyhow::Result<()> {
 fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
     let started = Instant::now();
     let program = program();
-    let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
+    let runs = campaign.runs();
+    let next = AtomicUsize::new(0);
+    let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
-            scope.spawn(|| run_worker(campaign, &program, &next, &totals));
+            scope.spawn(|| run_worker(&runs, &program, &next, &totals));
         }
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -101,6 +145,13 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
         totals.sums.pages > 0 || campaign.seeds < SHORT.seeds,
         "no page of a collection was checked; run a seed with --workload queues --trace to see why"
     );
+    for (situation, count) in &totals.sums.coverage {
+        println!("{count:>8} {situation}");
+        ensure!(
+            *count > 0 || !campaign.must_reach(situation),
+            "no replicated seed reached {situation}; see testing/simulation/src/coverage.rs"
+        );
+    }
     Ok(())
 }
 
@@ -108,20 +159,15 @@ const fn workload_of(seed: u64) -> &'static str {
     if seed % QUEUES_EVERY == 2 { "queues" } else { "strings" }
 }
 
-fn run_worker(campaign: Campaign, program: &Path, next: &AtomicU64, totals: &Mutex<Totals>) {
-    loop {
-        let number = next.fetch_add(1, Ordering::Relaxed);
-        let seed = campaign.from + number;
-        let is_over = |totals: &Totals| totals.failures.len() >= MAX_FAILURES;
-        if number >= campaign.seeds
-            || is_over(&totals.lock().unwrap_or_else(PoisonError::into_inner))
-        {
+fn run_worker(runs: &[(String, bool)], program: &Path, next: &AtomicUsize, totals: &Mutex<Totals>) {
+    while let Some((flags, is_repeated)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
+        if totals.lock().unwrap_or_else(PoisonError::into_inner).failures.len() >= MAX_FAILURES {
             return;
         }
-        let outcome = run_seed(program, seed);
-        let second_run = (number < campaign.twice).then(|| run_seed(program, seed));
+        let outcome = run_seed(program, flags);
+        let second_run = is_repeated.then(|| run_seed(program, flags));
         let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
-        totals.add(seed, outcome, second_run);
+        totals.add(flags, outcome, second_run);
         if totals.seeds.is_multiple_of(100) {
             println!("{}", totals.summary());
             let _ = std::io::stdout().flush();
@@ -139,15 +185,18 @@ struct SeedReport {
     snapshots: u64,
     pages: u64,
     simulated_ms: u64,
+    coverage: BTreeMap<String, u64>,
     trace: String,
     violation: Option<String>,
 }
 
-fn run_seed(program: &Path, seed: u64) -> Result<SeedReport, String> {
+fn run_seed(program: &Path, flags: &str) -> Result<SeedReport, String> {
     let output = Command::new("timeout")
         .args(["--signal=KILL", SEED_TIMEOUT_SECONDS, "prlimit", SEED_CPU_LIMIT])
         .arg(program)
-        .args(["--seed", &seed.to_string(), "--workload", workload_of(seed)])
+        .args(flags.split(' '))
+        // Errors are routine in a run, and capturing their backtraces is slow.
+        .env("RUST_LIB_BACKTRACE", "0")
         .stdin(Stdio::null())
         .output()
         .map_err(|error| error.to_string())?;
@@ -171,22 +220,22 @@ struct Totals {
 impl Totals {
     fn add(
         &mut self,
-        seed: u64,
+        flags: &str,
         outcome: Result<SeedReport, String>,
         second_run: Option<Result<SeedReport, String>>,
     ) {
         self.seeds += 1;
         let outcome = match outcome {
             Ok(outcome) => outcome,
-            Err(error) => return self.fail(seed, &error),
+            Err(error) => return self.fail(flags, &error),
         };
         if let Some(violation) = &outcome.violation {
-            self.fail(seed, violation);
+            self.fail(flags, violation);
         }
         match second_run {
             Some(Ok(second_run)) if second_run.trace == outcome.trace => self.n_reproduced += 1,
-            Some(Ok(_)) => self.fail(seed, "two runs of the seed produced different traces"),
-            Some(Err(error)) => self.fail(seed, &error),
+            Some(Ok(_)) => self.fail(flags, "two runs of the seed produced different traces"),
+            Some(Err(error)) => self.fail(flags, &error),
             None => {}
         }
         self.sums.operations += outcome.operations;
@@ -196,12 +245,14 @@ impl Totals {
         self.sums.snapshots += outcome.snapshots;
         self.sums.pages += outcome.pages;
         self.sums.simulated_ms += outcome.simulated_ms;
+        for (situation, count) in outcome.coverage {
+            *self.sums.coverage.entry(situation).or_default() += count;
+        }
     }
 
-    fn fail(&mut self, seed: u64, why: &str) {
-        let flags = format!("--seed {seed} --workload {} --trace", workload_of(seed));
+    fn fail(&mut self, flags: &str, why: &str) {
         let failure =
-            format!("seed {seed}: {why}\n    testing/simulation/target/debug/ringkv-sim {flags}");
+            format!("{why}\n    testing/simulation/target/debug/ringkv-sim {flags} --trace");
         println!("{failure}");
         self.failures.push(failure);
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use planted::Bug;
 
-use Tier::{ModelCheck, Simulation, Unit};
+use Tier::{ModelCheck, ReplicatedSimulation, Simulation, Unit};
 
 /// A group of tests that is run to catch a planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,6 +15,8 @@ pub(crate) enum Tier {
     ModelCheck(&'static str),
     /// Seeds of `testing/simulation` with this workload, up to the first violation.
     Simulation(&'static str),
+    /// Its replicated seeds, up to the first violation.
+    ReplicatedSimulation,
 }
 
 impl Tier {
@@ -24,6 +26,7 @@ impl Tier {
             Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
             Self::ModelCheck(scenario) => ("model", scenario),
             Self::Simulation(workload) => ("simulation", workload),
+            Self::ReplicatedSimulation => ("simulation", ""),
         }
     }
 }
@@ -33,6 +36,7 @@ impl fmt::Display for Tier {
         match self {
             Self::Unit(name) | Self::ModelCheck(name) => f.write_str(name),
             Self::Simulation(workload) => write!(f, "simulation of {workload}"),
+            Self::ReplicatedSimulation => f.write_str("replicated simulation"),
         }
     }
 }
@@ -40,7 +44,7 @@ impl fmt::Display for Tier {
 /// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
 /// model checker's own code, returns the fastest tier for each. The barrier's bugs are left to
 /// the model, which shows that each condition is necessary, and to the simulation where a few seeds
-/// suffice.
+/// suffice. The replicated simulation must also catch the bugs in commits and fast failover.
 #[rustfmt::skip]
 pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
     match bug {
@@ -58,8 +62,10 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::ScriptChecksFirstKey | Bug::ServeMovingTags | Bug::NonAtomicWrites
         | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
         Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
-        Bug::AckBeforeCommit | Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable
-        | Bug::ClockLimitNotInLog | Bug::UncommittedInTables
+        Bug::AckBeforeCommit | Bug::ClockLimitNotInLog => {
+            &[Unit("kvnode::replication::storage"), ReplicatedSimulation]
+        }
+        Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable | Bug::UncommittedInTables
         | Bug::WipedReplicaKeepsId => &[Unit("kvnode::replication::storage")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
         Bug::LimitKeepsWrites | Bug::WatchMissesRecreation => &[Unit("kvnode::executor")],
@@ -72,11 +78,13 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::LeaseDuringTransfer | Bug::VoteForgotten | Bug::PromoteBeforeCatchUp
         | Bug::DeposedLeaderFinishes | Bug::HangingLeaderStays | Bug::LaggingSuccessor
         | Bug::NoVoteHoldoff | Bug::CommitBeforeEntries | Bug::HeartbeatCommitsBlindly
-        | Bug::LeaseLongerThanAnnounced | Bug::TimeoutFromOwnLease | Bug::UnannouncedLeaseIsShort
-        | Bug::AnnouncementOutlivesTerm | Bug::NoDriftMargin | Bug::HoldoffNotRestored
-        | Bug::NoticeForAnyTerm | Bug::NoticeBeforeExit
         | Bug::RemovedLeaderStays | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
+        Bug::LeaseLongerThanAnnounced | Bug::TimeoutFromOwnLease | Bug::UnannouncedLeaseIsShort
+        | Bug::AnnouncementOutlivesTerm | Bug::NoDriftMargin | Bug::HoldoffNotRestored
+        | Bug::NoticeForAnyTerm | Bug::NoticeBeforeExit => {
+            &[Unit("consensus"), ReplicatedSimulation]
+        }
         Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
             &[ModelCheck("barrier-faults"), Simulation("strings")]
         }

@@ -23,6 +23,8 @@ use crate::simulation;
 const TIME_LIMIT: Duration = Duration::from_mins(20);
 /// About one seed in ten catches the bugs that the simulation must catch.
 const MAX_SEEDS: u64 = 100;
+/// Some bugs in leases need a rare combination of faults, lease lengths and clock drift.
+const MAX_REPLICATED_SEEDS: u64 = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The exit code of the model checker if it is given an unknown scenario.
 const USAGE_ERROR: i32 = 2;
@@ -56,7 +58,7 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
         run_cargo(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
-    if let Tier::Simulation(_) = tier {
+    if let Tier::Simulation(_) | Tier::ReplicatedSimulation = tier {
         simulation::build(Options::default())?;
         return Ok(vec![simulation::program()]);
     }
@@ -104,36 +106,54 @@ pub(crate) fn run(
     bug: Option<Bug>,
 ) -> anyhow::Result<TierResult> {
     let started = Instant::now();
-    let arguments = match tier {
-        Tier::Simulation(_) => (1..=MAX_SEEDS).map(|seed| format!("--seed={seed}")).collect(),
-        _ => vec![tier.directory_and_filter().1.to_owned()],
+    let seeds: Vec<String> = match tier {
+        Tier::Simulation(workload) => {
+            (1..=MAX_SEEDS).map(|seed| simulation::flags(seed, workload)).collect()
+        }
+        Tier::ReplicatedSimulation => {
+            (1..=MAX_REPLICATED_SEEDS).map(simulation::replicated_flags).collect()
+        }
+        Tier::Unit(_) | Tier::ModelCheck(_) => {
+            let filter = tier.directory_and_filter().1;
+            return first_catch(programs.iter().map(|it| run_program(it, filter, bug, started)));
+        }
     };
-    let runs = programs.iter().flat_map(|program| std::iter::repeat(program).zip(&arguments));
-    for (program, argument) in runs {
-        let output = tempfile::tempfile().context("cannot create a temporary file")?;
-        let into = || output.try_clone().map(Stdio::from);
-        let mut command = Command::new(program);
-        command.arg(argument);
-        if let Tier::Simulation(workload) = tier {
-            command.args(["--workload", workload]);
-        }
-        // Keep the failures that a planted bug causes out of the regression files and snapshots.
-        command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
-        command
-            .current_dir(root())
-            .env(VARIABLE, bug.map_or("", Bug::name))
-            .env("RUST_BACKTRACE", "0");
-        command.stdin(Stdio::null()).stdout(into()?).stderr(into()?).process_group(0);
-        let mut child = command.spawn().with_context(|| format!("cannot start {tier}"))?;
-        let outcome = watch(&mut child, &output, started);
-        // Ignore errors: the process may have exited already. Further test failures do not matter.
-        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
-        child.wait()?;
-        if !matches!(outcome, Ok(TierResult::Missed)) {
-            return outcome;
-        }
-    }
-    Ok(TierResult::Missed)
+    first_catch(seeds.into_iter().map(|flags| {
+        let run_seed = |bug| run_program(&simulation::program(), &flags, bug, started);
+        let result = run_seed(bug)?;
+        let TierResult::Caught { after, .. } = result else { return Ok(result) };
+        ensure!(run_seed(None)? == TierResult::Missed, "`{flags}` fails without a planted bug");
+        Ok(TierResult::Caught { after, test: flags })
+    }))
+}
+
+fn first_catch(
+    mut results: impl Iterator<Item = anyhow::Result<TierResult>>,
+) -> anyhow::Result<TierResult> {
+    results.find(|it| !matches!(it, Ok(TierResult::Missed))).unwrap_or(Ok(TierResult::Missed))
+}
+
+fn run_program(
+    program: &Path,
+    arguments: &str,
+    bug: Option<Bug>,
+    started: Instant,
+) -> anyhow::Result<TierResult> {
+    let output = tempfile::tempfile().context("cannot create a temporary file")?;
+    let into = || output.try_clone().map(Stdio::from);
+    let mut command = Command::new(program);
+    command.args(arguments.split(' '));
+    // Keep the failures that a planted bug causes out of the regression files and snapshots.
+    command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
+    command.current_dir(root()).env(VARIABLE, bug.map_or("", Bug::name)).env("RUST_BACKTRACE", "0");
+    command.stdin(Stdio::null()).stdout(into()?).stderr(into()?).process_group(0);
+    let mut child =
+        command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
+    let outcome = watch(&mut child, &output, started);
+    // Ignore errors: the process may have exited already. Further test failures do not matter.
+    let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    child.wait()?;
+    outcome
 }
 
 /// Waits until the process exits, reports a failed test, or exceeds the time limit.
