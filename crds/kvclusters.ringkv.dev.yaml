@@ -949,6 +949,16 @@ spec:
                       rule: >-
                         self.all(key,
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  leaseMilliseconds:
+                    description: |-
+                      The length of a leader's lease in a replicated cluster, in milliseconds. Defaults to 400. A
+                      leader that is silent for 1.25 times as long is replaced. Raise it if pauses of nodes or of
+                      the network cause needless elections.
+                    format: int64
+                    maximum: 800.0
+                    minimum: 200.0
+                    nullable: true
+                    type: integer
                   maxClients:
                     description: |-
                       Maximum number of concurrent connections per shard. Defaults to 10000. Each router opens up
