@@ -124,3 +124,49 @@ impl Machine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use shell::clock::since_boot;
+    use shell::simulation::set_clock_drift;
+    use tokio::sync::mpsc::error::TryRecvError;
+    use tokio::sync::mpsc::unbounded_channel;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_spawned_task_drifts_freezes_and_dies_with_its_process() -> turmoil::Result {
+        let mut sim = turmoil::Builder::new().build();
+        let process = Process::new("replica", sim.lookup("machine"));
+        set_clock_drift(process.machine(), 500_000, Duration::ZERO);
+        sim.client("machine", async move {
+            let (sender, mut readings) = unbounded_channel();
+            let report = async move {
+                while sender.send(since_boot().as_secs()).is_ok() {
+                    sleep(SECOND).await;
+                }
+            };
+            process.clone().adopt(Box::pin(async { drop(shell::task::spawn(report)) })).await;
+            assert_eq!(readings.recv().await, Some(0));
+
+            process.freeze();
+            sleep(4 * SECOND).await;
+            assert_eq!(readings.try_recv(), Err(TryRecvError::Empty));
+            process.thaw();
+            assert_eq!(readings.recv().await, Some(6));
+
+            process.freeze();
+            process.kill();
+            process.thaw();
+            process.exited().await;
+            assert_eq!(readings.try_recv(), Err(TryRecvError::Disconnected));
+            Ok(())
+        });
+        sim.run()
+    }
+}
