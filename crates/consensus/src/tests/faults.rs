@@ -147,6 +147,19 @@ impl World {
         }
     }
 
+    /// Sometimes restarts a replica just before it is asked for a pre-vote, so that it no longer
+    /// knows which lease it has confirmed.
+    pub(super) fn disturb_voter(&mut self, host: usize, message: &Message) {
+        if message.msg_type == MessageType::MsgRequestPreVote
+            && self.profile.has_targeted_crashes
+            && self.now < FAULTS_END
+            && self.random.once_in(100)
+        {
+            self.stop(host);
+            self.start(host);
+        }
+    }
+
     /// Sometimes schedules a crash during the host's next few disk operations.
     pub(super) fn disturb_write(&mut self, host: usize) {
         let is_targeted = self.profile.has_targeted_crashes && self.hosts[host].has_unusual_write();

@@ -186,6 +186,7 @@ impl World {
             Event::Written { host, .. } => self.written(host),
             Event::Deliver(message) => {
                 let Some(host) = self.host_of(message.to) else { return };
+                self.disturb_voter(host, &message);
                 if self.allows(host, &message)
                     && let Some(process) = &mut self.hosts[host].process
                 {
@@ -234,7 +235,7 @@ impl World {
         self.hosts[host].process.is_some() && self.hosts[host].generation == generation
     }
 
-    fn start(&mut self, host: usize) {
+    pub(super) fn start(&mut self, host: usize) {
         if self.hosts[host].process.is_none() {
             self.hosts[host].lease = *self.random.one_of(&self.profile.leases);
             self.disturb_write(host);
