@@ -51,8 +51,6 @@ pub(crate) fn config(shared: &Shared, name: &str, dir: PathBuf) -> Config {
         window_bytes: shared.plan.chunk_bytes as u64 * 4,
         capture_bytes: shared.plan.capture_bytes,
         trim_delay: Duration::ZERO,
-        // Throttling would put the thread to sleep between deletions and stall the simulation.
-        trim_records_per_second: u64::MAX,
         ..HandoffLimits::DEFAULT
     };
     config
