@@ -9,8 +9,7 @@ pub(crate) const SLOW_FSYNC: Duration = Duration::from_millis(250);
 pub(crate) const MIN_SLOW_TIME: Duration = Duration::from_secs(3);
 /// How long a disk stays suspect after it was last slow.
 pub(crate) const PROBATION: Duration = Duration::from_secs(60);
-/// How long the samples are valid without a new one. Even an idle shard syncs every few seconds,
-/// when it reserves versions.
+/// How long the samples are valid without a new one. It spans three audits of an idle shard.
 pub(crate) const MAX_SAMPLE_AGE: Duration = Duration::from_secs(15);
 /// An fsync that covers more bytes counts with the time that it took for this many.
 const REFERENCE_BYTES: usize = 4 << 20;

@@ -285,6 +285,9 @@ impl RaftLoop {
             self.reported_at = since_boot();
             self.maintain_storage()?;
         }
+        if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
+            self.probe_preferred_disk()?;
+        }
         if self.n_ticks.is_multiple_of(AUDIT_TICKS)
             && self.replica.is_leader()
             && let Some(audit) = self.replica.log().next_audit_entry()

@@ -174,6 +174,26 @@ fn a_group_switches_to_tls_without_losing_a_connection_or_its_leader() {
 }
 
 #[test]
+fn the_preferred_follower_of_an_idle_shard_keeps_measuring_its_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let [a, b] = ["a", "b"].map(|host| TestReplica::new(host, dir.path(), Tls::default()));
+    let stop = CancellationToken::new();
+    let mut registry = prometheus_client::registry::Registry::default();
+    registry.register("fsyncs", "", b.api.metrics.fsyncs.0.clone());
+    let fsyncs = || crate::admin::encode_metrics(&registry);
+    a.bootstrap();
+    std::thread::scope(|scope| {
+        let _stop = stop.clone().drop_guard();
+        [&a, &b].iter().for_each(|replica| replica.start(scope, &stop));
+        set_members(&[&b, &a]);
+        until("b is a voter", || b.state().voters.len() == 2);
+        let before = fsyncs();
+        // A busy machine may cause an election.
+        until("b syncs its log", || fsyncs() != before || b.state().is_leader);
+    });
+}
+
+#[test]
 fn a_survey_confirms_redundancy_only_while_both_other_voters_are_healthy() {
     let dir = tempfile::tempdir().unwrap();
     let [a, b, c] = ["a", "b", "c"].map(|host| TestReplica::new(host, dir.path(), Tls::default()));

@@ -1,10 +1,12 @@
 //! Shell. The transitions of a replica between following, leading and transferring leadership.
 
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use consensus::{
-    HealthIssue, ReplicaId, Symptoms, TransferReason, Vitals, may_discard_data, transfer_target,
+    HealthIssue, Log as _, ReplicaId, Symptoms, TransferReason, Vitals, may_discard_data,
+    transfer_target,
 };
 use shell::clock::since_boot;
 
@@ -64,6 +66,16 @@ impl RaftLoop {
                 }
             }
         }
+    }
+
+    /// Measures the disk of the replica that leadership would return to. With `everysec`, an idle
+    /// shard appends audit entries, but never syncs them.
+    pub(super) fn probe_preferred_disk(&mut self) -> io::Result<()> {
+        let preferred = self.peers.membership.desired_voters.first();
+        let awaits_return =
+            !self.replica.is_leader() && preferred == Some(&self.links.assignment.host);
+        let log = self.replica.log();
+        if awaits_return && log.fsyncs.n_unsynced_bytes > 0 { log.sync() } else { Ok(()) }
     }
 
     fn vitals(&mut self, now: Duration) -> Vitals {

@@ -11,7 +11,7 @@ pub(crate) struct FsyncMeter {
     pub(crate) latency: FsyncLatency,
     /// Receives the unadjusted durations, in seconds.
     pub(crate) histogram: Option<Histogram>,
-    pub(super) n_unsynced_bytes: usize,
+    pub(crate) n_unsynced_bytes: usize,
 }
 
 impl FsyncMeter {
