@@ -43,11 +43,16 @@ pub(crate) struct CaptureQueue {
 struct Inner {
     entries: VecDeque<CapturedWrite>,
     reservation: Reservation,
+    last_drained: (Version, BatchNo),
 }
 
 impl CaptureQueue {
     pub(crate) fn new(limit_bytes: usize, memory: &MemoryBudget) -> Self {
-        let inner = Mutex::new(Inner { entries: VecDeque::new(), reservation: memory.charge(0) });
+        let inner = Mutex::new(Inner {
+            entries: VecDeque::new(),
+            reservation: memory.charge(0),
+            last_drained: (0, 0),
+        });
         Self {
             limit_bytes,
             memory: memory.clone(),
@@ -57,8 +62,8 @@ impl CaptureQueue {
         }
     }
 
-    /// Appends a write. Batch numbers must not decrease. Consecutive writes to one key in one batch
-    /// are collapsed into the last.
+    /// Appends a write. Versions and batch numbers must not decrease. Consecutive writes to one key
+    /// in one batch are collapsed into the last.
     pub(crate) fn push(&self, entry: CapturedWrite) {
         let mut inner = self.inner.lock();
         let mut n_bytes = inner.reservation.bytes() + cost(&entry);
@@ -86,6 +91,7 @@ impl CaptureQueue {
             }
             let Some(entry) = inner.entries.pop_front() else { break };
             bytes += cost(&entry);
+            inner.last_drained = (entry.version, entry.batch);
             taken.push(entry);
         }
         inner.reservation.resize(n_before.saturating_sub(bytes));
@@ -94,6 +100,11 @@ impl CaptureQueue {
             self.drained.notify_waiters();
         }
         taken
+    }
+
+    /// The version and batch of the newest write that has left the queue, or zeros if none has.
+    pub(crate) fn last_drained(&self) -> (Version, BatchNo) {
+        self.inner.lock().last_drained
     }
 
     /// Whether the queue is full, so that writers must wait.

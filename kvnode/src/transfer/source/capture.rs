@@ -16,9 +16,9 @@ use crate::ownership::Message;
 pub(super) struct Capture {
     queue: Arc<CaptureQueue>,
     opened: Option<oneshot::Receiver<OpenedCapture>>,
-    /// The highest version of any write that is not in the queue.
+    /// The highest version of any write that preceded the capture.
     base: Version,
-    /// The newest batch with a write that is not in the queue.
+    /// The newest batch with a write that preceded the capture.
     batch: BatchNo,
 }
 
@@ -52,12 +52,7 @@ impl Capture {
 
     /// Discards the queued writes. A later scan finds them in the store.
     pub(super) fn discard(&mut self) {
-        loop {
-            let discarded = self.queue.drain_durable(BatchNo::MAX, usize::MAX);
-            let Some(last) = discarded.last() else { return };
-            self.base = self.base.max(last.version);
-            self.batch = self.batch.max(last.batch);
-        }
+        self.queue.drain_durable(BatchNo::MAX, usize::MAX);
     }
 
     /// Returns the base for a new stream: older writes are scanned, and newer ones are queued.
@@ -65,11 +60,13 @@ impl Capture {
         if let Some(opened) = self.opened.take()
             && let Ok(opened) = opened.await
         {
-            self.base = self.base.max(opened.version);
-            self.batch = self.batch.max(opened.batch);
+            self.base = opened.version;
+            self.batch = opened.batch;
         }
         self.discard();
-        Base { version: self.base, batch: self.batch }
+        // This includes the writes that an earlier stream has sent, which may not have arrived.
+        let (version, batch) = self.queue.last_drained();
+        Base { version: self.base.max(version), batch: self.batch.max(batch) }
     }
 
     pub(super) async fn close(self, context: &Context, id: HandoffId) {

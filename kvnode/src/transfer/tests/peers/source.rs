@@ -262,6 +262,26 @@ fn stream_resumes_from_the_target_cursor() {
     cluster.wait_until_clean(499);
 }
 
+#[test]
+fn a_captured_write_that_was_lost_with_its_connection_is_sent_again() {
+    let (cluster, mut target) = giving_large();
+    let mut session = target.accept();
+    session.confirms = false;
+    session.send(&ToSource::NotYet(Cursor::default()));
+    target.receive_until(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
+    let had = session.claimed;
+    cluster.client().set("key-1", "newer");
+    target.receive_until(&mut session, |_, claimed| claimed.watermark > had.watermark);
+    drop(session);
+    target.received.clear();
+    let mut session = target.accept();
+    session.send(&ToSource::NotYet(had));
+    target.receive_until_end(&mut session);
+    assert_eq!(target.received.into_keys().collect::<Vec<_>>(), [b"key-1"]);
+    session.send(&ToSource::No);
+    cluster.wait_for_handoffs();
+}
+
 /// Drives the source until it is frozen and has asked the target to decide.
 fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
     let (cluster, mut target) = giving(5);
