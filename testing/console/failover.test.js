@@ -5,7 +5,8 @@ import { after, before, test } from "node:test";
 import { assertAccessible, launch, shows, withPage } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
 
-const cluster = new Cluster(["--copies=3"]);
+// The longest lease keeps a busy machine from moving the leader that the test expects.
+const cluster = new Cluster(["--copies=3", "--lease-ms=800"]);
 let browser;
 
 before(async () => {

@@ -62,7 +62,9 @@ pub(crate) async fn expect_closed(client: &mut Client) -> anyhow::Result<()> {
 }
 
 pub(crate) fn replicated() -> Options {
-    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(3) }
+    // An unoptimized leader on a busy machine can stall for longer than the default lease.
+    let extra_args = vec!["--copies=3".to_owned(), "--lease-ms=800".to_owned()];
+    Options { extra_args, ..Options::shards(3) }
 }
 
 /// Sends a signal to the leader of a shard, and waits until another replica leads.

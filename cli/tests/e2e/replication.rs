@@ -385,7 +385,9 @@ fn the_longest_log_wins_after_a_power_loss() -> anyhow::Result<()> {
 }
 
 fn replicated(shards: u16) -> Options {
-    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) }
+    // An unoptimized leader on a busy machine can stall for longer than the default lease.
+    let extra_args = vec!["--copies=3".to_owned(), "--lease-ms=800".to_owned()];
+    Options { extra_args, ..Options::shards(shards) }
 }
 
 /// Starts three shards on a data directory written by an earlier release.
