@@ -231,13 +231,19 @@ fn source_repeats_its_final_state_until_settled() {
     check_repeats_until_settled(cluster, &target, SourceStatus::Dropped);
 }
 
-#[test]
-fn stream_resumes_from_the_target_cursor() {
+/// Drives the source to the end of its scan, without letting it freeze.
+fn scanned() -> (Cluster, FakeTarget, TargetSession) {
     let (cluster, mut target) = giving_large();
     let mut session = target.accept();
     session.confirms = false;
     session.send(&ToSource::NotYet(Cursor::default()));
     target.receive_until(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
+    (cluster, target, session)
+}
+
+#[test]
+fn stream_resumes_from_the_target_cursor() {
+    let (cluster, mut target, session) = scanned();
     let had = session.claimed;
     // Break the connection, then write to points that the scan has already passed.
     drop(session);
@@ -264,11 +270,7 @@ fn stream_resumes_from_the_target_cursor() {
 
 #[test]
 fn a_captured_write_that_was_lost_with_its_connection_is_sent_again() {
-    let (cluster, mut target) = giving_large();
-    let mut session = target.accept();
-    session.confirms = false;
-    session.send(&ToSource::NotYet(Cursor::default()));
-    target.receive_until(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
+    let (cluster, mut target, mut session) = scanned();
     let had = session.claimed;
     cluster.client().set("key-1", "newer");
     target.receive_until(&mut session, |_, claimed| claimed.watermark > had.watermark);
@@ -283,7 +285,7 @@ fn a_captured_write_that_was_lost_with_its_connection_is_sent_again() {
 }
 
 /// Drives the source until it is frozen and has asked the target to decide.
-fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
+fn awaiting_decision(cancels: bool) -> (Cluster, FakeTarget, TargetSession) {
     let (cluster, mut target) = giving(5);
     let mut session = target.accept();
     session.send(&ToSource::NotYet(Cursor::default()));
@@ -294,12 +296,12 @@ fn awaiting_decision(cancels: bool) -> (Cluster, TargetSession) {
     let request = target.receive_until(&mut session, |frame, _| *frame == ToTarget::DecideNow);
     assert_eq!(request, Some(ToTarget::DecideNow));
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Frozen);
-    (cluster, session)
+    (cluster, target, session)
 }
 
 #[test]
 fn cancelled_frozen_source_waits_for_the_target() {
-    let (cluster, mut session) = awaiting_decision(true);
+    let (cluster, _target, mut session) = awaiting_decision(true);
     session.send(&ToSource::No);
     cluster.wait_for_handoffs();
     assert_eq!(cluster.handoff("a", ID).unwrap().phase, Phase::Dropped);
@@ -308,10 +310,23 @@ fn cancelled_frozen_source_waits_for_the_target() {
 
 #[test]
 fn a_long_pause_makes_the_target_decide() {
-    let (cluster, mut session) = awaiting_decision(false);
+    let (cluster, _target, mut session) = awaiting_decision(false);
     session.send(&ToSource::Yes(Moved::default()));
     session.settle();
     cluster.wait_until_clean(0);
+}
+
+#[test]
+fn an_unanswered_request_to_decide_is_repeated_on_a_new_connection() {
+    let (cluster, mut target, mut session) = awaiting_decision(false);
+    // The target keeps confirming, as it does while a frame waits for memory.
+    assert_eq!(target.receive_until(&mut session, |_, _| false), None);
+    let mut session = target.accept();
+    session.send(&ToSource::NotYet(Cursor::default()));
+    assert_eq!(target.receive_until(&mut session, |_, _| true), Some(ToTarget::DecideNow));
+    session.send(&ToSource::No);
+    cluster.wait_for_handoffs();
+    assert_eq!(cluster.client().get("key-0").as_deref(), Some("value-0"));
 }
 
 #[test]
