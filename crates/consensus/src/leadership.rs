@@ -68,14 +68,14 @@ pub struct Fitness {
     /// The position among the desired replicas, where 0 is the preferred leader; `None` if absent.
     pub rank: Option<usize>,
     /// The measurements that the replica reports.
-    pub vitals: Vitals,
+    pub metrics: HealthMetrics,
 }
 
 /// What a replica reports about its disk and its routers. The default stands for a replica of an
 /// earlier release, about which nothing is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Vitals {
+pub struct HealthMetrics {
     /// See [`crate::FsyncLatency::recent`].
     pub fsync_latency: Option<Duration>,
     /// See [`crate::FsyncLatency::is_suspect`].
@@ -84,7 +84,7 @@ pub struct Vitals {
     pub is_polled: Option<bool>,
 }
 
-impl Vitals {
+impl HealthMetrics {
     fn is_slow(self) -> bool {
         self.has_slow_disk || self.fsync_latency > Some(SLOW_FSYNC)
     }
@@ -97,7 +97,7 @@ impl Vitals {
 
 /// The signs of a gray failure that a leader sees in itself.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Symptoms {
+pub struct Degradation {
     /// See [`crate::FsyncLatency::sustained`].
     pub slow_fsync: Option<Duration>,
     /// Whether routers should be sending it commands, but none has for a while.
@@ -119,7 +119,7 @@ impl TransferPolicy {
     pub fn reason(
         &mut self,
         own: Fitness,
-        symptoms: Symptoms,
+        degradation: Degradation,
         others: &[(Follower, Fitness)],
         now: Duration,
     ) -> Option<TransferReason> {
@@ -132,18 +132,18 @@ impl TransferPolicy {
         {
             return Some(TransferReason::Unhealthy(health_issue));
         }
-        let is_cut_off =
-            symptoms.lacks_routers && healthy().any(|(_, it)| it.vitals.is_polled == Some(true));
+        let is_cut_off = degradation.lacks_routers
+            && healthy().any(|(_, it)| it.metrics.is_polled == Some(true));
         self.cut_off_since = is_cut_off.then_some(self.cut_off_since.unwrap_or(now));
-        let is_sound = |it: Vitals| !it.is_slow() && !it.is_less_reachable_than(own.vitals);
+        let is_sound = |it: HealthMetrics| !it.is_slow() && !it.is_less_reachable_than(own.metrics);
         if self.cooldown.allows_transfer(now) {
             if self.cut_off_since.is_some_and(|since| now >= since + MIN_CUT_OFF_TIME) {
                 return Some(TransferReason::Unreachable);
             }
-            if let Some(slow) = symptoms.slow_fsync
+            if let Some(slow) = degradation.slow_fsync
                 && let Some((_, next)) = successor(TransferReason::SlowDisk, healthy())
-                && is_sound(next.vitals)
-                && next.vitals.fsync_latency.is_some_and(|fast| fast < slow / MIN_SPEEDUP)
+                && is_sound(next.metrics)
+                && next.metrics.fsync_latency.is_some_and(|fast| fast < slow / MIN_SPEEDUP)
             {
                 return Some(TransferReason::SlowDisk);
             }
@@ -153,7 +153,7 @@ impl TransferPolicy {
         }
         let (follower, next) = successor(TransferReason::Preferred, healthy())?;
         let is_preferred_ready = next.rank == Some(0)
-            && is_sound(next.vitals)
+            && is_sound(next.metrics)
             && follower.in_sync_for >= Some(MIN_STABLE_TIME);
         (is_preferred_ready && self.cooldown.allows_return(now))
             .then_some(TransferReason::Preferred)
@@ -182,11 +182,11 @@ fn successor<'a>(
     reason: TransferReason,
     candidates: impl Iterator<Item = &'a (Follower, Fitness)>,
 ) -> Option<&'a (Follower, Fitness)> {
-    candidates.min_by_key(|(_, Fitness { health_issue, rank, vitals })| {
-        let is_polled = vitals.is_polled == Some(true);
-        let latency = vitals.fsync_latency.unwrap_or(Duration::MAX);
+    candidates.min_by_key(|(_, Fitness { health_issue, rank, metrics })| {
+        let is_polled = metrics.is_polled == Some(true);
+        let latency = metrics.fsync_latency.unwrap_or(Duration::MAX);
         let latency = (reason == TransferReason::SlowDisk).then_some(latency);
-        (rank.is_none(), health_issue.is_some(), !is_polled, vitals.is_slow(), latency, *rank)
+        (rank.is_none(), health_issue.is_some(), !is_polled, metrics.is_slow(), latency, *rank)
     })
 }
 

@@ -20,9 +20,9 @@ mod log;
 mod members;
 mod message;
 mod pacing;
-mod patience;
 mod proposals;
 mod replica;
+mod timeout_margin;
 mod timing;
 mod vote_guard;
 
@@ -36,8 +36,8 @@ pub use fsync_latency::FsyncLatency;
 pub use guard::LogFault;
 pub use id::{ReplicaId, replica_id};
 pub use leadership::{
-    Fitness, HealthIssue, Symptoms, TransferPolicy, TransferReason, Vitals, may_discard_data,
-    transfer_target,
+    Degradation, Fitness, HealthIssue, HealthMetrics, TransferPolicy, TransferReason,
+    may_discard_data, transfer_target,
 };
 pub use log::{Log, Write};
 pub use message::{

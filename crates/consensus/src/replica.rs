@@ -16,8 +16,8 @@ use crate::holdoff::Holdoff;
 use crate::lease::Lease;
 use crate::log::{Log, Write, committed_change};
 use crate::pacing::{MAX_INFLIGHT, Pacing};
-use crate::patience::Patience;
-use crate::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, LeaseDuration, MAX_PATIENCE, ticks_in};
+use crate::timeout_margin::TimeoutMargin;
+use crate::timing::{ELECTION_TICKS, HEARTBEAT_TICKS, LeaseDuration, MAX_TIMEOUT_MARGIN, ticks_in};
 use crate::{ReplicaId, members};
 use election::EarlyCampaign;
 
@@ -57,7 +57,7 @@ pub struct Replica<L: Log> {
     announced_lease: Option<LeaseDuration>,
     holdoff: Holdoff,
     early_campaign: Option<EarlyCampaign>,
-    patience: Patience,
+    timeout_margin: TimeoutMargin,
     /// Whether the replica has written to its disk since it was last told the time.
     has_written: bool,
     last_tick: Duration,
@@ -89,7 +89,7 @@ impl<L: Log> Replica<L> {
         let config = Config {
             id,
             election_tick: ELECTION_TICKS as usize,
-            max_election_tick: (2 * ELECTION_TICKS + ticks_in(MAX_PATIENCE)) as usize,
+            max_election_tick: (2 * ELECTION_TICKS + ticks_in(MAX_TIMEOUT_MARGIN)) as usize,
             heartbeat_tick: HEARTBEAT_TICKS as usize,
             max_size_per_msg: MAX_MESSAGE_BYTES,
             max_inflight_msgs: MAX_INFLIGHT,
@@ -109,7 +109,7 @@ impl<L: Log> Replica<L> {
             announced_lease: None,
             holdoff: Holdoff::at_start(now),
             early_campaign: None,
-            patience: Patience::default(),
+            timeout_margin: TimeoutMargin::default(),
             has_written: false,
             last_tick: now,
             n_ticks: 0,
@@ -394,7 +394,8 @@ impl<L: Log> Replica<L> {
         }
         for read in reads {
             self.lease.confirm(&read.request_ctx, read.index, now);
-            self.patience.on_delay(now.saturating_sub(self.lease.renewed_at().unwrap_or(now)));
+            self.timeout_margin
+                .on_delay(now.saturating_sub(self.lease.renewed_at().unwrap_or(now)));
         }
         Ok((messages, committed))
     }

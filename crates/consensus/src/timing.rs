@@ -31,7 +31,7 @@ pub(crate) const MAX_SILENCE_STEP: Duration = Duration::from_millis(75);
 /// How long a replica suspends its early campaign in favour of a rival.
 pub(crate) const YIELD_TIME: Duration = TICK.saturating_mul(2);
 /// The most that slow disks add to a timeout.
-pub(crate) const MAX_PATIENCE: Duration = Duration::from_secs(8);
+pub(crate) const MAX_TIMEOUT_MARGIN: Duration = Duration::from_secs(8);
 /// The interval between batches to the follower that is not needed for commits.
 pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// A batch is sent early if the faster follower has not acknowledged its entries within this time.

@@ -96,7 +96,7 @@ pub(super) struct Links {
     /// The lease that this replica announces to its peers as leader.
     pub(super) lease: Option<LeaseDuration>,
     /// How much longer than [`PEER_TIMEOUT`] a report may take, because disks are slow.
-    pub(super) patience: Mutex<Duration>,
+    pub(super) timeout_margin: Mutex<Duration>,
     /// Replication is charged to this budget but never waits for it, because commits free it.
     pub(super) memory: MemoryBudget,
     /// The part of `memory` for messages that the Raft loop has yet to store.
@@ -152,7 +152,7 @@ impl Links {
             dialer: Dialer { group: assignment.group, access: config.access.clone() },
             assignment,
             lease: config.lease,
-            patience: Mutex::default(),
+            timeout_margin: Mutex::default(),
             memory: config.memory.shared.clone(),
             received: config.memory.shared.part(MAX_RECEIVED_BYTES),
             files: disk.files(),
@@ -206,8 +206,8 @@ impl Links {
         loop {
             let mut frame = next_frame(link, PEER_TIMEOUT).await;
             if matches!(frame, Err(PeerError::Timeout)) {
-                let patience = *self.patience.lock();
-                frame = next_frame(link, patience).await;
+                let timeout_margin = *self.timeout_margin.lock();
+                frame = next_frame(link, timeout_margin).await;
             }
             match frame {
                 Ok(Frame::Report(report)) => self.notify(Event::Reported(host.to_owned(), report)),

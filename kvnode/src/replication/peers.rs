@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus::{ConfState, Fitness, Follower, HealthIssue, Message, ReplicaId, Vitals, VoteGuard};
+use consensus::{
+    ConfState, Fitness, Follower, HealthIssue, HealthMetrics, Message, ReplicaId, VoteGuard,
+};
 use shard_api::Membership;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::AbortOnDropHandle;
@@ -133,12 +135,12 @@ impl Peers {
         &self,
         host: &str,
         health_issue: Option<HealthIssue>,
-        vitals: Vitals,
+        metrics: HealthMetrics,
     ) -> Fitness {
         let desired = &self.membership.desired_voters;
         let rank = desired.iter().position(|it| it == host);
         let rank = if desired.is_empty() { Some(usize::MAX) } else { rank };
-        Fitness { health_issue, rank, vitals }
+        Fitness { health_issue, rank, metrics }
     }
 
     /// Pairs each connected follower that has sent a report with its fitness.
@@ -146,7 +148,7 @@ impl Peers {
         let known = followers.iter().filter_map(|follower| {
             let connected = self.get(follower.id)?;
             let Report { health_issue, leadership, .. } = connected.report?;
-            Some((*follower, self.fitness(&connected.host, health_issue, leadership.vitals)))
+            Some((*follower, self.fitness(&connected.host, health_issue, leadership.metrics)))
         });
         known.collect()
     }

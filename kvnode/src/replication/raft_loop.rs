@@ -287,12 +287,11 @@ impl RaftLoop {
         }
         if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
             self.probe_preferred_disk()?;
-        }
-        if self.n_ticks.is_multiple_of(AUDIT_TICKS)
-            && self.replica.is_leader()
-            && let Some(audit) = self.replica.log().next_audit_entry()
-        {
-            self.replica.propose(audit);
+            if self.replica.is_leader()
+                && let Some(audit) = self.replica.log().next_audit_entry()
+            {
+                self.replica.propose(audit);
+            }
         }
         self.run_leader_duties();
         self.publish();

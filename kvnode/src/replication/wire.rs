@@ -8,7 +8,7 @@
 //! the path, a CRC-32 of the data (4) and the data.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use consensus::{GrayTransfer, HealthIssue, LastEntry, Message, ReplicaId, Vitals};
+use consensus::{GrayTransfer, HealthIssue, HealthMetrics, LastEntry, Message, ReplicaId};
 use engine::CheckpointChunk;
 use net::link::LENGTH_BYTES;
 use serde::{Deserialize, Serialize};
@@ -58,11 +58,11 @@ pub(super) struct Report {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LeadershipReport {
-    pub(super) vitals: Vitals,
+    pub(super) metrics: HealthMetrics,
     /// The group's latest transfer for a gray failure, whichever replica made it.
     pub(super) gray_transfer: Option<GrayTransfer>,
     /// The term whose leadership the replica is giving up, and why.
-    pub(super) resignation: Option<(u64, LeaderChangeCause)>,
+    pub(super) step_down: Option<(u64, LeaderChangeCause)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -222,7 +222,7 @@ mod tests {
                 stored_bytes: 4,
                 lacks_space: true,
                 leadership: LeadershipReport {
-                    resignation: Some((5, LeaderChangeCause::SlowDisk)),
+                    step_down: Some((5, LeaderChangeCause::SlowDisk)),
                     ..LeadershipReport::default()
                 },
             }),

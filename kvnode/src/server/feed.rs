@@ -13,7 +13,7 @@ use store::BatchNo;
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
-use super::memory::{ConnectionMemory, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, StallTimer};
+use super::memory::{ConnectionMemory, MIN_PROGRESS_BYTES, ROUTER_STALL_FACTOR, StallTimer};
 use super::output::Output;
 use super::socket::write_or_read;
 
@@ -112,7 +112,7 @@ impl Feed<'_> {
         let config = &self.thread.config;
         let now = Instant::now();
         let stalled = self.stalled.update(now, self.output.n_written(), MIN_PROGRESS_BYTES);
-        if stalled >= config.stall_wait * ROUTER_PATIENCE
+        if stalled >= config.stall_wait * ROUTER_STALL_FACTOR
             && self.memory.delays_others(&config.memory)
         {
             return Err(self.disconnect());

@@ -14,7 +14,7 @@ use crate::memory::{ShardMemory, UNCOUNTED_BYTES};
 /// A peer counts as stalled until it has transferred this much.
 pub(super) const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 /// A router may stall this many times longer, because many clients share its connection.
-pub(super) const ROUTER_PATIENCE: u32 = 5;
+pub(super) const ROUTER_STALL_FACTOR: u32 = 5;
 
 /// Why a client is disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -38,14 +38,14 @@ impl<L: Log> Replica<L> {
     }
 
     /// The time that this replica adds to its timeouts, because disks have recently been slow.
-    pub fn patience(&mut self, now: Duration) -> Duration {
+    pub fn timeout_margin(&mut self, now: Duration) -> Duration {
         self.time_last_write(now);
-        self.patience.get()
+        self.timeout_margin.get()
     }
 
     fn time_last_write(&mut self, now: Duration) {
         if std::mem::take(&mut self.has_written) {
-            self.patience.on_delay(now.saturating_sub(self.last_tick));
+            self.timeout_margin.on_delay(now.saturating_sub(self.last_tick));
         }
     }
 
@@ -104,13 +104,13 @@ impl<L: Log> Replica<L> {
     }
 
     fn tick_raft(&mut self) {
-        self.patience.decay(TICK);
+        self.timeout_margin.decay(TICK);
         let state = self.node.raft.state;
         let n_ticks = match state {
             StateRole::PreCandidate => PRE_VOTE_SPEEDUP,
             // The interval of the quorum check is fixed, so a patient leader drops ticks.
             StateRole::Leader => {
-                let slowdown = 1 + ticks_in(self.patience.get()) / ELECTION_TICKS;
+                let slowdown = 1 + ticks_in(self.timeout_margin.get()) / ELECTION_TICKS;
                 usize::from(self.n_ticks.is_multiple_of(slowdown.into()))
             }
             StateRole::Follower | StateRole::Candidate => 1,
@@ -120,7 +120,7 @@ impl<L: Log> Replica<L> {
             self.node.tick();
         }
         if state == StateRole::Candidate && self.node.raft.state == StateRole::PreCandidate {
-            self.patience.on_failed_election();
+            self.timeout_margin.on_failed_election();
         }
     }
 
@@ -132,9 +132,12 @@ impl<L: Log> Replica<L> {
         let rank =
             raft.prs().iter().filter(|(id, _)| **id < raft.id && voters.contains(**id)).count();
         let turn = rank.wrapping_add(raft.term as usize) % CAMPAIGN_TICKS.len();
-        // A late pre-vote still counts after a retry, so a pre-candidate needs no patience.
-        let extra =
-            if raft.state == StateRole::PreCandidate { 0 } else { ticks_in(self.patience.get()) };
+        // A late pre-vote still counts after a retry, so a pre-candidate needs no margin.
+        let extra = if raft.state == StateRole::PreCandidate {
+            0
+        } else {
+            ticks_in(self.timeout_margin.get())
+        };
         raft.set_randomized_election_timeout(CAMPAIGN_TICKS[turn] + extra as usize);
     }
 

@@ -8,23 +8,23 @@ use crate::fsync_latency::{MAX_SAMPLE_AGE, MIN_SLOW_TIME, PROBATION};
 use crate::leadership::MIN_CUT_OFF_TIME;
 use crate::timing::MIN_STABLE_TIME;
 use crate::{
-    Cooldown, Fitness, Follower, FsyncLatency, HealthIssue, ReplicaId, Symptoms, TICK,
-    TransferPolicy, TransferReason, Vitals, transfer_target,
+    Cooldown, Degradation, Fitness, Follower, FsyncLatency, HealthIssue, HealthMetrics, ReplicaId,
+    TICK, TransferPolicy, TransferReason, transfer_target,
 };
 
-const WELL: Symptoms = Symptoms { slow_fsync: None, lacks_routers: false };
-const SLOW: Symptoms = Symptoms { slow_fsync: Some(ms(700)), ..WELL };
-const CUT_OFF: Symptoms = Symptoms { lacks_routers: true, ..WELL };
-const FAST: Vitals = disk(2);
-const UNPOLLED: Vitals = Vitals { is_polled: Some(false), ..FAST };
-const SUSPECT: Vitals = Vitals { has_slow_disk: true, ..FAST };
+const WELL: Degradation = Degradation { slow_fsync: None, lacks_routers: false };
+const SLOW: Degradation = Degradation { slow_fsync: Some(ms(700)), ..WELL };
+const CUT_OFF: Degradation = Degradation { lacks_routers: true, ..WELL };
+const FAST: HealthMetrics = disk(2);
+const UNPOLLED: HealthMetrics = HealthMetrics { is_polled: Some(false), ..FAST };
+const SUSPECT: HealthMetrics = HealthMetrics { has_slow_disk: true, ..FAST };
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-const fn disk(fsync_ms: u64) -> Vitals {
-    Vitals { fsync_latency: Some(ms(fsync_ms)), has_slow_disk: false, is_polled: Some(true) }
+const fn disk(fsync_ms: u64) -> HealthMetrics {
+    HealthMetrics { fsync_latency: Some(ms(fsync_ms)), has_slow_disk: false, is_polled: Some(true) }
 }
 
 /// A leader and two stable followers. Each replica's ID is its rank.
@@ -36,12 +36,12 @@ struct Case {
 }
 
 impl Case {
-    fn new(leader: usize, followers: [Vitals; 2]) -> Self {
-        let fitness = |rank, vitals| Fitness { health_issue: None, rank: Some(rank), vitals };
-        let others = (0..3).filter(|rank| *rank != leader).zip(followers).map(|(rank, vitals)| {
+    fn new(leader: usize, followers: [HealthMetrics; 2]) -> Self {
+        let fitness = |rank, metrics| Fitness { health_issue: None, rank: Some(rank), metrics };
+        let others = (0..3).filter(|rank| *rank != leader).zip(followers).map(|(rank, metrics)| {
             let in_sync_for = Some(MIN_STABLE_TIME);
             let follower = Follower { id: rank as u64, is_voter: true, lag: TICK, in_sync_for };
-            (follower, fitness(rank, vitals))
+            (follower, fitness(rank, metrics))
         });
         let policy = TransferPolicy::default();
         Self { policy, own: fitness(leader, FAST), others: others.collect(), now: Duration::ZERO }
@@ -50,12 +50,13 @@ impl Case {
     /// Ticks for `duration`, and returns the first transfer.
     fn run(
         &mut self,
-        symptoms: Symptoms,
+        degradation: Degradation,
         duration: Duration,
     ) -> Option<(TransferReason, ReplicaId)> {
         let end = self.now + duration;
         while self.now < end {
-            if let Some(reason) = self.policy.reason(self.own, symptoms, &self.others, self.now) {
+            if let Some(reason) = self.policy.reason(self.own, degradation, &self.others, self.now)
+            {
                 return Some((reason, transfer_target(reason, &self.others).unwrap()));
             }
             self.now += TICK;
@@ -109,8 +110,8 @@ fn measurements_expire_and_a_recovered_disk_stays_suspect() {
 
 #[test]
 fn leadership_leaves_a_slow_disk_only_for_a_much_faster_one() {
-    let unmeasured = Vitals { fsync_latency: None, ..FAST };
-    for unfit in [disk(700), disk(140), SUSPECT, UNPOLLED, unmeasured, Vitals::default()] {
+    let unmeasured = HealthMetrics { fsync_latency: None, ..FAST };
+    for unfit in [disk(700), disk(140), SUSPECT, UNPOLLED, unmeasured, HealthMetrics::default()] {
         assert_eq!(Case::new(0, [unfit, unfit]).run(SLOW, TICK), None, "{unfit:?}");
         assert_eq!(Case::new(0, [unfit, disk(139)]).run(SLOW, TICK), Some((SlowDisk, 2)));
     }
@@ -120,8 +121,8 @@ fn leadership_leaves_a_slow_disk_only_for_a_much_faster_one() {
     assert_eq!(case.run(SLOW, TICK), None);
 
     // Routers of earlier releases do not identify their polls.
-    let mut case = Case::new(0, [Vitals::default(), UNPOLLED]);
-    case.own.vitals = UNPOLLED;
+    let mut case = Case::new(0, [HealthMetrics::default(), UNPOLLED]);
+    case.own.metrics = UNPOLLED;
     assert_eq!(case.run(SLOW, TICK), Some((SlowDisk, 2)));
 }
 
@@ -139,18 +140,18 @@ fn leadership_does_not_return_to_a_slow_or_unreachable_replica() {
 
 #[test]
 fn a_leader_without_routers_yields_only_to_a_replica_that_they_keep_reaching() {
-    assert_eq!(Case::new(0, [UNPOLLED, Vitals::default()]).run(CUT_OFF, MIN_COOLDOWN), None);
+    assert_eq!(Case::new(0, [UNPOLLED, HealthMetrics::default()]).run(CUT_OFF, MIN_COOLDOWN), None);
     // A slow leader is better than an unreachable one.
     let mut case = Case::new(0, [UNPOLLED, disk(700)]);
-    for symptoms in [CUT_OFF, WELL, CUT_OFF] {
-        assert_eq!(case.run(symptoms, MIN_CUT_OFF_TIME), None);
+    for degradation in [CUT_OFF, WELL, CUT_OFF] {
+        assert_eq!(case.run(degradation, MIN_CUT_OFF_TIME), None);
     }
     assert_eq!(case.run(CUT_OFF, TICK), Some((Unreachable, 2)));
 }
 
 #[test]
 fn the_cooldown_delays_gray_transfers_and_returns_but_no_others() {
-    for (symptoms, health_issue, expected, wait) in [
+    for (degradation, health_issue, expected, wait) in [
         (SLOW, None, SlowDisk, MIN_COOLDOWN),
         (CUT_OFF, None, Unreachable, MIN_COOLDOWN),
         (WELL, None, Preferred, MIN_COOLDOWN * RETURN_FACTOR),
@@ -159,8 +160,8 @@ fn the_cooldown_delays_gray_transfers_and_returns_but_no_others() {
         let mut case = Case::new(1, [FAST, FAST]);
         case.own.health_issue = health_issue;
         case.policy.cooldown.start(1, case.now);
-        assert_eq!(case.run(symptoms, wait), None);
-        assert_eq!(case.run(symptoms, TICK), Some((expected, 0)));
+        assert_eq!(case.run(degradation, wait), None);
+        assert_eq!(case.run(degradation, TICK), Some((expected, 0)));
     }
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::group::Group;
 use crate::timing::MIN_STABLE_TIME;
 use crate::{
-    Fitness, Follower, HealthIssue, Proposals, Replica, Symptoms, TICK, TransferPolicy,
-    TransferReason, Vitals, may_discard_data, transfer_target,
+    Degradation, Fitness, Follower, HealthIssue, HealthMetrics, Proposals, Replica, TICK,
+    TransferPolicy, TransferReason, may_discard_data, transfer_target,
 };
 
 fn transfer_reason(own: Fitness, others: &[(Follower, Fitness)]) -> Option<TransferReason> {
-    TransferPolicy::default().reason(own, Symptoms::default(), others, Duration::ZERO)
+    TransferPolicy::default().reason(own, Degradation::default(), others, Duration::ZERO)
 }
 
 /// Replicas 2 and 3 as seen by the leader, each with the given fitness.
@@ -20,11 +20,15 @@ fn others(group: &mut Group, fitness: [Fitness; 2]) -> Vec<(Follower, Fitness)> 
 }
 
 fn healthy(rank: usize) -> Fitness {
-    Fitness { health_issue: None, rank: Some(rank), vitals: Vitals::default() }
+    Fitness { health_issue: None, rank: Some(rank), metrics: HealthMetrics::default() }
 }
 
 fn with(health_issue: HealthIssue, rank: usize) -> Fitness {
-    Fitness { health_issue: Some(health_issue), rank: Some(rank), vitals: Vitals::default() }
+    Fitness {
+        health_issue: Some(health_issue),
+        rank: Some(rank),
+        metrics: HealthMetrics::default(),
+    }
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl RaftLoop {
 
     /// Passes the replica's timing on to the connections and the keepalive thread.
     pub(super) fn share_timing(&mut self) {
-        *self.links.patience.lock() = self.replica.patience(since_boot());
+        *self.links.timeout_margin.lock() = self.replica.timeout_margin(since_boot());
         let due_at = self.replica.keepalives_due_at();
         let has_changed = match (self.failover.keepalives_due_at, due_at) {
             // Without leases, every command moves the time a little.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use consensus::{
-    HealthIssue, Log as _, ReplicaId, Symptoms, TransferReason, Vitals, may_discard_data,
+    Degradation, HealthIssue, HealthMetrics, Log as _, ReplicaId, TransferReason, may_discard_data,
     transfer_target,
 };
 use shell::clock::since_boot;
@@ -33,25 +33,25 @@ impl RaftLoop {
         let Role::Leading { term } = self.role else { return };
         let (now, own) = (since_boot(), self.replica.id());
         let others = self.peers.with_fitness(&self.replica.followers(now));
-        let vitals = self.vitals(now);
-        let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue(), vitals);
-        let symptoms = Symptoms {
+        let metrics = self.health_metrics(now);
+        let fitness = self.peers.fitness(&self.links.assignment.host, self.health_issue(), metrics);
+        let degradation = Degradation {
             slow_fsync: self.replica.log().fsyncs.latency.sustained(now),
             lacks_routers: self.api.lacks_routers.load(Relaxed),
         };
         let is_backing_up = self.api.open_snapshots.get() > 0;
-        let reason = self.transfers.reason(fitness, symptoms, &others, now);
+        let reason = self.transfers.reason(fitness, degradation, &others, now);
         match reason.filter(|it| it.is_urgent() || !is_backing_up) {
             // Skip the drain, which needs both the disk and the routers.
             Some(
                 reason @ (TransferReason::Unhealthy(HealthIssue::DiskHangs)
                 | TransferReason::Unreachable),
             ) => {
-                self.announce_resignation(term, reason);
+                self.announce_step_down(term, reason);
                 self.transfer_leadership(reason);
             }
             Some(reason) => {
-                self.announce_resignation(term, reason);
+                self.announce_step_down(term, reason);
                 self.role = Role::Draining { term, reason, until: now + DRAIN_TIMEOUT };
                 self.shutdown.drain.cancel();
             }
@@ -78,9 +78,9 @@ impl RaftLoop {
         if awaits_return && log.fsyncs.n_unsynced_bytes > 0 { log.sync() } else { Ok(()) }
     }
 
-    fn vitals(&mut self, now: Duration) -> Vitals {
+    fn health_metrics(&mut self, now: Duration) -> HealthMetrics {
         let latency = &self.replica.log().fsyncs.latency;
-        Vitals {
+        HealthMetrics {
             fsync_latency: latency.recent(now),
             has_slow_disk: latency.is_suspect(now),
             is_polled: Some(self.peers.membership.is_polled_by_routers),
@@ -89,27 +89,27 @@ impl RaftLoop {
 
     pub(super) fn leadership_report(&mut self) -> LeadershipReport {
         let now = since_boot();
-        let vitals = self.vitals(now);
+        let metrics = self.health_metrics(now);
         let gray_transfer = self.transfers.cooldown.latest(now);
-        LeadershipReport { vitals, gray_transfer, ..self.links.report.borrow().leadership }
+        LeadershipReport { metrics, gray_transfer, ..self.links.report.borrow().leadership }
     }
 
     pub(super) fn on_leadership_report(&mut self, report: LeadershipReport) {
         if let Some(transfer) = report.gray_transfer {
             self.transfers.cooldown.learn(transfer, since_boot());
         }
-        if let Some((term, cause)) = report.resignation {
+        if let Some((term, cause)) = report.step_down {
             self.status.succession.record_end(term, cause);
         }
     }
 
     /// Reports the reason and the cooldown at once, because this process is about to forget them.
-    fn announce_resignation(&mut self, term: u64, reason: TransferReason) {
+    fn announce_step_down(&mut self, term: u64, reason: TransferReason) {
         if reason.is_gray_failure() {
             self.transfers.cooldown.start(term, since_boot());
         }
-        let resignation = Some((term, cause_of(reason)));
-        let leadership = LeadershipReport { resignation, ..self.leadership_report() };
+        let step_down = Some((term, cause_of(reason)));
+        let leadership = LeadershipReport { step_down, ..self.leadership_report() };
         self.links.report.send_modify(|report| report.leadership = leadership);
     }
 

@@ -5,7 +5,7 @@ use resp::{CommandDecoder, Decoded, ProtocolError};
 use tokio::time::Instant;
 
 use super::super::memory::{
-    ConnectionMemory, Eviction, MIN_PROGRESS_BYTES, ROUTER_PATIENCE, Requests, StallTimer,
+    ConnectionMemory, Eviction, MIN_PROGRESS_BYTES, ROUTER_STALL_FACTOR, Requests, StallTimer,
 };
 use super::Connection;
 use crate::memory::UNCOUNTED_BYTES;
@@ -103,9 +103,9 @@ impl Connection {
         } else if self.unread.update(now, n_written, 1) >= config.unread_wait {
             return Err(Eviction::ReadTimeout);
         }
-        let patience = if self.session.is_router { ROUTER_PATIENCE } else { 1 };
+        let factor = if self.session.is_router { ROUTER_STALL_FACTOR } else { 1 };
         let stalled = self.stalled.update(now, n_written + self.n_read, MIN_PROGRESS_BYTES);
-        if stalled >= config.stall_wait * patience && self.memory.delays_others(&config.memory) {
+        if stalled >= config.stall_wait * factor && self.memory.delays_others(&config.memory) {
             return Err(Eviction::Stalled);
         }
         Ok(now + StallTimer::INTERVAL)

@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use crate::timing::{MAX_PATIENCE, VOTE_HOLDOFF};
+use crate::timing::{MAX_TIMEOUT_MARGIN, VOTE_HOLDOFF};
 
 /// Shorter delays fit into the ordinary timeouts.
 const MIN_DELAY: Duration = Duration::from_millis(250);
-/// Patience falls by one second in this many seconds, so it outlasts the pause between two writes
+/// The margin falls by one second in this many seconds, so it outlasts the pause between two writes
 /// of an idle shard.
 const DECAY_RATIO: u32 = 4;
 
 /// The time that a replica adds to its timeouts.
 #[derive(Debug, Default)]
-pub(crate) struct Patience(Duration);
+pub(crate) struct TimeoutMargin(Duration);
 
-impl Patience {
+impl TimeoutMargin {
     pub(crate) const fn get(&self) -> Duration {
         self.0
     }
@@ -23,7 +23,7 @@ impl Patience {
     /// Allows for twice the time that a write, or the response of a quorum, has just taken.
     pub(crate) fn on_delay(&mut self, delay: Duration) {
         if delay >= MIN_DELAY {
-            self.0 = delay.saturating_mul(2).clamp(self.0, MAX_PATIENCE);
+            self.0 = delay.saturating_mul(2).clamp(self.0, MAX_TIMEOUT_MARGIN);
         }
     }
 
@@ -42,16 +42,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_grows_up_to_its_limit_and_wears_off() {
-        let mut patience = Patience::default();
-        patience.on_delay(MIN_DELAY / 2);
-        assert_eq!(patience.get(), Duration::ZERO);
+    fn the_margin_grows_up_to_its_limit_and_decays() {
+        let mut margin = TimeoutMargin::default();
+        margin.on_delay(MIN_DELAY / 2);
+        assert_eq!(margin.get(), Duration::ZERO);
         for seconds in [2, 6, 8, 8] {
-            patience.on_failed_election();
-            patience.on_delay(MIN_DELAY);
-            assert_eq!(patience.get(), Duration::from_secs(seconds));
+            margin.on_failed_election();
+            margin.on_delay(MIN_DELAY);
+            assert_eq!(margin.get(), Duration::from_secs(seconds));
         }
-        patience.decay(MAX_PATIENCE * DECAY_RATIO);
-        assert_eq!(patience.get(), Duration::ZERO);
+        margin.decay(MAX_TIMEOUT_MARGIN * DECAY_RATIO);
+        assert_eq!(margin.get(), Duration::ZERO);
     }
 }
