@@ -1,6 +1,7 @@
 //! On a full disk, writes that grow the data fail with an actionable error. Reads, deletions and
 //! TTL changes still work, deletions free space, and no acknowledged write is lost.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -123,12 +124,15 @@ fn keys_can_be_deleted_when_other_programs_have_filled_the_disk() -> anyhow::Res
             ensure!(written.text() == "OK");
         }
         until("the disk is full", SPACE_TIMEOUT, async || disk.leave(0)).await?;
-        for number in (0..300).step_by(2) {
-            let deleted = client.call(&[b"DEL", &key(number)]).await?;
-            ensure!(deleted.text() == "1", "{deleted:?}; {}", cluster.output());
-            let expires = client.call(&[b"EXPIRE", &key(number + 1), b"1000"]).await?;
-            ensure!(expires.text() == "1", "{expires:?}; {}", cluster.output());
-        }
+        // The shard caches the free space, so these deletions usually start before it notices.
+        delete_and_expire(cluster, &mut client, 0..150).await?;
+        until("the shard notices the full disk", SPACE_TIMEOUT, async || {
+            let reply = client.words("SET new value").await?;
+            ensure!(reply.starts_with("-ERR disk full"), "{reply}");
+            Ok(())
+        })
+        .await?;
+        delete_and_expire(cluster, &mut client, 150..300).await?;
         ensure!(client.words("SET new value").await?.starts_with("-ERR disk full"));
         require(&mut client, (1..300).step_by(2)).await?;
         ensure!(client.words("FLUSHALL").await? == "OK");
@@ -158,6 +162,21 @@ async fn fill(client: &mut Client) -> anyhow::Result<(u32, String)> {
         }
     }
     anyhow::bail!("{MAX_WRITES} writes fit on the small disk")
+}
+
+/// Deletes every other key, starting with the first, and gives the rest a TTL.
+async fn delete_and_expire(
+    cluster: &LocalCluster,
+    client: &mut Client,
+    numbers: Range<u32>,
+) -> anyhow::Result<()> {
+    for number in numbers.step_by(2) {
+        let deleted = client.call(&[b"DEL", &key(number)]).await?;
+        ensure!(deleted.text() == "1", "{deleted:?}; {}", cluster.output());
+        let expires = client.call(&[b"EXPIRE", &key(number + 1), b"1000"]).await?;
+        ensure!(expires.text() == "1", "{expires:?}; {}", cluster.output());
+    }
+    Ok(())
 }
 
 async fn require(
