@@ -86,6 +86,13 @@ fn a_timeline_marks_when_data_moves() -> anyhow::Result<()> {
         command.args(["--keys=200", "--target", &cluster.resp, "--timeline"]).arg(&csv);
         command.args(["--watch-rebalance", &format!("http://{}", cluster.http)]);
         let mut running = command.stdout(Stdio::null()).spawn()?;
+        // Otherwise, the handoffs could be over before the timeline begins.
+        wait::until("the benchmark writes", EXIT_TIMEOUT, async || {
+            let n_keys: u32 = cluster.client().await?.words("DBSIZE").await?.parse()?;
+            ensure!(n_keys > DATA.keys, "only {n_keys} keys");
+            Ok(())
+        })
+        .await?;
         cluster.change("/add-server", json!({})).await?;
         cluster.wait_settled(3).await?;
         let status = timeout(EXIT_TIMEOUT, running.wait()).await??;
