@@ -62,9 +62,7 @@ pub(crate) async fn expect_closed(client: &mut Client) -> anyhow::Result<()> {
 }
 
 pub(crate) fn replicated() -> Options {
-    // An unoptimized leader on a busy machine can stall for longer than the default lease.
-    let extra_args = vec!["--copies=3".to_owned(), "--lease-ms=800".to_owned()];
-    Options { extra_args, ..Options::shards(3) }
+    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(3) }.longest_lease()
 }
 
 /// Sends a signal to the leader of a shard, and waits until another replica leads.

@@ -28,7 +28,7 @@ const PLAN: Plan = Plan::registers(2_000, 100);
 #[test]
 fn load_test_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Result<()> {
     e2e::load_test(async {
-        let unreplicated = Options { durability: "always", ..Options::shards(3) };
+        let unreplicated = Options { durability: "always", ..Options::shards(3) }.longest_lease();
         let (mut cluster, mut history) = start_filled(unreplicated, PLAN).await?;
         let clients = Clients::start(PLAN, &cluster.resp, &history);
         cluster.change("/copies", json!({ "copies": 3 })).await?;
@@ -385,9 +385,7 @@ fn the_longest_log_wins_after_a_power_loss() -> anyhow::Result<()> {
 }
 
 fn replicated(shards: u16) -> Options {
-    // An unoptimized leader on a busy machine can stall for longer than the default lease.
-    let extra_args = vec!["--copies=3".to_owned(), "--lease-ms=800".to_owned()];
-    Options { extra_args, ..Options::shards(shards) }
+    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) }.longest_lease()
 }
 
 /// Starts three shards on a data directory written by an earlier release.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::Scope;
 use std::time::Duration;
 
-use consensus::{Message, MessageType};
+use consensus::{LeaseDuration, Message, MessageType};
 use engine::{Change, ColumnFamily, DiskVolume, Engine as _, OnFailure};
 use handoff::ClusterId;
 use net::link::Link;
@@ -49,6 +49,8 @@ impl TestReplica {
         let mut config = Config::for_directory("kv".into(), ClusterId(1), dir.join(host));
         (config.access.tls, config.store.disk_reserve_bytes) = (tls, 0);
         config.store.durability = store::Durability::EverySec;
+        // An unoptimized leader on a busy machine can stall for longer than the default lease.
+        config.lease = Some(LeaseDuration::MAX);
         let listener = app::listen(config.addresses.peer, "replication", "--copy").unwrap();
         let assignment = ReplicaAssignment { group: 1, host: host.to_owned() };
         let address = listener.local_addr().unwrap();

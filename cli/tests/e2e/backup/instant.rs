@@ -48,7 +48,7 @@ fn load_test_every_backup_is_one_instant() -> anyhow::Result<()> {
     e2e::load_test(async {
         let wanted = std::env::var(BACKUPS_VARIABLE).map_or(Ok(MIN_BACKUPS), |n| n.parse())?;
         let options = Options { extra_args: vec!["--copies=3".into()], ..Options::shards(3) };
-        let options = options.bytes_per_second(TRANSFER_BYTES_PER_SECOND);
+        let options = options.longest_lease().bytes_per_second(TRANSFER_BYTES_PER_SECOND);
         let (cluster, progress) = (LocalCluster::start(options).await?, Progress::default());
         let clients = try_join_all((0..CLIENTS).map(|client| count(&cluster, client, &progress)));
         let result = tokio::select! {

@@ -25,7 +25,7 @@ type Case = (Tls, Option<AlertDescription>);
 #[test]
 fn every_listener_refuses_all_but_the_clusters_own_certificate() -> Result<()> {
     scenario(async {
-        let mut secured = Secured::start(Options::shards(3).apart()).await?;
+        let mut secured = Secured::start(Options::shards(3).apart().longest_lease()).await?;
         let cases = trust_another_ca(&mut secured.cluster).await?;
         let cluster = &secured.cluster;
         let mut client = cluster.client().await?;

@@ -32,6 +32,14 @@ impl Options {
         Self { apart: true, ..self }
     }
 
+    /// Uses the longest leader lease, for a test that expects no unplanned election. An unoptimized
+    /// leader on a busy machine can stall for longer than the default lease.
+    #[must_use]
+    pub fn longest_lease(mut self) -> Self {
+        self.extra_args.push("--lease-ms=800".to_owned());
+        self
+    }
+
     /// Limits the handoff rate, so that a test can catch a handoff in progress. The limit persists
     /// across restarts until another one is given.
     #[must_use]
