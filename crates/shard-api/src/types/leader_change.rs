@@ -21,7 +21,7 @@ pub struct LeaderChange {
 pub enum LeaderChangeCause {
     /// Its host reported that its process had exited.
     Crashed,
-    /// Its followers stopped hearing from it.
+    /// Its followers stopped hearing from it. They cannot tell on which side the fault was.
     Unresponsive,
     /// It was shutting down.
     Stopped,
@@ -48,7 +48,7 @@ impl fmt::Display for LeaderChangeCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Crashed => "the previous leader crashed",
-            Self::Unresponsive => "the previous leader stopped responding",
+            Self::Unresponsive => "the previous leader and its followers lost contact",
             Self::Stopped => "the previous leader was shut down",
             Self::SlowDisk => "the previous leader's disk was slow",
             Self::Unreachable => "no router could reach the previous leader",
