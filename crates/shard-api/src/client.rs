@@ -39,6 +39,12 @@ pub enum ClientError {
         /// The underlying error.
         cause: HttpError,
     },
+    /// The process runs, but does not serve the shard's API at present.
+    #[error("{address} is not serving: it is starting, stopping, or not the leader")]
+    NotServing {
+        /// The address that the request was sent to.
+        address: String,
+    },
     /// The response does not conform to this API.
     #[error("{address} sent an invalid response: {cause}")]
     Protocol {
@@ -271,6 +277,9 @@ fn decode<A: DeserializeOwned>(
 fn refusal(address: &str, status: StatusCode, body: &[u8]) -> ClientError {
     match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => ClientError::Refused(problem),
+        Err(_) if status == StatusCode::SERVICE_UNAVAILABLE => {
+            ClientError::NotServing { address: address.to_owned() }
+        }
         Err(_) => {
             protocol_error(address, &format_args!("HTTP status {status} without problem details"))
         }

@@ -137,7 +137,7 @@ async fn diagnose(error: &ClientError, host: &Host) -> Option<Refusal> {
             400 => Some(Refusal::Tls),
             _ => None,
         },
-        ClientError::Protocol { .. } => None,
+        ClientError::NotServing { .. } | ClientError::Protocol { .. } => None,
         ClientError::Unreachable { cause, .. } => match cause {
             HttpError::Timeout(_)
             | HttpError::Unreachable(

@@ -259,9 +259,9 @@ fn problem_of(shard: &str, error: ClientError) -> Problem {
         ),
         ClientError::Refused(problem) => problem,
         // A follower responds with plain text, which counts as a protocol error.
-        ClientError::Unreachable { .. } | ClientError::Protocol { .. } => {
-            Problem::new(503, "shard unavailable", error.to_string())
-        }
+        ClientError::Unreachable { .. }
+        | ClientError::NotServing { .. }
+        | ClientError::Protocol { .. } => Problem::new(503, "shard unavailable", error.to_string()),
     };
     Problem { detail: format!("shard {shard}: {}", problem.detail), ..problem }
 }

@@ -48,6 +48,7 @@ async fn errors_name_the_address_and_the_cause() {
     for (status, body, expected) in [
         ("409 Conflict", problem, "old term: a higher one has been seen"),
         ("200 OK", "hello", invalid_response),
+        ("503 Service Unavailable", "", "ADDRESS is not serving"),
         ("404 Not Found", "hello", invalid_response),
     ] {
         let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
