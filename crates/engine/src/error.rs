@@ -38,8 +38,10 @@ pub enum OpenError {
     },
     /// The store of a replicated shard was opened as an unreplicated one.
     #[error(
-        "{} belongs to a replicated shard and cannot run standalone; start it as a replica",
-        .0.display()
+        "{} belongs to a replicated shard and cannot run standalone, according to {}; start it \
+         as a replica",
+        .0.display(),
+        .0.join("FORMAT").display()
     )]
     Replicated(PathBuf),
     /// The directory does not hold the expected replica.

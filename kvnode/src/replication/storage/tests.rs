@@ -154,6 +154,7 @@ fn an_unreplicated_store_bootstraps_a_group() {
     assert_eq!(inspect(&*volume(dir.path())).unwrap(), DirectoryKind::Replica(assignment(1, "a")));
     let refusal = Store::open(dir.path(), SMALL).err().unwrap().to_string();
     assert!(refusal.contains("belongs to a replicated shard"), "{refusal}");
+    assert!(refusal.contains("/FORMAT"), "{refusal}");
 }
 
 #[test]
