@@ -40,8 +40,8 @@ struct Session {
     stream: Option<Stream>,
     /// When captured writes were last sent.
     captured_sent_at: Instant,
-    /// When the target was first asked to decide immediately.
-    decision_requested_at: Option<Instant>,
+    /// Whether the target has been asked to decide immediately.
+    decision_requested: bool,
 }
 
 /// The state of the scan that is being sent.
@@ -133,7 +133,7 @@ impl Driver {
             window: Window::new(context.limits.window_bytes),
             stream: None,
             captured_sent_at: now,
-            decision_requested_at: None,
+            decision_requested: false,
         };
         if let Some(token) = &context.access.token {
             session.send(&ToTarget::Token(token.primary()));
@@ -207,7 +207,7 @@ impl Driver {
                 SourceEffect::SendDropped => session.send(&ToTarget::Dropped),
                 SourceEffect::RequestDecision => {
                     self.wants_decision = true;
-                    session.decision_requested_at.get_or_insert_with(Instant::now);
+                    session.decision_requested = true;
                     session.send(&ToTarget::DecideNow);
                 }
                 // Already handled when the outcome was applied.
@@ -414,20 +414,13 @@ impl Driver {
         if session.last_frame_at.elapsed() > limits.silence_limit {
             return Err(anyhow!("the target stopped responding"));
         }
-        // The request may be stuck behind a frame for which the target has no memory. On a new
-        // connection it comes first.
-        if self.state == SourceState::Frozen
-            && session.decision_requested_at.is_some_and(|at| at.elapsed() > limits.silence_limit)
-        {
-            return Err(anyhow!("the target did not decide in time"));
-        }
         if session.stream.is_none() {
             return Ok(());
         }
         let total = self.progress.lock().total;
         session.send(&ToTarget::Heartbeat { total });
         let is_late = self.frozen_at.is_some_and(|at| at.elapsed() > limits.pause_limit);
-        if is_late && session.decision_requested_at.is_none() {
+        if is_late && !session.decision_requested {
             let outcome = self.handle_event(SourceEvent::PauseLimit).await?;
             self.send_effects(session, outcome.effects);
         }

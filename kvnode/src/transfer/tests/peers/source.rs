@@ -318,9 +318,8 @@ fn a_long_pause_makes_the_target_decide() {
 
 #[test]
 fn an_unanswered_request_to_decide_is_repeated_on_a_new_connection() {
-    let (cluster, mut target, mut session) = awaiting_decision(false);
-    // The target keeps confirming, as it does while a frame waits for memory.
-    assert_eq!(target.receive_until(&mut session, |_, _| false), None);
+    let (cluster, mut target, session) = awaiting_decision(false);
+    drop(session);
     let mut session = target.accept();
     session.send(&ToSource::NotYet(Cursor::default()));
     assert_eq!(target.receive_until(&mut session, |_, _| true), Some(ToTarget::DecideNow));
