@@ -17,6 +17,9 @@ use super::{Op, ReadMode, RecordKey, Store, StoreError};
 /// Maximum number of records per commit, which limits how long other writers wait. The thread
 /// yields after each commit.
 const MAX_RECORDS_PER_COMMIT: usize = 64;
+/// The same in a replicated shard, where each commit waits for a quorum. With small commits, the
+/// target would fall behind a busy source, and writes would wait for its backlog during the freeze.
+const MAX_RECORDS_PER_REPLICATED_COMMIT: usize = 1_024;
 
 /// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,9 +48,13 @@ impl Store {
         for (_, record) in records {
             applied.max_version = applied.max_version.max(RecordHeader::decode(record)?.version);
         }
+        let max_records = match self.lease() {
+            Some(_) => MAX_RECORDS_PER_REPLICATED_COMMIT,
+            None => MAX_RECORDS_PER_COMMIT,
+        };
         let mut rest = records;
         loop {
-            let (chunk, later) = rest.split_at(rest.len().min(MAX_RECORDS_PER_COMMIT));
+            let (chunk, later) = rest.split_at(rest.len().min(max_records));
             self.commit_with(|stored| {
                 let mut changes = changes_for_newer(stored, chunk, &mut applied)?;
                 if let Some((name, text)) = note(&applied, later.is_empty()) {

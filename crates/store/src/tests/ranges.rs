@@ -166,6 +166,21 @@ fn damaged_records_are_not_applied() {
 }
 
 #[test]
+fn a_replicated_store_applies_records_in_larger_commits() {
+    let engine = Arc::new(FaultyEngine::default());
+    engine.lease.get_or_init(Arc::default);
+    let store = memory_store(&engine, Durability::EverySec);
+    let records: Vec<_> = keys(1_100).map(|key| (key, record(7, "value"))).collect();
+    let mut n_keys = Vec::new();
+    let noted = |applied: &ApplyStats, _| {
+        n_keys.push(applied.n_new_keys);
+        None
+    };
+    store.apply_with_note(&records, noted).unwrap();
+    assert_eq!(n_keys, [1_024, 1_100]);
+}
+
+#[test]
 fn a_note_is_committed_with_each_chunk_of_records() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let records: Vec<_> = keys(150).map(|key| (key, record(7, "value"))).collect();
