@@ -23,7 +23,7 @@ pub use host::{
 };
 pub use leader_change::{LeaderChange, LeaderChangeCause};
 pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
-use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
+use ring::{NEWEST_FORMAT, Point, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
@@ -354,10 +354,12 @@ pub struct CountResponse {
 }
 
 impl CountResponse {
-    /// Extrapolates a partial count to all of `ranges`, assuming uniformly distributed keys.
+    /// Extrapolates a partial count to all of `ranges`, assuming uniformly distributed keys. A
+    /// count within one slot has met a hash tag or a colocated database, and is returned as it is.
     pub fn extrapolated(&self, ranges: &RangeSet) -> Count {
         let seen_share = ranges.subtract(&self.rest).share();
-        if self.rest.is_empty() || seen_share <= 0.0 {
+        let slot_share = RangeSet::from(Point::MIN.slot()).share();
+        if self.rest.is_empty() || seen_share <= slot_share {
             return self.count;
         }
         let factor = ranges.share() / seen_share;
