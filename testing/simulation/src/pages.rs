@@ -36,15 +36,18 @@ impl PageSource for Unread<'_> {
 /// Checks NoMissingPage: every collection in `ranges` has all its pages, and shares none.
 pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Result<Census> {
     let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+    // A handoff's target may keep a flushed head whose pages the source has already deleted.
+    let flushes = store.flushes()?;
     let (mut pages, mut heads) = (BTreeMap::new(), Vec::new());
     for entry in ranges.iter().flat_map(|range| store.scan(range, None)) {
         let (key, record) = entry?;
-        let Record { kind, expiry_ms, value: Some(value), .. } = Record::decode(record)? else {
+        let Record { version, kind, expiry_ms, value: Some(value) } = Record::decode(record)?
+        else {
             continue;
         };
         if key.as_page().is_some() {
             pages.insert(key, value);
-        } else if kind.is_tree() && expiry_ms.is_none() {
+        } else if kind.is_tree() && expiry_ms.is_none() && !flushes.hides(&key, version) {
             heads.push((key, kind, Head::decode(&value)?));
         }
     }
