@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 /// Shorter frames are read without a reservation.
 const LONG_FRAME_BYTES: usize = 1 << 20;
 const KEEPALIVES_PER_SILENCE_LIMIT: u32 = 6;
-/// How many silence limits a frame may wait for memory. A frozen source's request to decide may be
-/// queued behind the frame, and comes first on the next connection.
+/// The longest wait for memory, as a multiple of the silence limit. The connection is then closed,
+/// because a frozen source's request for a decision may be queued behind the waiting frame.
 const MAX_MEMORY_WAIT_SILENCE_LIMITS: u32 = 3;
 
 pub(super) struct Intake {
@@ -112,7 +112,7 @@ mod tests {
         let other_work = memory.charge(1);
         let (mut source, mut target, mut intake) = long_frame(&memory).await;
         let release = async {
-            for _ in 0..=KEEPALIVES_PER_SILENCE_LIMIT {
+            for _ in 0..2 * KEEPALIVES_PER_SILENCE_LIMIT {
                 assert_eq!(source.next().await.unwrap(), "k");
             }
             assert_eq!(memory.n_waiting(), 1);
