@@ -258,7 +258,6 @@ fn problem_of(shard: &str, error: ClientError) -> Problem {
             "it refuses the router's token; give all processes the same --token-file",
         ),
         ClientError::Refused(problem) => problem,
-        // A follower responds with plain text, which counts as a protocol error.
         ClientError::Unreachable { .. }
         | ClientError::NotServing { .. }
         | ClientError::Protocol { .. } => Problem::new(503, "shard unavailable", error.to_string()),

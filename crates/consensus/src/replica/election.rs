@@ -108,7 +108,7 @@ impl<L: Log> Replica<L> {
         let state = self.node.raft.state;
         let n_ticks = match state {
             StateRole::PreCandidate => PRE_VOTE_SPEEDUP,
-            // The interval of the quorum check is fixed, so a patient leader drops ticks.
+            // The interval of the quorum check is fixed, so a leader skips ticks to extend it.
             StateRole::Leader => {
                 let slowdown = 1 + ticks_in(self.timeout_margin.get()) / ELECTION_TICKS;
                 usize::from(self.n_ticks.is_multiple_of(slowdown.into()))
