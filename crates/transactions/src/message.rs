@@ -1,0 +1,194 @@
+//! Pure. The requests that a router sends to shards during a transaction, and their responses.
+
+use bytes::Bytes;
+use commands::{Change, Entry, Growth, Value};
+use resp::Command;
+use ring::Point;
+use store::{RecordHeader, RecordKey};
+
+/// The random ID of one attempt at a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TransactionId(pub u64);
+
+/// A random proof that an attempt has held its locks on one shard without interruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket(pub u64);
+
+/// Decides conflicts: the lesser value is older, and wins. All attempts of a transaction share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Priority {
+    /// When the first attempt started, in Unix microseconds.
+    pub started_micros: u64,
+    /// A random number that breaks ties.
+    pub nonce: u64,
+}
+
+/// Whom a lock excludes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum LockMode {
+    /// Nobody. A write or an exclusive lock revokes it, so it is only for reading.
+    Soft,
+    /// Everyone else.
+    Exclusive,
+}
+
+/// How much of a record a router needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Extent {
+    /// Nothing: the key is only locked, for a write that does not read it.
+    Nothing,
+    /// The header. The shard may add a small value.
+    Header,
+    /// The header and the value.
+    Whole,
+}
+
+/// Locks keys, renews the attempt's ticket, and fetches what the commands need.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lock {
+    /// The ticket from the attempt's previous request to this shard, if there was one.
+    pub ticket: Option<Ticket>,
+    /// The transaction's age.
+    pub priority: Priority,
+    /// The same in all requests of an attempt.
+    pub mode: LockMode,
+    /// The keys to lock, which may be missing or already locked by this attempt.
+    pub keys: Vec<(RecordKey, Extent)>,
+    /// Keys whose current WATCH version is wanted. They are locked too.
+    pub watched: Vec<RecordKey>,
+    /// Pages of collections whose heads are locked.
+    pub pages: Vec<RecordKey>,
+    /// Pub/sub commands whose reply is wanted. The shard publishes nothing.
+    pub queries: Vec<Command>,
+    /// The most that the response may carry, in bytes. The router has reserved that much memory.
+    pub max_bytes: usize,
+}
+
+/// A record or a page as its shard has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fetched {
+    /// It was not read; see [`Extent::Nothing`].
+    Unread,
+    /// It does not exist, or has expired.
+    Missing,
+    /// Its value was not requested, or did not fit into the response.
+    Header(RecordHeader),
+    /// The whole record.
+    Whole(Entry),
+    /// It cannot be read. Holds the error for the commands that need it.
+    Damaged(Bytes),
+}
+
+/// The response to a [`Lock`] that got all its locks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// What the attempt's later requests to this shard must present.
+    pub ticket: Ticket,
+    /// The shard's time, in Unix milliseconds.
+    pub now_ms: u64,
+    /// The most that the shard's disk currently admits.
+    pub max_growth: Growth,
+    /// One for each of [`Lock::keys`].
+    pub records: Vec<Fetched>,
+    /// One for each of [`Lock::watched`].
+    pub versions: Vec<i64>,
+    /// One for each of [`Lock::pages`].
+    pub pages: Vec<Fetched>,
+    /// One encoded reply for each of [`Lock::queries`].
+    pub answers: Vec<Bytes>,
+}
+
+/// A change to a locked key, or to a page of its collection. The owner assigns the version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// Replaces the record.
+    Put {
+        /// The new value.
+        value: Value,
+        /// The new expiry time, in Unix milliseconds.
+        expiry_ms: Option<u64>,
+        /// What waiters and WATCH see of it.
+        change: Change,
+    },
+    /// Changes only the expiry time, in Unix milliseconds, of a record that was live when locked.
+    SetExpiry(Option<u64>),
+    /// Removes the record.
+    Remove,
+}
+
+/// How an attempt has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Outcome {
+    /// Its intents must be applied.
+    Committed,
+    /// Its intents must be discarded.
+    Aborted,
+}
+
+/// One step of an attempt. It travels with the attempt's [`TransactionId`]. A slot is named by its
+/// first point.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// See [`Lock`].
+    Lock(Lock),
+    /// Confirms the locks, stores the writes as intents, and frees the keys that were only read.
+    Prepare {
+        /// The ticket, which this step consumes.
+        ticket: Ticket,
+        /// The slot that will hold the decision.
+        home: Point,
+        /// This shard's writes. Without any, the step stores nothing.
+        writes: Vec<(RecordKey, Write)>,
+        /// What the writes add to the disk.
+        growth: Growth,
+    },
+    /// Confirms the locks of the home shard and applies its writes, which commits the attempt.
+    Commit {
+        /// The ticket, which this step consumes.
+        ticket: Ticket,
+        /// The slot that holds the decision.
+        home: Point,
+        /// This shard's writes.
+        writes: Vec<(RecordKey, Write)>,
+        /// What the writes add to the disk.
+        growth: Growth,
+        /// The slots that have intents. Without any, no decision is stored.
+        slots: Vec<Point>,
+        /// The commands that publish the transaction's messages.
+        messages: Vec<Command>,
+    },
+    /// Applies or discards the intents in some slots, and drops the attempt's ticket.
+    Finish {
+        /// Which of the two.
+        outcome: Outcome,
+        /// The slots, all of which the shard must own.
+        slots: Vec<Point>,
+    },
+    /// Deletes the decision, once no intent is left.
+    Forget {
+        /// The slot that holds it.
+        home: Point,
+    },
+    /// Revokes the attempt's ticket on its home shard, and asks for the decision.
+    Resolve {
+        /// The slot that may hold it.
+        home: Point,
+    },
+}
+
+/// A shard's response. Unavailable ranges and exceeded limits are ordinary error replies instead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The keys are locked.
+    Granted(Grant),
+    /// Another transaction has one of the keys. The shard wakes the router, which asks again.
+    Queued,
+    /// The ticket has ended, and the step had no effect. The router starts another attempt.
+    Revoked,
+    /// The step has taken effect.
+    Done,
+    /// The attempt has committed, and may still have intents in these slots.
+    Decided(Vec<Point>),
+    /// The attempt has no decision, and will never get one.
+    Undecided,
+}
