@@ -188,6 +188,42 @@ bugs! {
     PeekPops = "peek-pops",
     /// A router keeps its subscribers although they may have missed a message.
     GapKeepsSubscribers = "gap-keeps-subscribers",
+    /// A transaction commits a rehearsal that used a key which it has not locked.
+    CommitWithMisses = "commit-with-misses",
+    /// A plain command reads a key that has an intent.
+    ReadsPassIntents = "reads-pass-intents",
+    /// A plain command writes a key that a transaction has locked.
+    WritesPassLocks = "writes-pass-locks",
+    /// A flush deletes keys that have a lock or an intent.
+    FlushIgnoresLocks = "flush-ignores-locks",
+    /// The expiry sweep deletes keys that have a lock or an intent.
+    ExpiryIgnoresLocks = "expiry-ignores-locks",
+    /// Stored intents do not lock their keys after a restart, a failover or a handoff.
+    IntentsNotLoaded = "intents-not-loaded",
+    /// A transaction does not confirm its locks on the shards that it has only read.
+    ReadsNotConfirmed = "reads-not-confirmed",
+    /// A write does not revoke the soft locks on its key.
+    SoftLockSurvivesWrite = "soft-lock-survives-write",
+    /// A ticket remains valid when one of its ranges freezes or closes.
+    TicketSurvivesHandoff = "ticket-survives-handoff",
+    /// Recovery finds no decision, but leaves the ticket with which the attempt can still commit.
+    ResolveKeepsTicket = "resolve-keeps-ticket",
+    /// Recovery discards old intents whatever their home has decided.
+    IntentsTimeOut = "intents-time-out",
+    /// A decision is deleted before all its intents have been applied.
+    DecisionForgottenEarly = "decision-forgotten-early",
+    /// A shard replies to a step of a transaction before the step's writes are durable.
+    StepBeforeDurable = "step-before-durable",
+    /// A router repeats a transaction whose COMMIT got no reply.
+    RetryUnknownCommit = "retry-unknown-commit",
+    /// A shard takes its snapshot although it has a decision.
+    SnapshotWithDecision = "snapshot-with-decision",
+    /// An older transaction waits for a younger one, so the two can deadlock.
+    NoWounding = "no-wounding",
+    /// WATCH misses a write by an earlier request of the same batch.
+    BatchIgnoresWatch = "batch-ignores-watch",
+    /// A plain command overtakes an earlier transaction of its client's pipeline.
+    PipelinePassesTransaction = "pipeline-passes-transaction",
 
     // The remaining bugs exist only in the shards of `testing/model`.
     /// Ownership decisions are persisted before the data that they depend on.

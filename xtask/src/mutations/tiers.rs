@@ -94,6 +94,14 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
         Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
+        Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
+        | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded
+        | Bug::ReadsNotConfirmed | Bug::SoftLockSurvivesWrite | Bug::TicketSurvivesHandoff
+        | Bug::ResolveKeepsTicket | Bug::IntentsTimeOut | Bug::DecisionForgottenEarly
+        | Bug::StepBeforeDurable | Bug::RetryUnknownCommit | Bug::SnapshotWithDecision
+        | Bug::NoWounding | Bug::BatchIgnoresWatch | Bug::PipelinePassesTransaction => {
+            &[Simulation("transactions")]
+        }
         Bug::CollectUnservedPages => &[Unit("kvnode")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
