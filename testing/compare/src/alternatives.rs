@@ -4,6 +4,7 @@
 mod backup;
 mod cached;
 mod collections;
+mod cross_shard;
 mod dataset;
 mod disk;
 mod encryption;
@@ -58,6 +59,9 @@ pub(crate) enum Comparison {
     /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
+    /// Transactions across shards, against hash tags, colocated databases, split commands and etcd;
+    /// takes about five minutes
+    Transactions(cross_shard::CrossShardBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(rebalance::RebalanceBenchmark),
     /// Backups of 5 shards: `ringkv backup` against Redis' BGSAVE, `ringkv restore` against
@@ -128,7 +132,9 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     ) {
         programs::kvrocks_environment().install(options.install)?;
     }
-    if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd()) {
+    if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd())
+        || matches!(comparison, Comparison::Transactions(_))
+    {
         packages::ensure_installed(&[("etcd", "etcd-server")], options.install)?;
     }
     if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_)) {
@@ -145,7 +151,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     println!("{conditions}cargo xtask bench {}", args.join(OsStr::new(" ")).display());
     let keys = match (options.keys, comparison) {
         (Some(keys), _) => keys.get(),
-        (None, Comparison::Copies(_) | Comparison::Tls(_)) => 100_000,
+        (None, Comparison::Copies(_) | Comparison::Transactions(_) | Comparison::Tls(_)) => 100_000,
         (None, Comparison::Backup(backup)) => backup.keys(),
         (None, Comparison::Cached(_)) => 1_500_000,
         (None, _) => 1_000_000,
@@ -155,6 +161,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     let result = match comparison {
         Comparison::Path(path) => path.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
+        Comparison::Transactions(transactions) => transactions.run(&setup, &mut report),
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),

@@ -1,6 +1,7 @@
 //! Shell. Starts a three-member etcd cluster, and provides a minimal gRPC client.
 
 pub(crate) mod frames;
+pub(crate) mod transaction;
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;

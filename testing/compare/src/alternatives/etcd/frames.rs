@@ -1,5 +1,5 @@
-//! Pure. The subset of HTTP/2, gRPC and Protocol Buffers that etcd's Put and Range need. Unlike a
-//! client library, it can encode requests before timing starts, as is done for the other systems.
+//! Pure. The subset of HTTP/2, gRPC and Protocol Buffers that etcd's calls need. Unlike a client
+//! library, it can encode requests before timing starts, as is done for the other systems.
 
 /// Largest batch that can be sent without handling frame size limits and flow control.
 pub(crate) const MAX_BYTES: usize = 16_384;
@@ -71,6 +71,11 @@ pub(crate) fn range(call: u32, key: &[u8]) -> Vec<u8> {
     request("Range", call, &field(1, key))
 }
 
+/// Encodes a Txn. It cannot share a connection with other kinds of call.
+pub(crate) fn transaction(call: u32, fields: &[u8]) -> Vec<u8> {
+    request("Txn", call, fields)
+}
+
 fn request(method: &str, call: u32, fields: &[u8]) -> Vec<u8> {
     let stream = 2 * call + 1;
     let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), fields].concat();
@@ -91,7 +96,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+/// Encodes a length-delimited field.
+pub(super) fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let (mut field, mut length) = (vec![number << 3 | 2], bytes.len());
     while length >= 0x80 {
         field.push(length as u8 | 0x80);
