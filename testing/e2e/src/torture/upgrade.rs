@@ -52,7 +52,8 @@ impl Upgrade {
         Ok(Self { link, hosts: Vec::new() })
     }
 
-    /// Upgrades the next host, if there is one, and waits until all replicas are in sync.
+    /// Upgrades the next host, if there is one, and waits until all replicas are in sync. The last
+    /// host must turn on transactions across shards.
     pub(super) async fn advance(&mut self, cluster: &LocalCluster) -> anyhow::Result<()> {
         let names = cluster.wait_settled(cluster.options.shards.into()).await?.names();
         let Some(host) = names.get(self.hosts.len()) else { return Ok(()) };
@@ -61,7 +62,13 @@ impl Upgrade {
         if self.hosts.len() == HOSTS_BEFORE_ROUTER {
             self.restart(cluster, &Party::Router).await?;
         }
-        Ok(())
+        let expected = if self.hosts.len() == names.len() { "0" } else { "-CROSSSLOT" };
+        wait::until("transactions are on only after the last host", SETTLE_TIMEOUT, async || {
+            let reply = cluster.client().await?.words("SINTERCARD 4 a b c d").await?;
+            ensure!(reply.starts_with(expected), "expected {expected}, got {reply}");
+            Ok(())
+        })
+        .await
     }
 
     async fn restart(&self, cluster: &LocalCluster, party: &Party) -> anyhow::Result<()> {
