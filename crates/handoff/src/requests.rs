@@ -38,6 +38,7 @@ fn are_interchangeable(one: &RingDocument, other: &RingDocument) -> bool {
     one.members == other.members
         && one.supports_collections() == other.supports_collections()
         && one.supports_store_format_13() == other.supports_store_format_13()
+        && one.supports_transactions() == other.supports_transactions()
         && one.colocated_databases == other.colocated_databases
         && one.closed_databases == other.closed_databases
 }

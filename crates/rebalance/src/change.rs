@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use handoff::{Incarnation, Shard};
 use ring::{
     COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DocumentError, FIRST_FORMAT,
-    HashTags, MIGRATING_FORMAT, Move, RESTORING_FORMAT, Ring, RingDocument, TAGGED_FORMAT,
-    TAGGED_RESTORING_FORMAT,
+    HashTags, MIGRATING_FORMAT, Move, RESTORING_FORMAT, Ring, RingDocument, SUMMARIES_FORMAT,
+    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
 };
 use shard_api::{Count, ShardState};
 
@@ -205,8 +205,13 @@ pub(crate) fn first_document(
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
     let readable = observed.states.values().map(|state| state.ring_format).min();
     let preferred: &[u32] = match (config.restoring, config.hash_tags) {
-        (true, _) => &[RESTORING_FORMAT, COLLECTIONS_RESTORING_FORMAT, TAGGED_RESTORING_FORMAT],
-        (false, true) => &[DEFAULT_FORMAT, COLLECTIONS_FORMAT, TAGGED_FORMAT],
+        (true, _) => &[
+            RESTORING_FORMAT,
+            SUMMARIES_RESTORING_FORMAT,
+            COLLECTIONS_RESTORING_FORMAT,
+            TAGGED_RESTORING_FORMAT,
+        ],
+        (false, true) => &[DEFAULT_FORMAT, SUMMARIES_FORMAT, COLLECTIONS_FORMAT, TAGGED_FORMAT],
         (false, false) => &[],
     };
     let format = preferred.iter().copied().find(|format| Some(*format) <= readable);

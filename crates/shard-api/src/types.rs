@@ -51,6 +51,9 @@ pub struct ShardState {
     /// Whether the persisted ring document lets the shard use store formats 13 and 14.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_store_format_13: bool,
+    /// Whether the persisted ring document allows transactions across shards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_transactions: bool,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -108,6 +111,9 @@ impl ShardState {
             supports_store_format_13: decisions
                 .ring()
                 .is_some_and(RingDocument::supports_store_format_13),
+            supports_transactions: decisions
+                .ring()
+                .is_some_and(RingDocument::supports_transactions),
             admitted,
             admission_error: None,
             read_error: None,

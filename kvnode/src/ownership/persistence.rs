@@ -6,18 +6,39 @@ use std::path::Path;
 use bytes::Bytes;
 use engine::format::{self, Generation};
 use handoff::{ClusterId, Decisions, Incarnation, Shard};
+use ring::RingDocument;
 use shell::rng::Rng;
 use store::{MetaKey, Store, StoreError};
 
 use super::legacy_files;
 use super::volume::VolumeError;
 
-/// Once the ring allows a generation, the JSON is wrapped in an object that starts like this.
-/// Older releases cannot parse it, so they cannot serve the shard even from a store whose format
-/// has not been raised, such as one that a new replica has received as a snapshot.
-const WRAPPERS: [(Generation, &[u8]); 2] = [
-    (Generation::Collections, br#"{"with_collections":"#),
-    (Generation::Summaries, br#"{"with_summaries":"#),
+/// Once the ring allows a feature, the JSON is wrapped in an object that names it. Older releases
+/// cannot parse that, so they cannot serve the shard even from a store whose format they know, such
+/// as one that a new replica has received as a snapshot.
+struct Wrapper {
+    prefix: &'static [u8],
+    applies: fn(&RingDocument) -> bool,
+    generation: Generation,
+}
+
+/// Newest first. Intents are ordinary records, so transactions need no generation of their own.
+const WRAPPERS: [Wrapper; 3] = [
+    Wrapper {
+        prefix: br#"{"with_transactions":"#,
+        applies: RingDocument::supports_transactions,
+        generation: Generation::Summaries,
+    },
+    Wrapper {
+        prefix: br#"{"with_summaries":"#,
+        applies: RingDocument::supports_store_format_13,
+        generation: Generation::Summaries,
+    },
+    Wrapper {
+        prefix: br#"{"with_collections":"#,
+        applies: RingDocument::supports_collections,
+        generation: Generation::Collections,
+    },
 ];
 const WRAPPER_SUFFIX: &[u8] = b"}";
 
@@ -65,13 +86,8 @@ pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
 /// Persists the decisions and everything the store committed before them. Blocks.
 pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
     let mut json = serde_json::to_vec(decisions).map_err(std::io::Error::from)?;
-    let generation = match decisions.ring() {
-        Some(ring) if ring.supports_store_format_13() => Generation::Summaries,
-        Some(ring) if ring.supports_collections() => Generation::Collections,
-        _ => Generation::Plain,
-    };
-    if let Some((_, prefix)) = WRAPPERS.into_iter().find(|(it, _)| *it == generation) {
-        json = [prefix, &json, WRAPPER_SUFFIX].concat();
+    if let Some(wrapper) = WRAPPERS.iter().find(|it| decisions.ring().is_some_and(it.applies)) {
+        json = [wrapper.prefix, &json, WRAPPER_SUFFIX].concat();
     }
     store.put_meta(MetaKey::Decisions, json.into())
 }
@@ -88,7 +104,7 @@ pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>
 
 /// Returns the generation that stored decisions allow, and their JSON.
 fn strip_wrapper(stored: &[u8]) -> (Generation, &[u8]) {
-    let wrapped = WRAPPERS.into_iter().find_map(|(generation, prefix)| {
+    let wrapped = WRAPPERS.into_iter().find_map(|Wrapper { prefix, generation, .. }| {
         Some((generation, stored.strip_prefix(prefix)?.strip_suffix(WRAPPER_SUFFIX)?))
     });
     wrapped.unwrap_or((Generation::Plain, stored))

@@ -126,7 +126,7 @@ mod tests {
             let error = read(without).expect_err("no ring");
             assert!(error.starts_with("KvCluster apps/demo has no ring document yet"), "{error}");
         }
-        let error = read(json!({ "status": { "ring": { "format": 9 } } })).expect_err("no ring");
+        let error = read(json!({ "status": { "ring": { "format": 99 } } })).expect_err("no ring");
         assert!(error.starts_with("status.ring of KvCluster apps/demo: "), "{error}");
     }
 }

@@ -15,11 +15,15 @@ pub const TAGGED_RESTORING_FORMAT: u32 = 4;
 pub const COLLECTIONS_FORMAT: u32 = 5;
 /// Like [`RESTORING_FORMAT`], for a ring that continues in [`COLLECTIONS_FORMAT`].
 pub const COLLECTIONS_RESTORING_FORMAT: u32 = 6;
-/// The format version used for new rings, which allows store formats 13 and 14.
-pub const DEFAULT_FORMAT: u32 = 7;
+/// The format version that allows store formats 13 and 14, whose blobs have summaries.
+pub const SUMMARIES_FORMAT: u32 = 7;
+/// Like [`RESTORING_FORMAT`], for a ring that continues in [`SUMMARIES_FORMAT`].
+pub const SUMMARIES_RESTORING_FORMAT: u32 = 8;
+/// The format version used for new rings, which allows transactions across shards.
+pub const DEFAULT_FORMAT: u32 = 9;
 /// The format version of a new ring until its cluster has been restored from a backup. Routers
 /// serve no clients meanwhile. The fields are those of [`DEFAULT_FORMAT`].
-pub const RESTORING_FORMAT: u32 = 8;
+pub const RESTORING_FORMAT: u32 = 10;
 /// The newest format version that this release reads.
 pub const NEWEST_FORMAT: u32 = RESTORING_FORMAT;
 
@@ -34,6 +38,7 @@ impl RingDocument {
             next.format = match self.format {
                 TAGGED_RESTORING_FORMAT => TAGGED_FORMAT,
                 COLLECTIONS_RESTORING_FORMAT => COLLECTIONS_FORMAT,
+                SUMMARIES_RESTORING_FORMAT => SUMMARIES_FORMAT,
                 _ => DEFAULT_FORMAT,
             };
             Ok(())
@@ -45,7 +50,8 @@ impl RingDocument {
     pub const fn next_format(&self) -> Option<u32> {
         match self.format {
             TAGGED_FORMAT => Some(COLLECTIONS_FORMAT),
-            COLLECTIONS_FORMAT => Some(DEFAULT_FORMAT),
+            COLLECTIONS_FORMAT => Some(SUMMARIES_FORMAT),
+            SUMMARIES_FORMAT => Some(DEFAULT_FORMAT),
             _ => None,
         }
     }
@@ -71,6 +77,13 @@ impl RingDocument {
     /// and router runs a release that knows those formats.
     #[must_use]
     pub const fn supports_store_format_13(&self) -> bool {
+        self.format >= SUMMARIES_FORMAT
+    }
+
+    /// Whether routers may run transactions across shards. If so, every replica and router runs a
+    /// release that respects their locks and intents, and hash tags are on.
+    #[must_use]
+    pub const fn supports_transactions(&self) -> bool {
         self.format >= DEFAULT_FORMAT
     }
 
@@ -79,7 +92,10 @@ impl RingDocument {
     pub const fn is_restoring(&self) -> bool {
         matches!(
             self.format,
-            RESTORING_FORMAT | COLLECTIONS_RESTORING_FORMAT | TAGGED_RESTORING_FORMAT
+            RESTORING_FORMAT
+                | SUMMARIES_RESTORING_FORMAT
+                | COLLECTIONS_RESTORING_FORMAT
+                | TAGGED_RESTORING_FORMAT
         )
     }
 }
