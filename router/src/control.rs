@@ -20,6 +20,7 @@ use crate::Config;
 use crate::console::history::{History, SAMPLE_INTERVAL, Sample};
 use crate::console::statistics::{self, Reports};
 use crate::metrics::Metrics;
+use crate::metrics::transactions::TransactionSampler;
 use crate::routing::table::{ShardInfo, Table};
 
 pub(crate) mod membership;
@@ -89,6 +90,7 @@ async fn sample(metrics: Arc<Metrics>) {
     let mut earlier = metrics.latency();
     let mut earlier_errors = 0;
     let mut earlier_faults = 0;
+    let mut transactions = TransactionSampler::default();
     loop {
         sleep(SAMPLE_INTERVAL).await;
         let (total, shards) = (metrics.latency(), metrics.statistics());
@@ -103,6 +105,8 @@ async fn sample(metrics: Arc<Metrics>) {
             p50_ms: latency.quantile_ms(0.5),
             p99_ms: latency.quantile_ms(0.99),
         });
+        let threads = metrics.threads.iter().map(|thread| &thread.transactions);
+        *metrics.transactions.lock() = transactions.sample(threads, SAMPLE_INTERVAL);
         earlier = total;
         earlier_errors = errors;
         earlier_faults = faults;

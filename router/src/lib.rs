@@ -28,4 +28,5 @@ pub use data::hot_paths;
 #[doc(hidden)]
 pub use http::guarded_route_list;
 pub use metrics::WritePause;
+pub use metrics::transactions::{ContendedKey, TransactionActivity};
 pub use shard_api::Access;

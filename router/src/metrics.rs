@@ -22,6 +22,7 @@ use shell::rng::{OsRng, Rng as _};
 use self::errors::ErrorCounters;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
 use self::logins::FailedLogins;
+use self::transactions::{TransactionActivity, TransactionCounters};
 use crate::commands::blocked_clients::BlockedClients;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
@@ -31,6 +32,7 @@ use crate::routing::table::Table;
 mod errors;
 mod latency;
 mod logins;
+pub(crate) mod transactions;
 
 /// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
@@ -83,6 +85,7 @@ pub(crate) struct Counters {
     pub(crate) output_bytes: LocalCounter,
     /// The latency of the commands that went to shards.
     pub(crate) latencies: CommandLatencies,
+    pub(crate) transactions: TransactionCounters,
     frozen: LocalCounter,
     moved: LocalCounter,
     loading: LocalCounter,
@@ -155,6 +158,8 @@ pub(crate) struct Metrics {
     statistics: Mutex<Arc<Statistics>>,
     /// Used only by the control thread.
     pub(crate) history: Mutex<History>,
+    /// The transactions of the latest sample. Used only by the control thread.
+    pub(crate) transactions: Mutex<TransactionActivity>,
     /// The kind of each problem that the latest health check found.
     pub(crate) problems: Mutex<Vec<Kind>>,
     pub(crate) failed_logins: FailedLogins,
@@ -174,6 +179,7 @@ impl Metrics {
             slow_log: Mutex::default(),
             statistics: Mutex::default(),
             history: Mutex::default(),
+            transactions: Mutex::default(),
             problems: Mutex::default(),
             failed_logins: FailedLogins::default(),
         })
@@ -192,6 +198,12 @@ impl Metrics {
 
     pub(crate) fn total_errors(&self) -> u64 {
         self.errors().map(|(_, count)| count).sum()
+    }
+
+    /// The counters of transactions across shards, by the name of their field in INFO.
+    pub(crate) fn transaction_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counters = transactions::COUNTERS.into_iter();
+        counters.map(|(field, _, select)| (field, self.sum(|of| select(&of.transactions))))
     }
 
     /// The latest statistics of the shards.
@@ -245,6 +257,23 @@ impl Metrics {
         registry.register("problems", "1 while the router lists a problem of this kind", problems);
     }
 
+    fn register_transactions(&self, registry: &mut Registry, table: &Table) {
+        let is_enabled = table.document.as_ref().is_some_and(|it| it.supports_transactions());
+        let help = "1 if the cluster allows transactions across shards";
+        registry.register("transactions_enabled", help, ConstGauge::new(i64::from(is_enabled)));
+        for (field, help, select) in transactions::COUNTERS {
+            let count = ConstCounter::new(self.sum(|of| select(&of.transactions)));
+            registry.register(field.trim_start_matches("ringkv_"), help, count);
+        }
+        let duration = Duration::from_micros(self.sum(|of| &of.transactions.micros));
+        registry.register_with_unit(
+            "transaction_time",
+            "Total duration of the completed transactions, including their retries",
+            Unit::Seconds,
+            ConstCounter::new(duration.as_secs_f64()),
+        );
+    }
+
     /// Encodes all metrics in the Prometheus text format. The ring gauges come from `table`.
     pub(crate) fn encode(
         &self,
@@ -257,6 +286,7 @@ impl Metrics {
         root.register_collector(Box::new(ProcessMetrics));
         let registry = root.sub_registry_with_prefix("router");
         self.register_health(registry);
+        self.register_transactions(registry, table);
         for (name, help, of) in COUNTERS {
             registry.register(name, help, ConstCounter::new(self.sum(of)));
         }

@@ -102,6 +102,8 @@ pub enum Kind {
     HotKey,
     /// A value is large enough to delay other commands.
     LargeKey,
+    /// Transactions across shards often wait for the same keys.
+    ContendedKeys,
     /// A kind from a later release.
     #[serde(other)]
     Unknown,
@@ -109,7 +111,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -135,6 +137,7 @@ impl Kind {
         Self::ReloadFailed,
         Self::HotKey,
         Self::LargeKey,
+        Self::ContendedKeys,
     ];
 
     /// Whether clients are being refused for as long as the problem lasts.
@@ -246,10 +249,11 @@ mod tests {
         let problems = [
             Problem::new(Kind::HotKey, "secret", "secret"),
             Problem::new(Kind::LargeKey, "secret", "secret"),
+            Problem::new(Kind::ContendedKeys, "Waiting.", "secret"),
             Problem::new(Kind::Condition, "Failed.", "secret").with_command("secret".to_owned()),
         ];
         let health = Health::of(&problems);
-        assert!(health.healthy && health.problems.len() == 3);
+        assert!(health.healthy && health.problems.len() == 4);
         assert!(!serde_json::to_string(&health).unwrap().contains("secret"));
     }
 

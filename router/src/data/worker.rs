@@ -245,17 +245,20 @@ impl Worker {
         let (stored, lookups) = statistics::totals(&metrics.statistics());
         let run_id = format!("{:040x}", metrics.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
-        let stats = vec![
+        let mut stats = vec![
             ("total_error_replies", metrics.total_errors().to_string()),
             ("total_net_input_bytes", metrics.sum(|of| &of.input_bytes).to_string()),
             ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
         ];
+        stats.extend(metrics.transaction_counts().map(|(field, count)| (field, count.to_string())));
+        let has_transactions = table.document.as_ref().is_some_and(|it| it.supports_transactions());
         let errors = metrics.errors().filter(|(_, count)| *count > 0);
         let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
         let cluster = vec![
             ("ringkv_servers", table.shards.len().to_string()),
             ("ringkv_servers_connected", connected.to_string()),
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
+            ("ringkv_transactions_enabled", u8::from(has_transactions).to_string()),
         ];
         ServerInfo {
             unix_micros: clock.unix_ms().saturating_mul(1_000),
