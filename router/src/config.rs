@@ -71,6 +71,11 @@ pub struct Config {
     pub upstream_queue_bytes_max: usize,
     /// Maximum size of a value, in bytes, over both RESP and HTTP.
     pub value_bytes_max: usize,
+    /// The CPU time after which a script or transaction across shards is aborted.
+    pub script_time_max: Duration,
+    /// Whether commands such as MGET, MSET, DEL and EXISTS are split among the shards, which is
+    /// faster than a transaction but not atomic.
+    pub split_multi_key: bool,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
@@ -109,6 +114,8 @@ impl Config {
             slow_client_grace: Duration::from_secs(1),
             upstream_queue_bytes_max: 64 * MIB,
             value_bytes_max: 16 * MIB,
+            script_time_max: scripting::DEFAULT_TIME_LIMIT,
+            split_multi_key: false,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

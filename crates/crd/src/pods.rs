@@ -29,7 +29,8 @@ pub struct StoragePodSettings {
     #[schemars(range(min = 1_000, max = 1_000_000))]
     pub max_clients: Option<i64>,
     /// CPU time after which a script or transaction is aborted, in milliseconds. Defaults
-    /// to 5000. The shard's other clients wait while it runs.
+    /// to 5000. The shard's other clients wait while it runs. Routers apply the same limit to
+    /// those that span shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 100, max = 60_000))]
     pub max_script_milliseconds: Option<i64>,
@@ -61,6 +62,10 @@ pub struct RouterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
     pub max_clients_bytes: Option<i64>,
+    /// Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
+    /// caches, but is not atomic. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_multi_key: Option<bool>,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ServiceSettings,
@@ -75,6 +80,7 @@ impl Default for RouterSettings {
             replicas: default_router_replicas(),
             max_clients: None,
             max_clients_bytes: None,
+            split_multi_key: None,
             service: ServiceSettings::default(),
             pod: PodSettings::default(),
         }
