@@ -24,7 +24,7 @@ const MAX_RECORDS_PER_REPLICATED_COMMIT: usize = 1_024;
 /// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApplyStats {
-    /// Net change in the number of keys that have a value. The pages of collections do not count.
+    /// Net change in the number of keys that have a value. Hidden records do not count.
     pub n_new_keys: i64,
     /// Total key and value bytes of the records that were newer than the stored ones.
     pub n_newer_bytes: u64,
@@ -88,7 +88,7 @@ fn changes_for_newer(
             continue;
         }
         let had_value = earlier.is_some_and(|earlier| !earlier.is_tombstone);
-        if key.as_page().is_none() {
+        if key.as_page().is_none() && key.as_transaction_record().is_none() {
             applied.n_new_keys += i64::from(!header.is_tombstone) - i64::from(had_value);
         }
         if !header.is_tombstone {

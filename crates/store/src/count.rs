@@ -28,7 +28,9 @@ impl Store {
             last = Some(point);
             count.records += 1;
             // The key is compared first, because finding the database takes a hash.
-            if key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE) {
+            if key.key().starts_with(MARKER_PREFIX) && key.database() == Some(MARKER_DATABASE)
+                || key.as_transaction_record().is_some()
+            {
                 continue;
             }
             match header {

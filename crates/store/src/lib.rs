@@ -24,6 +24,7 @@ mod record;
 mod records;
 mod snapshot;
 mod sweep;
+mod transactions;
 mod wall_time;
 mod write_counts;
 mod writer;
@@ -57,6 +58,9 @@ pub use pipeline::{BlockingLimit, Pipeline};
 pub use records::{LazyRecord, ScannedHeader};
 pub use snapshot::Snapshot;
 pub use sweep::{ExpiredKeys, Sweeper};
+pub use transactions::{
+    TRANSACTION_DATABASE, TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind,
+};
 pub use write_counts::{Slice, WriteCounts, Writes};
 pub use writer::{Writer, WriterScan, next_overlaid};
 

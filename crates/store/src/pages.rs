@@ -10,14 +10,14 @@ use engine::ColumnFamily;
 use ring::{PAGE_DATABASE, PageRange};
 
 use super::sweep::{decode_entry, index_entry};
-use super::{RecordKey, Store, StoreError};
+use super::{RecordKey, Store, StoreError, TRANSACTION_EXPIRY_MS};
 
 /// The number of the page that holds the record key of its collection. It exists as long as a head
 /// refers to the pages.
 pub const OWNER_PAGE: u64 = 0;
 /// The expiry time of owner pages. It is never reached, and no client can set it.
 pub const OWNER_EXPIRY_MS: u64 = u64::MAX - 1;
-/// The expiry time of garbage lists, and the lowest that is reserved.
+/// The expiry time of garbage lists.
 pub const GARBAGE_EXPIRY_MS: u64 = u64::MAX - 2;
 /// The page numbers of garbage lists. The pages of a tree have lower ones.
 pub const GARBAGE_LISTS: Range<u64> = 1 << 62..1 << 63;
@@ -43,9 +43,12 @@ impl RecordKey {
         page.filter(|_| self.database() == Some(PAGE_DATABASE))
     }
 
-    /// The expiry time of this record, if it is an owner page or a garbage list.
+    /// The expiry time of this record, if it is an owner page, a garbage list or a transaction's.
     #[inline]
     pub(super) fn reserved_expiry_ms(&self) -> Option<u64> {
+        if self.as_transaction_record().is_some() {
+            return Some(TRANSACTION_EXPIRY_MS);
+        }
         let expiry_ms = match u64::from_be_bytes(self.key().try_into().ok()?) {
             OWNER_PAGE => OWNER_EXPIRY_MS,
             number if GARBAGE_LISTS.contains(&number) => GARBAGE_EXPIRY_MS,

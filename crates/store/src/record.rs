@@ -13,7 +13,9 @@ use std::ops::Bound;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
 use resp::redis::DATABASES;
-use ring::{KeyHash, PAGE_DATABASE, Point, RingRange, database_of};
+use ring::{KeyHash, Point, RingRange, database_of};
+
+use super::TRANSACTION_DATABASE;
 
 /// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
@@ -59,7 +61,7 @@ impl RecordKey {
     #[inline]
     pub(super) fn in_database(database: u8, point: Point, key: &[u8]) -> Self {
         // Points encode only the lowest bits of a higher number.
-        let database = (database <= PAGE_DATABASE).then_some(database);
+        let database = (database <= TRANSACTION_DATABASE).then_some(database);
         Self { database, ..Self::with_point(point, key) }
     }
 
@@ -97,7 +99,9 @@ impl RecordKey {
     /// possible for keys received over the network.
     #[inline]
     pub fn database(&self) -> Option<u8> {
-        self.database.or_else(|| database_of(self.key(), self.point()))
+        self.database
+            .or_else(|| database_of(self.key(), self.point()))
+            .or_else(|| self.as_transaction_record().map(|_| TRANSACTION_DATABASE))
     }
 
     /// Returns the encoded point and key.

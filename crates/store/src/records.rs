@@ -185,7 +185,7 @@ impl Records {
                 let (entry, rest) = index_entry(expiry_ms, op.key());
                 changes.push(Change::Put(ColumnFamily::Expiry, entry, rest));
             } else if let Some(expiry_ms) = op.key().reserved_expiry_ms() {
-                // A short queue gains and loses its pages too often to leave this to pruning.
+                // Intents and the pages of short queues come and go too often for pruning.
                 let (entry, _) = index_entry(expiry_ms, op.key());
                 changes.push(Change::Remove(ColumnFamily::Expiry, entry));
             }

@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ColumnFamily};
 use tokio::time::Instant;
 
-use super::{GARBAGE_EXPIRY_MS, ReadMode, RecordKey, Store, StoreError};
+use super::{ReadMode, RecordKey, Store, StoreError, TRANSACTION_EXPIRY_MS};
 
 /// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
@@ -115,7 +115,7 @@ impl Sweeper {
     /// Whether most entries are stale, given the number of live records that have an expiry.
     pub fn is_mostly_stale(&self, n_expiring: u64) -> bool {
         let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
-        let reserved = Bound::Excluded(&GARBAGE_EXPIRY_MS.to_be_bytes()[..]);
+        let reserved = Bound::Excluded(&TRANSACTION_EXPIRY_MS.to_be_bytes()[..]);
         let entries = self.store.engine.scan(ColumnFamily::Expiry, Bound::Unbounded, reserved);
         entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
     }
