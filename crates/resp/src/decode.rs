@@ -227,10 +227,14 @@ enum Progress {
 impl Frame {
     /// Whether to accept an argument slightly over the limit. The DUMP payload of a value that is
     /// within the limit can be that large, so commands that may carry one get extra room. RINGKV.IN
-    /// and RINGKV.EXEC wrap commands that a router has already checked.
+    /// and RINGKV.EXEC wrap commands that a router has already checked. The argument of
+    /// RINGKV.TXN holds many values, so only the limit on the whole command applies to it.
     #[cold]
     fn allows_oversized_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
         let name = self.spans.first_in(buffer).unwrap_or_default();
+        if crate::is_keyword(name, "RINGKV.TXN") {
+            return true;
+        }
         let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.EXEC"];
         bytes - limits.max_bulk_bytes <= crate::MAX_PAYLOAD_OVERHEAD_BYTES
             && carriers.iter().any(|carrier| crate::is_keyword(name, carrier))

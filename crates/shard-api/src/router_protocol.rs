@@ -6,7 +6,8 @@
 //! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
 //! long-polls with [`watch`] for the ranges that the shard claims ([`ShardView`]). Published
 //! messages arrive on a [`feed`], as do the wake-ups after an [`attempt`] at a blocking command.
-//! Replies come in the order of the requests, apart from [`overtaking`].
+//! Replies come in the order of the requests, apart from [`overtaking`]. A request that has met a
+//! transaction's lock is followed by a [`wakeup`].
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
@@ -14,6 +15,7 @@
 pub mod attempt;
 pub mod feed;
 pub mod overtaking;
+pub mod wakeup;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -105,6 +107,8 @@ pub enum RangeRefusal {
     Loading(String),
     /// The range is frozen until a handoff is decided or its writes resume.
     Frozen(RingRange),
+    /// A transaction has locked a key in this slot. A [`wakeup`] follows.
+    Locked(RingRange),
     /// The shard does not own the range.
     Moved {
         /// The affected range.
@@ -122,7 +126,7 @@ impl RangeRefusal {
     pub const fn range(&self) -> RingRange {
         match self {
             Self::Loading(_) => RingRange::FULL,
-            Self::Frozen(range) | Self::Moved { range, .. } => *range,
+            Self::Frozen(range) | Self::Locked(range) | Self::Moved { range, .. } => *range,
         }
     }
 
@@ -131,6 +135,7 @@ impl RangeRefusal {
         match self {
             Self::Loading(reason) => format!("LOADING {reason}").into(),
             Self::Frozen(range) => format!("FROZEN {} {}", range.start(), range.last()).into(),
+            Self::Locked(slot) => format!("FROZEN {} {} LOCKED", slot.start(), slot.last()).into(),
             Self::Moved { range, epoch, owner } => {
                 let owner = owner.as_deref().unwrap_or("?");
                 format!("MOVED {} {} {epoch} {owner}", range.start(), range.last()).into()
@@ -147,6 +152,9 @@ impl RangeRefusal {
                 "TRYAGAIN the key's range is being handed off, or the key is being renamed; the \
                  command was not applied"
                     .into()
+            }
+            Self::Locked(_) => {
+                "TRYAGAIN a transaction has locked the key; the command was not applied".into()
             }
             Self::Moved { owner: Some(owner), .. } => {
                 format!("MOVED key belongs to {owner}; connect to the router").into()
@@ -171,6 +179,7 @@ impl RangeRefusal {
         let mut range = || RingRange::new(args.next()?.parse().ok()?, args.next()?.parse().ok()?);
         Some(match code {
             "LOADING" => Self::Loading(rest.to_owned()),
+            "FROZEN" if rest.ends_with(" LOCKED") => Self::Locked(range()?),
             "FROZEN" => Self::Frozen(range()?),
             "MOVED" => {
                 let range = range()?;
@@ -398,6 +407,20 @@ pub struct ShardView {
     /// Renames that a router should finish, because the router that started them may have died.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_renames: Vec<Rename>,
+    /// Transactions that a router should finish, for the same reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_transactions: Vec<AbandonedTransaction>,
+}
+
+/// A transaction whose intents or decision a shard has stored for too long.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbandonedTransaction {
+    /// The ID of the attempt.
+    pub id: u64,
+    /// The first point of the slot that holds its decision, if it has committed.
+    pub home: Point,
+    /// The first points of the slots that are known to have its intents.
+    pub slots: Vec<Point>,
 }
 
 /// Key lookup counters since the shard's process started.

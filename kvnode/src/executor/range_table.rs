@@ -6,7 +6,7 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
-use shard_api::router_protocol::{Lookups, Replication, Stored};
+use shard_api::router_protocol::{AbandonedTransaction, Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 
@@ -31,6 +31,8 @@ pub(crate) struct RangeTable {
     pub(crate) supports_collections: bool,
     /// Whether flushes and the indexes of databases may be stored.
     pub(crate) supports_store_format_13: bool,
+    /// Whether routers may run transactions across shards.
+    pub(crate) supports_transactions: bool,
     /// The colocated databases, according to that document.
     pub(crate) colocated: DatabaseSet,
     /// The databases whose keys are not served, because their placement is changing.
@@ -58,6 +60,7 @@ impl RangeTable {
             hash_tags: HashTags::Off,
             supports_collections: false,
             supports_store_format_13: false,
+            supports_transactions: false,
             colocated: DatabaseSet::EMPTY,
             closed: DatabaseSet::EMPTY,
             ranges: RangeMap::default(),
@@ -107,6 +110,7 @@ impl RangeTable {
             large_keys: stats.large_keys.clone(),
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
+            abandoned_transactions: stats.abandoned_transactions.clone(),
             shard: shard.clone(),
             view,
             ring_epoch: self.ring_epoch,
@@ -128,6 +132,7 @@ pub(crate) struct Stats {
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
     pub(super) abandoned_renames: Vec<Rename>,
+    pub(super) abandoned_transactions: Vec<AbandonedTransaction>,
 }
 
 /// The shard's view, serialized for routers.

@@ -26,7 +26,7 @@ pub(crate) enum WaitReason {
 impl From<RangeRefusal> for WaitReason {
     fn from(refusal: RangeRefusal) -> Self {
         match refusal {
-            RangeRefusal::Frozen(_) => Self::Frozen,
+            RangeRefusal::Frozen(_) | RangeRefusal::Locked(_) => Self::Frozen,
             RangeRefusal::Moved { .. } => Self::Moved,
             RangeRefusal::Loading(why) => Self::Loading(why),
         }

@@ -280,6 +280,8 @@ commands! {
         "Unblocks a range in which this connection's commands were refused." "";
     RingkvScan "ringkv.scan" -4 [0 0 0] Internal One Admin "7.0.0"
         "Lists one chunk of a range's keys." "";
+    RingkvTxn "ringkv.txn" -2 [0 0 0] Internal One Admin "7.0.0"
+        "Runs one step of a transaction across shards." "";
     RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One Admin "7.0.0"
         "Waits until the shard's ranges differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One Read "2.8.12" "Always replies with the role master." "";

@@ -52,6 +52,10 @@ pub fn limits_before_auth(limits: Limits) -> Limits {
     Limits {
         max_args: limits.max_args.min(MAX_ARGS_BEFORE_AUTH),
         max_bulk_bytes: limits.max_bulk_bytes.min(MAX_BULK_BYTES_BEFORE_AUTH),
+        // This limits the commands whose arguments may be oversized.
+        max_command_bytes: limits
+            .max_command_bytes
+            .min(2 * MAX_ARGS_BEFORE_AUTH * MAX_BULK_BYTES_BEFORE_AUTH),
         ..limits
     }
 }

@@ -54,6 +54,7 @@ fn refusals_are_distinguished_from_ordinary_replies() {
     let owner = Some("kv-1".to_owned());
     for (refusal, expected) in [
         (RangeRefusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
+        (RangeRefusal::Locked(range()), format!("FROZEN {LOW} {HIGH} LOCKED")),
         (RangeRefusal::Frozen(range()), format!("FROZEN {LOW} {HIGH}")),
         (
             RangeRefusal::Moved { range: range(), epoch: 7, owner },
@@ -107,6 +108,7 @@ fn the_view_has_a_stable_wire_format() {
     let ranges = RangeMap::from_iter([(range(), RangeClaim { epoch: 3, frozen: true })]);
     let view = ShardView {
         abandoned_renames: Vec::new(),
+        abandoned_transactions: Vec::new(),
         shard,
         view: 7,
         ring_epoch: 4,

@@ -37,6 +37,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
         name,
         ShardView {
             abandoned_renames: Vec::new(),
+            abandoned_transactions: Vec::new(),
             shard,
             view: 1,
             ring_epoch: 1,

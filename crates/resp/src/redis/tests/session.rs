@@ -1,7 +1,7 @@
 use super::{command, encoded};
 use crate::commands::{Role, lookup};
 use crate::redis::{PasswordCheck, Reply, Session, Unlisted, User, WatchedKey, limits_before_auth};
-use crate::{Command, Limits, Protocol};
+use crate::{Command, CommandDecoder, Decoded, Limits, Protocol};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const NOAUTH_IN_HELLO: &str = "-NOAUTH HELLO must be called with";
@@ -185,8 +185,19 @@ fn a_transaction_is_aborted_by_a_forbidden_command_or_a_lowered_role() {
 fn unauthenticated_clients_have_lower_limits() {
     let before = limits_before_auth(Limits::default());
     assert_eq!((before.max_args, before.max_bulk_bytes), (16, 16 << 10));
-    let small = Limits { max_args: 3, max_bulk_bytes: 5, ..Limits::default() };
+    let small =
+        Limits { max_args: 3, max_bulk_bytes: 5, max_command_bytes: 99, ..Limits::default() };
     assert_eq!(limits_before_auth(small), small);
+}
+
+#[test]
+fn the_step_of_a_transaction_is_limited_only_as_a_whole() {
+    let limits = limits_before_auth(Limits::default());
+    for (n_bytes, is_accepted) in [(2 * limits.max_bulk_bytes, true), (512 << 10, false)] {
+        let step = Command::new(&["RINGKV.TXN", &"x".repeat(n_bytes)]);
+        let decoded = CommandDecoder::new(limits).decode(&mut step.raw()[..].into()).unwrap();
+        assert_eq!(matches!(decoded, Some(Decoded::Command(_))), is_accepted);
+    }
 }
 
 #[test]
