@@ -14,6 +14,11 @@ pub trait Clock: Send + Sync {
     /// Wall-clock time in milliseconds since the Unix epoch. It may jump in either direction.
     fn unix_ms(&self) -> u64;
 
+    /// Like [`Self::unix_ms`], in microseconds.
+    fn unix_micros(&self) -> u64 {
+        self.unix_ms().saturating_mul(1_000)
+    }
+
     /// Time since an arbitrary moment. It never decreases.
     fn monotonic(&self) -> Duration;
 }
@@ -80,6 +85,10 @@ impl Default for SystemClock {
 impl Clock for SystemClock {
     fn unix_ms(&self) -> u64 {
         u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn unix_micros(&self) -> u64 {
+        u64::try_from(since_epoch().as_micros()).unwrap_or(u64::MAX)
     }
 
     fn monotonic(&self) -> Duration {
