@@ -120,6 +120,9 @@ router:
   # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
   # the router's memory limit, up to 1 GiB.
   maxClientsBytes: null
+  # Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
+  # caches, but is not atomic. Defaults to false.
+  splitMultiKey: null
   service:
     type: ClusterIP
     annotations: {}

@@ -124,6 +124,7 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
     let long = option.get_long().unwrap_or_default();
     match command.get_name() {
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
+        "router" if matches!(long, "max-script-ms" | "split-multi-key") => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")
         }
@@ -177,6 +178,11 @@ mod tests {
             ("URL=kv:1 SHARDS=9", "scale 5", "scale --url=kv:1 5"),
             ("HTTP_PORT=7", "status", "status --url=localhost:7"),
             ("PASSWORD_FILE=p", "status --user u", "status --password-file=p --user u"),
+            (
+                "MAX_SCRIPT_MS=900 SPLIT_MULTI_KEY=true",
+                "router --coordinator c",
+                "router --split-multi-key=true --max-script-ms=900 --coordinator c",
+            ),
             ("TOKEN_FILE=t", "router --coordinator c", "router --token-file=t --coordinator c"),
         ] {
             assert_eq!(apply(variables, line).as_deref(), Ok(expected));

@@ -76,6 +76,7 @@ router:
   replicas: 3
   maxClients: 50000
   maxClientsBytes: 536870912
+  splitMultiKey: true
   service:
     type: LoadBalancer
     annotations:

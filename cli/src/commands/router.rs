@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use net::{Scope, Tls};
 use router::{Access, Config, Source};
 use shard_api::UsersFile;
@@ -48,6 +49,17 @@ pub(crate) struct RouterArgs {
     /// Maximum size of a value; shards enforce their own limit too
     #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = size::any::<usize>)]
     max_value_bytes: usize,
+    /// CPU time after which a script or transaction across shards is aborted; use the shards' value
+    /// [default: 5000] [env: RINGKV_MAX_SCRIPT_MS]
+    #[arg(long, value_name = "MS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(kvnode::Config::SCRIPT_MS))]
+    max_script_ms: Option<u64>,
+    /// Split MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards, which is faster but not
+    /// atomic [default: false] [env: RINGKV_SPLIT_MULTI_KEY]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    split_multi_key: Option<bool>,
     /// Timeout for connecting to a shard and for its replies
     #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]
     shard_timeout_ms: u64,
@@ -118,6 +130,8 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         instance: args.instance,
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
+        script_time_max: args.max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
+        split_multi_key: args.split_multi_key.unwrap_or(defaults.split_multi_key),
         shard_timeout: Duration::from_millis(args.shard_timeout_ms),
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults

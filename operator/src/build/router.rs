@@ -2,7 +2,7 @@
 
 use crd::names::{Component, ROUTER_HTTP_PORT, ROUTER_RESP_PORT};
 use k8s_openapi::api::apps::v1::Deployment;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::pod::{self, HTTP, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
@@ -24,6 +24,7 @@ pub(super) fn build(cluster: &ValidCluster) -> Manifest {
     let container = json!({
         "name": "router",
         "args": pod::arguments(cluster, "router", options, limits),
+        "env": variables(cluster),
         "ports": [port(RESP, ROUTER_RESP_PORT), port(HTTP, ROUTER_HTTP_PORT)],
         "readinessProbe": probe("/readyz", 2, 2),
         "livenessProbe": probe("/healthz", 10, 3),
@@ -41,4 +42,19 @@ pub(super) fn build(cluster: &ValidCluster) -> Manifest {
     });
     let metadata = metadata(cluster, Component::Router, cluster.names().router());
     manifest::<Deployment>(metadata, json!({ "spec": spec }))
+}
+
+/// The options that older images would reject as flags, but ignore as variables. A name must be
+/// unique, so `router.env` takes precedence.
+fn variables(cluster: &ValidCluster) -> Vec<Value> {
+    let spec = &cluster.spec;
+    let options = [
+        ("RINGKV_MAX_SCRIPT_MS", spec.node.max_script_milliseconds.map(|it| it.to_string())),
+        ("RINGKV_SPLIT_MULTI_KEY", spec.router.split_multi_key.map(|it| it.to_string())),
+    ];
+    options
+        .into_iter()
+        .filter(|(name, _)| spec.router.pod.env.iter().all(|variable| variable.name != *name))
+        .filter_map(|(name, value)| Some(json!({ "name": name, "value": value? })))
+        .collect()
 }

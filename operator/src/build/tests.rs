@@ -67,6 +67,7 @@ fn everything() -> Value {
     node["maxClients"] = json!(2_000);
     router["maxClients"] = json!(50_000);
     router["maxClientsBytes"] = json!(536_870_912);
+    router["splitMultiKey"] = json!(true);
     router["replicas"] = json!(1);
     router["service"] = json!({
         "type": "LoadBalancer",
@@ -272,4 +273,13 @@ fn an_empty_security_context_leaves_the_uid_to_the_platform() {
     });
     assert_eq!(set["spec"]["template"]["spec"]["securityContext"], expected);
     assert_eq!(set["spec"]["template"]["spec"]["volumes"][0]["secret"]["defaultMode"], 0o444);
+}
+
+#[test]
+fn a_users_variable_replaces_the_routers_script_limit() {
+    let own = json!({ "name": "RINGKV_MAX_SCRIPT_MS", "value": "200" });
+    let spec = json!({ "node": { "maxScriptMilliseconds": 900 }, "router": { "env": [own] } });
+    let routers = build(&spec, "Deployment", "demo-router");
+    let variables = routers["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    assert!(variables.iter().filter(|variable| variable["name"] == own["name"]).eq([&own]));
 }

@@ -75,6 +75,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("node.maxScriptMilliseconds", json!(10_000), null()),
         ("router.replicas", json!(2), json!(1)),
         ("router.maxClientsBytes", json!(512 << 20), null()),
+        ("router.splitMultiKey", json!(true), null()),
         ("router.service.type", json!("NodePort"), json!("ClusterIP")),
         ("router.service.annotations", json!({ "example.com/a": "b" }), null()),
         ("node, router: maxClients", json!(5_000), null()),

@@ -1,5 +1,8 @@
 //! Pure. The limits that `ringkv local` passes on to its shards and its router.
 
+use std::fmt::Display;
+
+use clap::builder::BoolishValueParser;
 use clap::{Args, value_parser};
 use kvnode::{Config, LeaseDuration};
 use serde::{Deserialize, Serialize};
@@ -41,6 +44,13 @@ pub(super) struct Limits {
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(Config::SCRIPT_MS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_script_ms: Option<u64>,
+    /// Split MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards, which is faster but not
+    /// atomic [default: false; saved]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    split_multi_key: Option<bool>,
     /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
     /// replaced [default: 400; saved]
     #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(LeaseDuration::MILLIS))]
@@ -58,6 +68,7 @@ impl Limits {
             max_clients: self.max_clients.or(stored.max_clients),
             max_clients_bytes: self.max_clients_bytes.or(stored.max_clients_bytes),
             max_script_ms: self.max_script_ms.or(stored.max_script_ms),
+            split_multi_key: self.split_multi_key.or(stored.split_multi_key),
             lease_ms: self.lease_ms.or(stored.lease_ms),
         }
     }
@@ -74,17 +85,22 @@ impl Limits {
 
     /// The options for `ringkv router`, except `--max-clients`, which depends on the system.
     pub(super) fn router_options(self) -> impl Iterator<Item = String> {
-        let value = option("max-value-bytes", self.max_value_bytes);
-        value.into_iter().chain(option("max-clients-bytes", self.max_clients_bytes))
+        self.shared_options().chain(option("split-multi-key", self.split_multi_key))
     }
 
     /// The options for `ringkv node`. Omits `--max-clients`, which could lock the router out.
     pub(super) fn host_options(self) -> impl Iterator<Item = String> {
-        self.router_options()
+        self.shared_options()
             .chain(option("cache-bytes", self.cache_bytes))
-            .chain(option("max-script-ms", self.max_script_ms))
             .chain(option("lease-ms", self.lease_ms))
             .chain(option("disk-reserve-bytes", self.disk_reserve_bytes))
+    }
+
+    fn shared_options(self) -> impl Iterator<Item = String> {
+        option("max-value-bytes", self.max_value_bytes)
+            .into_iter()
+            .chain(option("max-clients-bytes", self.max_clients_bytes))
+            .chain(option("max-script-ms", self.max_script_ms))
     }
 }
 
@@ -99,7 +115,7 @@ pub(super) fn memory_option(
     option("memory-bytes", total.map(|total| total / n_hosts.max(1) as u64))
 }
 
-fn option(name: &str, value: Option<u64>) -> Option<String> {
+fn option(name: &str, value: Option<impl Display>) -> Option<String> {
     value.map(|value| format!("--{name}={value}"))
 }
 
@@ -115,11 +131,16 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_script_limit_or_lease_reaches_only_the_hosts() {
-        let saved = Limits { max_script_ms: Some(900), lease_ms: Some(600), ..Limits::default() };
+    fn a_saved_option_reaches_only_the_components_that_take_it() {
+        let saved = Limits {
+            max_script_ms: Some(900),
+            lease_ms: Some(600),
+            split_multi_key: Some(true),
+            ..Limits::default()
+        };
         let limits = Limits::default().or(saved);
         assert!(limits.host_options().eq(["--max-script-ms=900", "--lease-ms=600"]));
-        assert_eq!(limits.router_options().count(), 0);
+        assert!(limits.router_options().eq(["--max-script-ms=900", "--split-multi-key=true"]));
     }
 
     #[test]

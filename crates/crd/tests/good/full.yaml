@@ -74,6 +74,7 @@ spec:
     replicas: 1
     maxClients: 1000000
     maxClientsBytes: 1099511627776
+    splitMultiKey: true
     service:
       type: LoadBalancer
       annotations:
