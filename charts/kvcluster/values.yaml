@@ -54,7 +54,7 @@ placement: null
 # undone.
 hashTags: null
 
-# Databases whose keys all stay on one shard, such as [2] for a job queue. A database is added or
+# Databases whose keys all stay on one shard, such as [2] for a busy queue. A database is added or
 # removed only once it is empty. With null, the cluster keeps its colocated databases.
 colocatedDatabases: null
 

@@ -99,7 +99,7 @@ Examples:
   ringkv import rediss://old:6380 --source-ca-file old-ca.crt
 
 An import stops at the first key that does not fit, unless --skip-unsupported is given. If it is
-interrupted, run the same command again. Colocate the database of a job queue beforehand.";
+interrupted, run the same command again. To colocate a database, do so beforehand.";
 
 enum Source<'a> {
     File(&'a Path),

@@ -107,8 +107,8 @@ pub(crate) struct LocalArgs {
     /// Number of tokens (virtual nodes) per shard in a new cluster [default: 100]
     #[arg(long, value_name = "N", value_parser = virtual_nodes())]
     virtual_nodes: Option<u16>,
-    /// Keep all keys of database N on one shard, so that any command, script or transaction can
-    /// combine them; takes a list; in an existing cluster, the database must be empty [saved]
+    /// Keep all keys of database N on one shard, which speeds up commands and scripts that combine
+    /// them; takes a list; in an existing cluster, the database must be empty [saved]
     #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
     colocate_db: Vec<u8>,
     /// Spread the keys of database N over all shards again, once it is empty; takes a list
@@ -159,7 +159,7 @@ Examples:
   ringkv local                                     three shards, data in ./ringkv-data
   ringkv local --shards 5 --data /var/lib/ringkv
   ringkv local --replication-factor 3              survive the loss of any one replica
-  ringkv local --colocate-db 2                     put database 2 on one shard, for a job queue
+  ringkv local --colocate-db 2                     put database 2 on one shard, for a busy queue
   ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
   ringkv local --password-file password.txt        require AUTH, now and after restarts

@@ -73,7 +73,7 @@ pub enum Error {
     /// These databases of the cluster would get keys that were colocated, but are not colocated.
     #[error(
         "the backup has colocated databases, but this cluster does not colocate {:?}, so commands \
-         on several keys would fail there with CROSSSLOT; colocate them before the restore, with \
+         on several keys would be slower there, or fail; colocate them before the restore, with \
          `ringkv local --colocate-db N` or spec.colocatedDatabases",
         Vec::from_iter(.0.iter())
     )]

@@ -112,8 +112,8 @@ pub struct KvClusterSpec {
     /// always have hash tags. This cannot be undone.
     #[serde(default)]
     pub hash_tags: bool,
-    /// Numbers of the databases whose keys all stay on one shard, so that any command, script or
-    /// transaction can combine them. A database is added or removed only once it is empty; see the
+    /// Numbers of the databases whose keys all stay on one shard, which speeds up commands and
+    /// scripts that combine them. A database is added or removed only once it is empty; see the
     /// Colocated condition. If unset, the cluster keeps its colocated databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::databases")]
