@@ -4,7 +4,7 @@
 //! Where a route or a field has two names, subcommands send the one that every release accepts.
 
 use rebalance::{ClusterState, ShardRole, Status};
-use router::WritePause;
+use router::{TransactionStatus, WritePause};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shard_api::health::Problem;
@@ -57,6 +57,8 @@ pub(crate) struct AcceptLostReplicasRequest {
 pub(crate) struct RouterStatus {
     /// How long handoffs have delayed writes at this router.
     pub(crate) write_pause: WritePause,
+    /// Older routers do not report this.
+    pub(crate) transactions: Option<TransactionStatus>,
 }
 
 /// The response to `GET /status`, from a coordinator or through a router.

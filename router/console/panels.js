@@ -1,9 +1,9 @@
 // The parts of the page that only display an overview: health, totals, progress, problems,
-// events, keys, the backup and the certificates.
+// events, keys, transactions, the backup and the certificates.
 
 /** @import { Child, Description, Tone } from "./dom.js" */
 /** @import { Certificate, Collection, ListedKey, Overview } from "./types.js" */
-/** @import { Problem, Rebalance, Status } from "./types.js" */
+/** @import { Problem, Rebalance, Status, Transactions } from "./types.js" */
 
 import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
 import * as format from "./format.js";
@@ -16,7 +16,7 @@ const DEFAULT_URL = "http://localhost:5000";
 const TROUBLESHOOTING_URL = "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md";
 /** The time that a rebalance must have run before its pace says anything. */
 const MIN_ESTIMATE_MS = 3000;
-const CLUSTER_COMMAND = /^ringkv (backup|copies|plan|scale|status)\b(?!.* --url )/;
+const CLUSTER_COMMAND = /^ringkv (backup|copies|hash-tags|plan|scale|status)\b(?!.* --url )/;
 
 /** @type {Overview | undefined} */
 let shown;
@@ -276,7 +276,9 @@ const keyName = ({ key, truncated, database, shard }) =>
     h("bdi", {}, key),
     key === "" && "(empty)",
     truncated && "…",
-    note(shardLabel(shard), database > 0 && `, database ${database}`),
+    shard
+      ? note(shardLabel(shard), database > 0 && `, database ${database}`)
+      : database > 0 && note(`Database ${database}`),
   );
 
 /** @param {Collection} collection */
@@ -304,6 +306,36 @@ function showKeys(status) {
     "No key stands out from its shard's commands.",
   );
   list("large-keys", ["Key", "Size"], large, "No key of 64 KiB or more has been found.");
+}
+
+/** @param {Transactions} transactions */
+function transactionFigures(transactions) {
+  const { reason, mean_batch_size: size, mean_ms: ms } = transactions;
+  if (reason) return note(...prose(`Off: ${reason}`));
+  const rows = [
+    ["Requests/s", format.compact(transactions.requests_per_second)],
+    ["Retries/s", format.compact(transactions.retries_per_second)],
+    ["Requests per batch", size === null ? format.UNKNOWN : format.compact(size)],
+    ["Duration of a batch", ms === null ? format.UNKNOWN : format.latency(ms)],
+  ];
+  return table(["At this router", "Mean"], rows);
+}
+
+/** @param {Transactions | undefined} transactions */
+function showTransactions(transactions) {
+  render(byId("transactions"), transactions ? transactionFigures(transactions) : note("Unknown."));
+  const rows = (transactions?.contended_keys ?? []).map((key) => [
+    keyName(key),
+    format.count(key.conflicts_per_second),
+  ]);
+  const remedy =
+    "Transactions take turns on these keys. To speed them up, give keys that are used together " +
+    "the same hash tag, or move them to a colocated database.";
+  render(
+    byId("contended-keys"),
+    note(rows.length > 0 ? remedy : "No key holds up this router's transactions."),
+    rows.length > 0 && table(["Key", "Conflicts/s"], rows),
+  );
 }
 
 /** @type {(term: string, ...details: Child[]) => Description} */
@@ -352,6 +384,7 @@ export function showPanels(overview) {
   render(byId("problem-list"), ...problems.map(problemItem));
   render(byId("events"), eventList(overview));
   showKeys(status);
+  showTransactions(router.transactions);
   const enableTls = kubernetes ? "Turn it on with `spec.tls`" : "Turn it on with `--tls-dir`";
   render(
     byId("backup"),

@@ -4,7 +4,14 @@
 export interface Overview {
   now_ms: number;
   version: string;
-  router: { id: string; name: string; clients: number; memory: Memory | null };
+  router: {
+    id: string;
+    name: string;
+    clients: number;
+    memory: Memory | null;
+    /** Missing if an older router answers during an upgrade. */
+    transactions?: Transactions;
+  };
   kubernetes: { name: string; namespace: string } | null;
   login: { required: boolean; role: "read" | "write" | "admin" };
   /** Null if the coordinator does not respond. */
@@ -84,8 +91,18 @@ export interface Rebalance {
   duration_ms: number;
 }
 
+export interface Transactions {
+  /** Why they are off, or null if they are on. */
+  reason: string | null;
+  requests_per_second: number;
+  retries_per_second: number;
+  mean_batch_size: number | null;
+  mean_ms: number | null;
+  contended_keys: (ListedKey & { conflicts_per_second: number })[];
+}
+
 export interface ListedKey {
-  shard: string;
+  shard?: string;
   database: number;
   key: string;
   truncated: boolean;

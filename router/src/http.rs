@@ -41,6 +41,7 @@ mod pipeline;
 mod routes;
 mod snapshots;
 mod status;
+pub(crate) mod transactions;
 
 /// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -23,10 +23,12 @@ pub mod simulated;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::{Config, Source};
+pub use console::statistics::ContendedKey;
 #[cfg(feature = "testing")]
 pub use data::hot_paths;
 #[doc(hidden)]
 pub use http::guarded_route_list;
+pub use http::transactions::TransactionStatus;
 pub use metrics::WritePause;
-pub use metrics::transactions::{ContendedKey, TransactionActivity};
+pub use metrics::transactions::TransactionActivity;
 pub use shard_api::Access;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
+use router::TransactionStatus;
 use shard_api::CollectionSize;
 use shell::clock::{Clock as _, SystemClock};
 
@@ -102,8 +103,40 @@ pub(crate) fn report(response: &StatusResponse) -> String {
         _ => problems::text(listed),
     });
     let changes = leader_changes(&response.status, SystemClock::new().unix_ms());
-    let sections = [Some(text(&response.status)), changes, host_table(&response.status), problems];
+    let transactions =
+        response.router.as_ref().and_then(|it| transactions(it.transactions.as_ref()?));
+    let sections = [
+        Some(text(&response.status)),
+        transactions,
+        changes,
+        host_table(&response.status),
+        problems,
+    ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+/// Describes the router's transactions across shards, unless they are on and idle.
+fn transactions(status: &TransactionStatus) -> Option<String> {
+    if let Some(reason) = &status.reason {
+        return Some(format!("transactions across shards are off: {reason}\n"));
+    }
+    let activity = &status.activity;
+    let count = |rate: f64| humanize::count(rate.ceil() as u64);
+    let mut text = format!(
+        "transactions across shards at this router: {} requests/s in batches of {:.1}, {} \
+         retries/s\n",
+        count(activity.requests_per_second),
+        activity.mean_batch_size?,
+        count(activity.retries_per_second),
+    );
+    let rows = activity.contended_keys.iter().map(|key| {
+        vec![key.name.to_string(), key.name.database.to_string(), count(key.conflicts_per_second)]
+    });
+    let rows: Vec<_> = rows.collect();
+    if !rows.is_empty() {
+        text.push_str(&humanize::table(&["contended key", "database", "conflicts/s"], &rows));
+    }
+    Some(text)
 }
 
 /// Says when and why the leadership of each shard last moved, if any has.
@@ -239,6 +272,22 @@ mod tests {
             let text = report(&json.try_into().unwrap());
             assert_eq!(text.ends_with("\nhealthy\n"), ready, "{text}");
         }
+    }
+
+    #[test]
+    fn transactions_are_shown_while_they_are_busy_or_off() {
+        let activity = router::TransactionActivity::default();
+        let mut status = TransactionStatus { enabled: true, reason: None, activity };
+        assert_eq!(transactions(&status), None);
+
+        let key = router::ContendedKey { name: KeyName::new(0, b"q"), conflicts_per_second: 8.0 };
+        status.activity.contended_keys.push(key);
+        status.activity.mean_batch_size = Some(2.5);
+        let text = transactions(&status).unwrap();
+        assert!(text.contains("in batches of 2.5") && text.contains("\"q\""), "{text}");
+
+        let off = TransactionStatus { enabled: false, reason: Some("wait".into()), ..status };
+        assert_eq!(transactions(&off).unwrap(), "transactions across shards are off: wait\n");
     }
 
     #[test]

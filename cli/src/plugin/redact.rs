@@ -51,7 +51,9 @@ fn field(name: &str, value: &mut Value) {
             }
         }
         "env" | "httpHeaders" => objects(value).for_each(|entry| hide(entry, "value")),
-        "hot_keys" | "large_keys" => objects(value).for_each(|entry| hide(entry, "key")),
+        "hot_keys" | "large_keys" | "contended_keys" => {
+            objects(value).for_each(|entry| hide(entry, "key"));
+        }
         "containers" | "initContainers" | "ephemeralContainers" => {
             let is_own = |name: &Value| OWN_CONTAINERS.iter().any(|own| name == own);
             let foreign = objects(value).filter(|it| !it.get("name").is_some_and(is_own));

@@ -92,6 +92,7 @@ fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     problems.extend(gray_failures::problems(facts));
     problems.extend(security::problems(facts));
     problems.extend(facts.status.into_iter().flat_map(keys::problems));
+    problems.extend(facts.service.most_contended.as_ref().and_then(keys::contention));
     problems.sort_by_key(|problem| problem.severity);
     problems
 }

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use handoff::Incarnation;
+use serde::{Deserialize, Serialize};
 use shard_api::router_protocol::{Lookups, Stored};
-use shard_api::{Activity, LargeKey, ShardView};
+use shard_api::{Activity, KeyName, LargeKey, ShardView};
 
 use crate::routing::table::{Owner, Table};
 
@@ -23,6 +24,16 @@ pub(crate) struct ShardStatistics {
     /// Empty while the shard is unreachable or not serving.
     pub(crate) activity: Activity,
     pub(crate) large_keys: Vec<LargeKey>,
+}
+
+/// A key that transactions wait for.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ContendedKey {
+    /// The key.
+    #[serde(flatten)]
+    pub name: KeyName,
+    /// The estimated rate of conflicts that involve the key.
+    pub conflicts_per_second: f64,
 }
 
 /// Sums the stored data and the lookup counters of all shards.

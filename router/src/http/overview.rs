@@ -119,6 +119,7 @@ async fn overview(
             "name": *HOST_NAME,
             "clients": inner.metrics.clients.load(Relaxed),
             "memory": shard_api::memory_usage(),
+            "transactions": status::transactions(&api),
         }),
         kubernetes,
         login: json!({ "required": inner.accounts.are_required(), "role": role.to_string() }),

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use self::record::Record;
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
+use super::transactions::TransactionStatus;
 use super::{Administration, Api, HttpError};
 use crate::Config;
 use crate::console::problems::{
@@ -102,6 +103,7 @@ async fn status(
         "ring_epoch": table.ring_epoch,
         "complete": table.is_complete(),
         "write_pause": api.0.metrics.write_pauses(),
+        "transactions": transactions(&api),
     });
     let problems = problems(&api, Some(&status)).await;
     Ok(Json(StatusResponse { status, problems, router }))
@@ -161,6 +163,12 @@ impl From<rebalance::ChangeError> for HttpError {
     fn from(error: rebalance::ChangeError) -> Self {
         Self { problem: error.into(), etag: None }
     }
+}
+
+/// Describes this router's transactions. The result has key names, so it needs the role `read`.
+pub(super) fn transactions(api: &Api) -> TransactionStatus {
+    let activity = api.0.metrics.transactions.lock().clone();
+    TransactionStatus::new(api.0.tables.borrow().document.as_deref(), activity)
 }
 
 /// Returns the most recent successful backup, whether a person or a Job made it.
@@ -231,6 +239,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             unreachable: unreachable(&api.statistics(), &table),
             fault_times_ms: api.0.metrics.history.lock().fault_times_ms(),
             marker,
+            most_contended: api.0.metrics.transactions.lock().contended_keys.first().cloned(),
             memory: shard_api::memory_usage(),
         },
         url: &memory.url,

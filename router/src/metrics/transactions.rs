@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use shard_api::{KeyName, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS};
 
 use super::LocalCounter;
+use crate::console::statistics::ContendedKey;
 
 /// The keys of one in this many conflicts are sampled.
 const SAMPLING_PERIOD: u64 = 8;
@@ -118,16 +119,6 @@ pub struct TransactionActivity {
     pub mean_ms: Option<f64>,
     /// The keys with the most conflicts, highest rate first.
     pub contended_keys: Vec<ContendedKey>,
-}
-
-/// A key that transactions wait for.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ContendedKey {
-    /// The key.
-    #[serde(flatten)]
-    pub name: KeyName,
-    /// The estimated rate of conflicts that involve the key.
-    pub conflicts_per_second: f64,
 }
 
 /// Derives the activity in each interval from the totals at the end of the previous one.

@@ -70,6 +70,13 @@ fn a_status_keeps_the_figures_of_its_keys() {
     assert_eq!(status["large_keys"][0]["bytes"], 9);
 }
 
+#[test]
+fn contended_keys_keep_only_their_figures() {
+    let key = router::ContendedKey { name: KeyName::new(0, b"hush"), conflicts_per_second: 8.0 };
+    let activity = router::TransactionActivity { contended_keys: vec![key], ..Default::default() };
+    assert_eq!(redacted(json!(activity))["contended_keys"][0]["conflicts_per_second"], 8.0);
+}
+
 /// Uses the real formats, so that a change to one of them fails here.
 #[test]
 fn errors_lose_the_keys_that_they_name() {

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use shard_api::MemoryUsage;
 
 use super::{Facts, Kind, Problem, TRANSITION_GRACE, named, sentence};
+use crate::console::statistics::ContendedKey;
 
 /// How long a failed command counts. A command may wait for ten seconds before it fails, so a
 /// shorter pause between errors does not show that the fault is over.
@@ -25,6 +26,8 @@ pub(crate) struct Service {
     /// When commands failed because of a fault, in Unix milliseconds, oldest first.
     pub(crate) fault_times_ms: Vec<u64>,
     pub(crate) marker: Option<Marker>,
+    /// The key that its transactions wait for most often.
+    pub(crate) most_contended: Option<ContendedKey>,
     pub(crate) memory: Option<MemoryUsage>,
 }
 

@@ -9,8 +9,11 @@ use shard_api::{
     SyncState,
 };
 
-use super::keys::{MIN_BUSY_COMMANDS_PER_SECOND, MIN_HARMFUL_KEY_BYTES, MIN_HOT_SHARE};
+use super::keys::{
+    MIN_BUSY_COMMANDS_PER_SECOND, MIN_CONFLICTS_PER_SECOND, MIN_HARMFUL_KEY_BYTES, MIN_HOT_SHARE,
+};
 use super::*;
+use crate::console::statistics::ContendedKey;
 
 mod service;
 
@@ -292,6 +295,22 @@ fn a_key_is_a_problem_only_if_it_dominates_a_busy_shard_or_is_very_large() {
         r#"The key "a\n" in database 2 on kv-1 takes up 4.0 MiB."#,
     ];
     assert_eq!(summaries(busy, MIN_HOT_SHARE, large), expected);
+}
+
+#[test]
+fn lasting_contention_is_a_problem_that_names_its_key_only_after_a_login() {
+    let mut case = Case::new(false);
+    let mut onsets = Onsets::default();
+    let mut observe = |seconds, key: &str, conflicts_per_second| {
+        let name = KeyName::new(0, key.as_bytes());
+        case.service.most_contended = Some(ContendedKey { name, conflicts_per_second });
+        onsets.lasting(Duration::from_secs(seconds), case.problems())
+    };
+    assert_eq!(observe(0, "wait", MIN_CONFLICTS_PER_SECOND), []);
+    let problems = observe(10, "`secret", MIN_CONFLICTS_PER_SECOND);
+    assert!(problems[0].remedy.contains(r#"The key "\x60secret" has about 100 conflicts"#));
+    assert!(!format!("{:?}", shard_api::health::Health::of(&problems)).contains("secret"));
+    assert_eq!(observe(12, "wait", MIN_CONFLICTS_PER_SECOND - 1.0), []);
 }
 
 #[test]
