@@ -1,6 +1,6 @@
 //! Generates the pages in docs/reference, except cli.md, which the program prints itself.
 
-use resp::commands::{COMMANDS, CommandSpec, Id, Kind, Role, Spread};
+use resp::commands::{COMMANDS, CommandSpec, Kind, Role, Spread};
 use serde_json::Value;
 
 use crate::components::Components;
@@ -10,8 +10,8 @@ const COMMANDS_INTRODUCTION: &str = "\
 ringkv supports the commands below. [Compatibility](../compatibility.md) lists where they differ
 from Redis.
 
-In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. Keys with the
-same hash tag, such as `{user7}:name` and `{user7}:mail`, are always on the same shard.
+In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. A command can
+combine any keys [atomically](../transactions.md).
 
 Each command needs at least the listed [role](../security.md#users-and-roles). The roles are, in
 ascending order, `read`, `write` and `admin`.";
@@ -80,10 +80,10 @@ fn role(command: &CommandSpec) -> String {
 
 fn across_shards(command: &CommandSpec) -> &'static str {
     match (command.kind, command.spread) {
-        _ if command.id == Id::Rename => "It is atomic, even across shards.",
-        (Kind::Range, _) | (_, Spread::One) => "",
-        (_, Spread::Together | Spread::Versions) => "All keys must have the same hash tag.",
-        _ => "The keys can be on different shards, but it is only atomic within one hash tag.",
+        (Kind::Read | Kind::Write, Spread::Elements | Spread::Sum | Spread::Ok) => {
+            "It can be [split](../transactions.md#split-commands)."
+        }
+        _ => "",
     }
 }
 

@@ -88,7 +88,7 @@ commands! {
     Dump "dump" 2 [1 1 1] Read One Read "2.6.0" "Exports a value as a payload for RESTORE." "key";
     Echo "echo" 2 [0 0 0] Connection One Read "1.0.0" "Replies with its argument." "message";
     Eval "eval" -3 [3 0 1] Write Together Read "2.6.0"
-        "Runs Lua source code on the shard that owns its keys."
+        "Runs Lua source code atomically."
         "script number-of-keys [key]... [argument]...";
     EvalRo "eval_ro" -3 [3 0 1] Read Together Read "7.0.0"
         "Like EVAL, but the script may not write." "script number-of-keys [key]... [argument]...";
