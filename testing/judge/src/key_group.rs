@@ -1,67 +1,31 @@
-//! Pure. Generates and checks histories of multi-key commands: RENAME without hash tags, and
-//! scripts and transactions on two keys that share a tag. All clients work on one group of four
-//! keys until it has received enough commands. Each group's history must be linearizable as a
-//! whole.
+//! Pure. Generates and checks histories of multi-key commands that overwrite, move and delete
+//! values. All clients work on one small group of keys until it has received enough commands. Each
+//! group's history must be linearizable as a whole.
 //!
 //! The checker searches for a valid order and memoizes visited states. The search is exponential in
 //! the worst case, so each group's history is kept short.
 
+mod command;
+
 use std::collections::HashSet;
+use std::ops::Range;
 
 use crate::client_error::ErrorKind;
 use crate::random::Random;
+use command::{Command, KEYS, PUSHED, STRINGS, State};
 
-/// Keys per group. The first two share a hash tag.
-const KEYS: usize = 4;
 /// Commands per group, not counting the final reads.
 const MAX_COMMANDS: usize = 40;
 /// A group is closed early after this many unknown outcomes, as each one doubles the search.
 const MAX_UNKNOWN: usize = 4;
-
-const SWAP: &str = "local a, b = unpack(redis.call('MGET', KEYS[1], KEYS[2])) \
-    redis.call('DEL', KEYS[1], KEYS[2]) \
-    if b then redis.call('SET', KEYS[1], b) end \
-    if a then redis.call('SET', KEYS[2], a) end return {a, b}";
-
-/// The values of a group's keys. Every write uses a unique value.
-type State = [Option<u64>; KEYS];
-
-/// A client command. The `usize` fields are key indexes within the group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Command {
-    Get(usize),
-    Set(usize, u64),
-    Take(usize),
-    Rename(usize, usize),
-    /// A script that swaps the first two keys.
-    Swap,
-    /// A transaction that sets the first two keys.
-    SetBoth(u64, u64),
-}
-
-impl Command {
-    /// Applies the command as a single Redis server would, and returns the reply.
-    fn apply(self, state: &mut State) -> String {
-        let text = |value: Option<u64>| value.map_or("(nil)".to_owned(), |value| value.to_string());
-        let both = format!("[{} {}]", text(state[0]), text(state[1]));
-        match self {
-            Self::Get(key) => return text(state[key]),
-            Self::Take(key) => return text(state[key].take()),
-            Self::Set(key, value) => state[key] = Some(value),
-            Self::Rename(from, _) if state[from].is_none() => return "-ERR no such key".to_owned(),
-            Self::Rename(from, to) => state[to] = state[from].take(),
-            Self::Swap => state.swap(0, 1),
-            Self::SetBoth(first, second) => (state[0], state[1]) = (Some(first), Some(second)),
-        }
-        if matches!(self, Self::Swap | Self::SetBoth(..)) { both } else { "OK".to_owned() }
-    }
-}
+/// The number of databases that clients can select.
+const DATABASES: usize = 16;
 
 /// A command that a client is about to send.
 #[derive(Debug)]
 pub struct Call {
     group: usize,
-    index: usize,
+    parts: Range<usize>,
     /// The requests to send, in order. Only the reply to the last one is recorded.
     pub requests: Vec<Vec<String>>,
 }
@@ -83,21 +47,36 @@ enum CommandOutcome {
     Reply(String),
 }
 
-/// The history of all clients. Methods must be called in real-time order.
+/// The history of all clients. Methods must be called in real-time order. By default, the only
+/// command across slots is RENAME, which every cluster supports.
 #[derive(Debug, Default)]
 pub struct KeyGroups {
     /// A logical clock that advances with each call and each reply.
     time: u64,
     groups: Vec<Vec<Operation>>,
+    has_transactions: bool,
 }
 
 impl KeyGroups {
+    /// Also uses lists, flushes, and commands that need transactions across shards.
+    #[must_use]
+    pub fn with_transactions() -> Self {
+        Self { has_transactions: true, ..Self::default() }
+    }
+
+    /// A flush may take effect late, so a group is flushed only if it has a database to itself.
+    const fn database(group: usize) -> usize {
+        if group.is_multiple_of(2) && group / 2 < DATABASES { group / 2 } else { 0 }
+    }
+
     fn names(group: usize) -> [String; KEYS] {
         [
             format!("{{g{group}}}a"),
             format!("{{g{group}}}b"),
             format!("g{group}c"),
             format!("g{group}d"),
+            format!("g{group}e"),
+            format!("g{group}f"),
         ]
     }
 
@@ -112,76 +91,74 @@ impl KeyGroups {
         if self.groups.last().is_none_or(is_full) {
             self.groups.push(Vec::new());
         }
-        let (key, value) = (random.below(KEYS as u32) as usize, 2 * self.time + 1);
-        let other = (key + 1 + random.below(KEYS as u32 - 1) as usize) % KEYS;
-        let command = match random.below(12) {
-            0..=1 => Command::Get(key),
-            2..=4 => Command::Set(key, value),
-            5 => Command::Take(key),
-            6 => Command::Swap,
-            7 => Command::SetBoth(value, value + 1),
-            _ => Command::Rename(key, other),
+        let group = self.groups.len() - 1;
+        let value = PUSHED * self.time + 1;
+        let command = if !self.has_transactions {
+            Command::basic(random, value)
+        } else if Self::database(group) != 0 && random.once_in(12) {
+            return self.start(group, &std::array::from_fn::<_, KEYS, _>(Command::Flush));
+        } else {
+            Command::any(random, value)
         };
-        self.start(self.groups.len() - 1, command)
+        self.start(group, &[command])
+    }
+
+    const fn keys_per_group(&self) -> usize {
+        if self.has_transactions { KEYS } else { STRINGS }
     }
 
     /// Returns the number of keys used so far, which bounds the index of [`Self::final_read`].
     #[must_use]
     pub fn n_keys(&self) -> usize {
-        self.groups.len() * KEYS
+        self.groups.len() * self.keys_per_group()
     }
 
     /// Starts the final read of the key with index `key`.
     pub fn final_read(&mut self, key: usize) -> Call {
-        self.start(key / KEYS, Command::Get(key % KEYS))
+        self.start(key / self.keys_per_group(), &[Command::Get(key % self.keys_per_group())])
     }
 
-    fn start(&mut self, group: usize, command: Command) -> Call {
+    /// Records the call of a command, whose parts take effect one by one.
+    fn start(&mut self, group: usize, parts: &[Command]) -> Call {
         self.time += 1;
-        let (called, replied) = (self.time, u64::MAX);
-        self.groups[group].push(Operation {
+        let first = self.groups[group].len();
+        self.groups[group].extend(parts.iter().map(|&command| Operation {
             command,
-            called,
-            replied,
+            called: self.time,
+            replied: u64::MAX,
             outcome: CommandOutcome::Unknown,
-        });
-        let names = Self::names(group);
-        let words = |line: String| line.split(' ').map(str::to_owned).collect();
-        let [a, b, ..] = &names;
-        let requests = match command {
-            Command::Get(key) => vec![words(format!("GET {}", names[key]))],
-            Command::Set(key, value) => vec![words(format!("SET {} {value}", names[key]))],
-            Command::Take(key) => vec![words(format!("GETDEL {}", names[key]))],
-            Command::Rename(from, to) => {
-                vec![words(format!("RENAME {} {}", names[from], names[to]))]
-            }
-            Command::Swap => vec![["EVAL", SWAP, "2", a, b].map(str::to_owned).into()],
-            Command::SetBoth(first, second) => {
-                let sets = [format!("GETSET {a} {first}"), format!("GETSET {b} {second}")];
-                let lines = ["MULTI".to_owned()].into_iter().chain(sets).chain(["EXEC".to_owned()]);
-                lines.map(words).collect()
-            }
-        };
-        Call { group, index: self.groups[group].len() - 1, requests }
+        }));
+        let mut requests = parts[0].requests(&Self::names(group));
+        if self.has_transactions {
+            requests.insert(0, vec!["SELECT".to_owned(), Self::database(group).to_string()]);
+        }
+        Call { group, parts: first..first + parts.len(), requests }
     }
 
     /// Records a reply, or `None` if the connection broke. Replies are formatted as `OK`, `7`,
-    /// `(nil)`, `[7 (nil)]` or `-ERR message`. Returns whether the command is known to have run.
+    /// `(nil)`, `[7 (nil)]` or `-ERR message`, without the underscores that pad list elements.
+    /// Returns whether the command is known to have run.
     pub fn record_reply(&mut self, call: &Call, reply: Option<&str>) -> bool {
         self.time += 1;
         let error = reply.and_then(|reply| reply.strip_prefix('-'));
         let outcome = match (reply, error.map(ErrorKind::from_reply)) {
             (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => CommandOutcome::Unknown,
+            // A flush that fails may be partial.
+            (_, Some(kind)) if kind.is_refusal() && call.parts.len() > 1 => CommandOutcome::Unknown,
             (_, Some(kind)) if kind.is_refusal() => CommandOutcome::Refused,
             // A cluster replies CROSSSLOT until it has finished enabling hash tags.
-            _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => {
+            _ if !self.has_transactions
+                && error.is_some_and(|error| error.starts_with("CROSSSLOT")) =>
+            {
                 CommandOutcome::Refused
             }
             (Some(reply), _) => CommandOutcome::Reply(reply.to_owned()),
         };
-        let operation = &mut self.groups[call.group][call.index];
-        (operation.replied, operation.outcome) = (self.time, outcome);
-        matches!(operation.outcome, CommandOutcome::Reply(_))
+        for operation in &mut self.groups[call.group][call.parts.clone()] {
+            operation.replied = self.time;
+            operation.outcome = outcome.clone();
+        }
+        matches!(outcome, CommandOutcome::Reply(_))
     }
 
     /// Checks every group, except those with a key for which `is_lost` returns true.
@@ -192,14 +169,16 @@ impl KeyGroups {
         for (group, operations) in self.groups.iter().enumerate() {
             let matters = |operation: &&Operation| match operation.outcome {
                 CommandOutcome::Refused => false,
-                CommandOutcome::Unknown => !matches!(operation.command, Command::Get(_)),
+                CommandOutcome::Unknown => {
+                    !matches!(operation.command, Command::Get(_) | Command::GetAll)
+                }
                 CommandOutcome::Reply(_) => true,
             };
             let operations: Vec<&Operation> = operations.iter().filter(matters).collect();
             let names = Self::names(group);
             let all: Vec<usize> = (0..operations.len()).collect();
-            if !names.iter().any(|name| is_lost(name))
-                && !can_linearize(&operations, &all, State::default(), &mut HashSet::new())
+            if !names[..self.keys_per_group()].iter().any(|name| is_lost(name))
+                && !can_linearize(&operations, &names, &all, &State::default(), &mut HashSet::new())
             {
                 let lines = operations.iter().map(|operation| format!("\n  {operation:?}"));
                 return Err(format!(
@@ -215,22 +194,24 @@ impl KeyGroups {
 /// Whether the operations at the indexes in `rest` can be linearized starting from `state`.
 fn can_linearize(
     operations: &[&Operation],
+    names: &[String; KEYS],
     rest: &[usize],
-    state: State,
+    state: &State,
     visited: &mut HashSet<(Vec<usize>, State)>,
 ) -> bool {
     let known = rest.iter().map(|index| operations[*index]);
     let known = known.filter(|operation| operation.outcome != CommandOutcome::Unknown);
     let Some(deadline) = known.map(|operation| operation.replied).min() else { return true };
-    if !visited.insert((rest.to_vec(), state)) {
+    if !visited.insert((rest.to_vec(), state.clone())) {
         return false;
     }
     rest.iter().filter(|next| operations[**next].called < deadline).any(|next| {
-        let (Operation { command, outcome, .. }, mut state) = (operations[*next], state);
-        let reply = CommandOutcome::Reply(command.apply(&mut state));
+        let Operation { command, outcome, .. } = operations[*next];
+        let mut state = state.clone();
+        let reply = CommandOutcome::Reply(command.apply(&mut state, names));
         let rest: Vec<usize> = rest.iter().copied().filter(|index| index != next).collect();
         (*outcome == reply || *outcome == CommandOutcome::Unknown)
-            && can_linearize(operations, &rest, state, visited)
+            && can_linearize(operations, names, &rest, &state, visited)
     })
 }
 
@@ -244,7 +225,7 @@ mod tests {
         history.groups.push(Vec::new());
         for round in rounds {
             let calls: Vec<_> =
-                round.iter().map(|(command, _)| history.start(0, *command)).collect();
+                round.iter().map(|(command, _)| history.start(0, &[*command])).collect();
             for (call, (_, reply)) in calls.iter().zip(*round) {
                 history.record_reply(call, Some(*reply).filter(|reply| *reply != "?"));
             }
@@ -278,6 +259,19 @@ mod tests {
         assert!(after("?", "7", "8") && after("?", "(nil)", "7") && after("-TRYAGAIN", "7", "8"));
         assert!(!after("?", "7", "7") && !after("?", "(nil)", "(nil)"));
         assert!(!after("-TRYAGAIN", "(nil)", "7") && !after("-TRYAGAIN", "7", "(nil)"));
+    }
+
+    #[test]
+    fn a_blocking_pop_finds_an_element_that_is_being_moved() {
+        use Command::{BlockingPop, Push, Rename};
+        let popped = |reply| {
+            is_linearizable(&[
+                &[(Push(5, 1), "4")],
+                &[(Rename(5, 4), "OK"), (BlockingPop(4, 5), reply)],
+            ])
+        };
+        assert!(popped("[g0e 1]") && popped("[g0f 1]"));
+        assert!(!popped("(nil)") && !popped("[g0e 2]"));
     }
 
     #[test]

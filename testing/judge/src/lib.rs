@@ -7,6 +7,7 @@ pub mod key_group;
 pub mod operation;
 pub mod random;
 pub mod register;
+pub mod serializable;
 
 /// INCR as a Lua script. It reads and then writes, so it is correct only if scripts are atomic.
 pub const INCR: &str = "local next = (redis.call('GET', KEYS[1]) or 0) + 1 \

@@ -1,0 +1,276 @@
+//! Pure. Checks that transactions on append-only keys are strictly serializable.
+//!
+//! Every append adds a unique token, and every read returns a key's whole list. The longest read
+//! therefore gives the order of the appends, and shows which uncertain transactions have committed.
+//! The history is valid if its dependencies, together with real time, have no cycle. This needs no
+//! search, so it copes with deep pipelines and with many unknown outcomes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::operation::Operation;
+
+/// The number of a key.
+pub type Key = u64;
+/// An appended value, which is unique in the history.
+pub type Token = u64;
+
+/// What a transaction has done to one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Appended this token.
+    Append(Token),
+    /// Read these tokens.
+    Read(Vec<Token>),
+}
+
+/// What the client knows about a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// It took effect before its reply.
+    Committed,
+    /// It must have no effect.
+    Refused,
+    /// It may take effect at any time after its call, or never.
+    Unknown,
+}
+
+/// The content and outcome of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Action {
+    /// The accesses in order. Only a committed transaction has reads.
+    pub accesses: Vec<(Key, Access)>,
+    /// The outcome.
+    pub outcome: Outcome,
+}
+
+/// A transaction or a single command. Neighbours in a history that have the same call time form a
+/// pipeline, in which those that conflict must keep their order.
+pub type Transaction = Operation<Action>;
+/// The keys that a backup has found.
+pub type Snapshot = Operation<BTreeMap<Key, Vec<Token>>>;
+
+impl Action {
+    fn appends(&self) -> impl Iterator<Item = (Key, Token)> {
+        self.accesses.iter().filter_map(|(key, access)| match access {
+            Access::Append(token) => Some((*key, *token)),
+            Access::Read(_) => None,
+        })
+    }
+
+    fn reads(&self) -> impl Iterator<Item = (Key, &[Token])> {
+        self.accesses.iter().filter_map(|(key, access)| match access {
+            Access::Append(_) => None,
+            Access::Read(tokens) => Some((*key, &tokens[..])),
+        })
+    }
+
+    fn writes_a_key_of(&self, other: &Self) -> bool {
+        self.appends().any(|(key, _)| other.accesses.iter().any(|(used, _)| *used == key))
+    }
+
+    /// Whether each read has the transaction's earlier appends, and none of its later ones.
+    fn reads_own_writes(&self) -> bool {
+        let accesses = || self.accesses.iter().enumerate();
+        accesses().all(|(read_at, (key, read))| {
+            accesses().all(|(written_at, (written, append))| match (read, append) {
+                (Access::Read(tokens), Access::Append(token)) if key == written => {
+                    tokens.contains(token) == (written_at < read_at)
+                }
+                _ => true,
+            })
+        })
+    }
+}
+
+/// Checks a complete history, which should end with a read of every key.
+///
+/// # Errors
+/// Describes the first violation.
+pub fn check(history: &[Transaction], snapshots: &[Snapshot]) -> Result<(), String> {
+    if let Some(wrong) = history.iter().find(|it| !it.action.reads_own_writes()) {
+        return Err(format!("a transaction misreads its own writes: {wrong:?}"));
+    }
+    let writers = writers(history, &longest_reads(history, snapshots)?)?;
+    let mut graph = Graph::default();
+    graph.add_dependencies(history, &writers);
+    graph.add_real_time(history);
+    graph.add_pipelines(history);
+    if let Some(cycle) = graph.cycle() {
+        let lines = cycle.iter().filter_map(|node| match node {
+            Node::Transaction(index) => Some(format!("\n  {:?}", history[*index])),
+            Node::Time(_) => None,
+        });
+        return Err(format!("each must precede the next, in a cycle:{}", String::from_iter(lines)));
+    }
+    snapshots.iter().try_for_each(|snapshot| check_snapshot(history, snapshot))
+}
+
+/// Returns the longest read of each key. All others must be prefixes of it.
+fn longest_reads<'a>(
+    history: &'a [Transaction],
+    snapshots: &'a [Snapshot],
+) -> Result<BTreeMap<Key, &'a [Token]>, String> {
+    let saved = snapshots.iter().flat_map(|it| &it.action).map(|(key, tokens)| (*key, &tokens[..]));
+    let mut reads: BTreeMap<Key, &[Token]> = BTreeMap::new();
+    for (key, tokens) in history.iter().flat_map(|it| it.action.reads()).chain(saved) {
+        let longest = reads.entry(key).or_default();
+        if tokens.starts_with(longest) {
+            *longest = tokens;
+        } else if !longest.starts_with(tokens) {
+            return Err(format!("key {key} was read as {longest:?} and as {tokens:?}"));
+        }
+    }
+    Ok(reads)
+}
+
+/// The indexes of the transactions that have appended to a key.
+#[derive(Default)]
+struct Writers {
+    /// One for each token of the longest read.
+    seen: Vec<usize>,
+    /// Those that have committed, although no read has their token.
+    unseen: Vec<usize>,
+}
+
+impl Writers {
+    /// The transactions that may have been the next to append to a list of this length.
+    fn after(&self, length: usize) -> &[usize] {
+        self.seen.get(length..=length).unwrap_or(&self.unseen)
+    }
+}
+
+fn writers(
+    history: &[Transaction],
+    reads: &BTreeMap<Key, &[Token]>,
+) -> Result<BTreeMap<Key, Writers>, String> {
+    let mut appends = BTreeMap::new();
+    for (index, transaction) in history.iter().enumerate() {
+        appends.extend(transaction.action.appends().map(|append| (append, index)));
+    }
+    let mut writers: BTreeMap<Key, Writers> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    for (&key, &tokens) in reads {
+        for &token in tokens {
+            let Some(index) = appends.remove(&(key, token)) else {
+                return Err(format!("key {key} has {token} more often than it was appended"));
+            };
+            if history[index].action.outcome == Outcome::Refused {
+                return Err(format!("a refused transaction took effect: {:?}", history[index]));
+            }
+            writers.entry(key).or_default().seen.push(index);
+            seen.insert(index);
+        }
+    }
+    for ((key, _), index) in appends {
+        if seen.contains(&index) || history[index].action.outcome == Outcome::Committed {
+            writers.entry(key).or_default().unseen.push(index);
+        }
+    }
+    Ok(writers)
+}
+
+/// A snapshot must be a state that a crash could have left: it has whole transactions, all that
+/// they have read, and all that was acknowledged. Unlike a read, it may lack a transaction that is
+/// already serialized but has yet to commit.
+fn check_snapshot(history: &[Transaction], snapshot: &Snapshot) -> Result<(), String> {
+    let saved = |key| snapshot.action.get(&key).map_or(&[][..], Vec::as_slice);
+    let is_saved = |(key, token)| saved(key).contains(&token);
+    for transaction @ Transaction { action, called, replied } in history {
+        let is_acknowledged = action.outcome == Outcome::Committed && *replied < snapshot.called;
+        if !is_acknowledged && !action.appends().any(is_saved) {
+            continue;
+        }
+        let is_whole = action.appends().all(is_saved)
+            && action.reads().all(|(key, tokens)| saved(key).starts_with(tokens));
+        if !is_whole || *called > snapshot.replied {
+            return Err(format!("the snapshot at {} contradicts {transaction:?}", snapshot.called));
+        }
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Node {
+    Time(u64),
+    /// An index into the history.
+    Transaction(usize),
+}
+
+/// The nodes that must precede each node.
+#[derive(Default)]
+struct Graph(BTreeMap<Node, Vec<Node>>);
+
+impl Graph {
+    fn order(&mut self, earlier: Node, later: Node) {
+        if earlier != later {
+            self.0.entry(later).or_default().push(earlier);
+        }
+    }
+
+    fn add_dependencies(&mut self, history: &[Transaction], writers: &BTreeMap<Key, Writers>) {
+        let mut order =
+            |earlier, later| self.order(Node::Transaction(earlier), Node::Transaction(later));
+        for writers in writers.values() {
+            for (position, &writer) in writers.seen.iter().enumerate() {
+                writers.after(position + 1).iter().for_each(|&next| order(writer, next));
+            }
+        }
+        for (reader, transaction) in history.iter().enumerate() {
+            for (key, tokens) in transaction.action.reads() {
+                let Some(writers) = writers.get(&key) else { continue };
+                if let Some(&writer) = writers.seen[..tokens.len()].last() {
+                    order(writer, reader);
+                }
+                writers.after(tokens.len()).iter().for_each(|&next| order(reader, next));
+            }
+        }
+    }
+
+    fn add_real_time(&mut self, history: &[Transaction]) {
+        let times: BTreeSet<u64> = history.iter().flat_map(|it| [it.called, it.replied]).collect();
+        for (&earlier, &later) in times.iter().zip(times.iter().skip(1)) {
+            self.order(Node::Time(earlier), Node::Time(later));
+        }
+        for (index, transaction) in history.iter().enumerate() {
+            self.order(Node::Time(transaction.called), Node::Transaction(index));
+            if transaction.action.outcome == Outcome::Committed {
+                self.order(Node::Transaction(index), Node::Time(transaction.replied));
+            }
+        }
+    }
+
+    fn add_pipelines(&mut self, history: &[Transaction]) {
+        for (index, Transaction { action, called, .. }) in history.iter().enumerate() {
+            let rest = history.iter().enumerate().skip(index + 1);
+            for (later, next) in rest.take_while(|(_, next)| next.called == *called) {
+                if action.outcome == Outcome::Committed
+                    && next.action.outcome == Outcome::Committed
+                    && (action.writes_a_key_of(&next.action) || next.action.writes_a_key_of(action))
+                {
+                    self.order(Node::Transaction(index), Node::Transaction(later));
+                }
+            }
+        }
+    }
+
+    /// Finds a cycle by depth-first search. It starts at the earliest time, so its paths are short.
+    fn cycle(mut self) -> Option<Vec<Node>> {
+        while let Some(start) = self.0.pop_first() {
+            let mut path = vec![start];
+            while let Some((_, predecessors)) = path.last_mut() {
+                let Some(next) = predecessors.pop() else {
+                    path.pop();
+                    continue;
+                };
+                if let Some(first) = path.iter().position(|(node, _)| *node == next) {
+                    return Some(path[first..].iter().rev().map(|(node, _)| *node).collect());
+                }
+                path.extend(self.0.remove_entry(&next));
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests;

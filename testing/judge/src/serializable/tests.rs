@@ -1,0 +1,110 @@
+use proptest::prelude::*;
+
+use super::Outcome::{Committed, Refused, Unknown};
+use super::*;
+use crate::operation::is_linearizable;
+use crate::random::Random;
+
+fn append(key: Key, token: Token) -> (Key, Access) {
+    (key, Access::Append(token))
+}
+
+fn read(key: Key, tokens: &[Token]) -> (Key, Access) {
+    (key, Access::Read(tokens.to_vec()))
+}
+
+/// A transaction that overlaps with those that are called less than ten units of time later.
+fn at(called: u64, outcome: Outcome, accesses: &[(Key, Access)]) -> Transaction {
+    let action = Action { accesses: accesses.to_vec(), outcome };
+    Transaction { action, called, replied: called + 9 }
+}
+
+#[test]
+fn a_transaction_applies_once_and_completely_or_not_at_all() {
+    let passes = |outcome, first: &[Token], second: &[Token]| {
+        let writer = at(1, outcome, &[append(0, 1), append(1, 2)]);
+        check(&[writer, at(20, Committed, &[read(0, first), read(1, second)])], &[]).is_ok()
+    };
+    for outcome in [Committed, Refused, Unknown] {
+        assert_eq!(passes(outcome, &[1], &[2]), outcome != Refused);
+        assert_eq!(passes(outcome, &[], &[]), outcome != Committed);
+        assert!(!passes(outcome, &[1], &[]));
+        assert!(!passes(outcome, &[1, 1], &[2, 2]));
+    }
+}
+
+#[test]
+fn write_skew_is_rejected() {
+    let passes = |seen: &[Token]| {
+        let first = at(1, Committed, &[read(0, &[]), append(1, 1)]);
+        check(&[first, at(2, Committed, &[read(1, seen), append(0, 2)])], &[]).is_ok()
+    };
+    assert!(passes(&[1]));
+    assert!(!passes(&[]));
+}
+
+#[test]
+fn only_another_connection_may_overtake_a_write() {
+    let passes = |called| {
+        let writer = at(1, Committed, &[append(0, 1)]);
+        check(&[writer, at(called, Committed, &[read(0, &[])])], &[]).is_ok()
+    };
+    assert!(passes(2));
+    assert!(!passes(1));
+}
+
+#[test]
+fn a_snapshot_has_whole_transactions_and_what_they_have_read() {
+    let history = [
+        at(10, Committed, &[append(0, 0), append(1, 1)]),
+        at(11, Committed, &[read(0, &[0]), append(2, 2)]),
+    ];
+    let passes = |called, keys: &[Key]| {
+        let action = keys.iter().map(|&key| (key, vec![key])).collect();
+        check(&history, &[Snapshot { action, called, replied: called + 1 }]).is_ok()
+    };
+    assert!(passes(12, &[]) && passes(12, &[0, 1]) && passes(30, &[0, 1, 2]));
+    assert!(!passes(12, &[0]) && !passes(12, &[2]));
+    assert!(!passes(1, &[0, 1]) && !passes(30, &[0, 1]));
+}
+
+/// A serial execution on two keys, with shifted times and some stale reads.
+fn random_history(random: &mut Random) -> Vec<Transaction> {
+    let mut state = [Vec::new(), Vec::new()];
+    let transaction = |number: u64| {
+        let outcome = if random.once_in(4) { Unknown } else { Committed };
+        let accesses = [2 * number, 2 * number + 1].map(|token| {
+            let key = random.below(2);
+            let tokens = &mut state[key as usize];
+            if outcome == Unknown || random.once_in(2) {
+                tokens.push(token);
+                return append(key.into(), token);
+            }
+            read(key.into(), &tokens[..tokens.len().saturating_sub(random.once_in(5).into())])
+        });
+        at(2 + 2 * number + 10 * u64::from(random.below(2)), outcome, &accesses)
+    };
+    (0..5).map(transaction).collect()
+}
+
+fn apply(action: &Action, state: &[Vec<Token>; 2]) -> Option<[Vec<Token>; 2]> {
+    let mut state = state.clone();
+    for (key, access) in &action.accesses {
+        match access {
+            Access::Append(token) => state[*key as usize].push(*token),
+            Access::Read(tokens) if *tokens == state[*key as usize] => {}
+            Access::Read(_) => return None,
+        }
+    }
+    Some(state)
+}
+
+proptest! {
+    #[test]
+    fn the_verdict_is_that_of_an_exhaustive_search(seed: u64) {
+        let history = random_history(&mut Random::new(seed));
+        let is_unknown = |action: &Action| action.outcome == Unknown;
+        let expected = is_linearizable(&history, &Default::default(), is_unknown, apply);
+        prop_assert_eq!(check(&history, &[]).is_ok(), expected, "{:#?}", history);
+    }
+}
