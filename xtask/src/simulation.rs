@@ -22,14 +22,23 @@ const SEED_CPU_LIMIT: &str = "--cpu=120";
 const SEED_TIMEOUT_SECONDS: &str = "1800";
 /// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
-/// One unreplicated seed in this many runs the workload `queues`, and the others `strings`.
-const QUEUES_EVERY: u64 = 4;
-/// The workloads that replicated seeds run in turn.
-const REPLICATED_WORKLOADS: [&str; 3] = ["strings", "types", "queues"];
+/// The workloads that unreplicated seeds run in turn.
+const WORKLOADS: [&str; 7] =
+    ["transactions", "strings", "queues", "strings", "transactions", "strings", "queues"];
+/// The same for replicated seeds. The length has no factor in common with the periods of their
+/// schedules, so each workload meets each schedule.
+const REPLICATED_WORKLOADS: [&str; 7] =
+    ["transactions", "types", "queues", "transactions", "strings", "types", "strings"];
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 100;
-/// The situations that even the replicated seeds of CI must reach.
-const COMMON_SITUATIONS: [&str; 2] = ["FailoverDuringHandoff", "ReplicasCompared"];
+/// The situations that even the seeds of CI must reach.
+const COMMON_SITUATIONS: [&str; 5] = [
+    "FailoverDuringHandoff",
+    "ReplicasCompared",
+    "SnapshotAmongTransactions",
+    "UndeclaredKeys",
+    "WatchHeld",
+];
 /// The campaign that CI runs.
 const SHORT: Campaign =
     Campaign { from: 1, seeds: 6, twice: 1, replicated: 8, replicated_twice: 1 };
@@ -79,7 +88,7 @@ pub(crate) fn flags(seed: u64, workload: &str) -> String {
 
 /// The flags of the simulation for a replicated seed.
 pub(crate) fn replicated_flags(seed: u64) -> String {
-    let workload = REPLICATED_WORKLOADS[(seed % 3) as usize];
+    let workload = REPLICATED_WORKLOADS[seed as usize % REPLICATED_WORKLOADS.len()];
     format!("{} --replicated", flags(seed, workload))
 }
 
@@ -149,14 +158,14 @@ fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
         println!("{count:>8} {situation}");
         ensure!(
             *count > 0 || !campaign.must_reach(situation),
-            "no replicated seed reached {situation}; see testing/simulation/src/coverage.rs"
+            "no seed reached {situation}; see testing/simulation/src/coverage.rs"
         );
     }
     Ok(())
 }
 
 const fn workload_of(seed: u64) -> &'static str {
-    if seed % QUEUES_EVERY == 2 { "queues" } else { "strings" }
+    WORKLOADS[seed as usize % WORKLOADS.len()]
 }
 
 fn run_worker(runs: &[(String, bool)], program: &Path, next: &AtomicUsize, totals: &Mutex<Totals>) {

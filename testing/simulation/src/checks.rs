@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
 use engine::Engine;
-use handoff::Decisions;
 use handoff::invariants::{self, Records, Snapshot};
+use handoff::{Decisions, Side, TargetState};
 use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
 use ring::{HashTags, RangeSet, Ring};
 
+use crate::coverage::Situation;
 use crate::pages::{self, Census};
 use crate::shared::Shared;
 
@@ -25,7 +26,7 @@ pub(crate) fn one_owner(shared: &Shared) -> anyhow::Result<()> {
         if let Some(serving) = probe.serving() {
             let before = shared.serving.borrow_mut().insert(name.clone(), serving.clone());
             if let Some(disk) = shared.disks.borrow().get(name).cloned() {
-                census(shared, name, disk.engine, &serving.subtract(&before.unwrap_or_default()))?;
+                take_over(shared, name, disk.engine, &before.unwrap_or_default(), &serving)?;
             }
             is_changed = true;
         }
@@ -46,17 +47,52 @@ pub(crate) fn no_overlap(serving: &BTreeMap<String, RangeSet>) -> anyhow::Result
     Ok(())
 }
 
-/// Checks that no collection lacks a page, and that no page is left behind.
+/// Checks that no collection lacks a page, and that no page, intent or decision is left behind.
 pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()> {
     for (name, engine) in stores {
-        let n_pages = census(shared, name, Arc::clone(engine), &RangeSet::full())?.n_garbage;
+        let census = census(shared, name, Arc::clone(engine), &RangeSet::full())?;
+        ensure!(census.unfinished.is_empty(), "NoGarbage: {name} keeps {:?}", census.unfinished);
+        let n_pages = census.n_garbage;
         ensure!(n_pages == 0, "NoGarbage: {name} keeps {n_pages} pages of former collections");
     }
     Ok(())
 }
 
+/// Checks the ranges that a process has started to serve.
+pub(crate) fn take_over(
+    shared: &Shared,
+    name: &str,
+    engine: Arc<dyn Engine>,
+    before: &RangeSet,
+    after: &RangeSet,
+) -> anyhow::Result<Census> {
+    let census = census(shared, name, Arc::clone(&engine), &after.subtract(before))?;
+    if let Some(key) = census.unfinished.first()
+        && let Some(decisions) = decisions(engine)?
+    {
+        let mut handoffs = decisions.handoffs().values();
+        let is_received = handoffs.any(|it| {
+            it.side == Side::Target(TargetState::Owned) && it.ranges.contains(key.point())
+        });
+        match (is_received, before.is_empty()) {
+            (true, false) => shared.coverage.count(Situation::TransactionHandedOff),
+            (false, true) => shared.coverage.count(Situation::TransactionInherited),
+            _ => {}
+        }
+    }
+    Ok(census)
+}
+
+/// Notes whether a router is being killed in the middle of a commit.
+pub(crate) fn count_router_death(shared: &Shared, stores: Stores) {
+    let mut all = stores.into_values().flat_map(|engine| pages::check(engine, &RangeSet::full()));
+    if all.any(|census| !census.unfinished.is_empty()) {
+        shared.coverage.count(Situation::RouterDiedInCommit);
+    }
+}
+
 /// Checks the collections in some ranges of a shard.
-pub(crate) fn census(
+fn census(
     shared: &Shared,
     name: &str,
     engine: Arc<dyn Engine>,

@@ -32,6 +32,29 @@ pub(crate) enum Situation {
     /// A transaction changed keys without a common hash tag in a colocated database.
     ColocatedTransaction,
     Flush,
+    /// A router was killed while a shard stored an intent or a decision.
+    RouterDiedInCommit,
+    /// In a calm run, a request had to wait for the keys of a dead router.
+    BlockedByDeadRouter,
+    /// After a restart or a change of leader, a shard found an intent or a decision.
+    TransactionInherited,
+    /// A shard received an intent or a decision in a handoff.
+    TransactionHandedOff,
+    SnapshotAmongTransactions,
+    FlushAmongTransactions,
+    /// A client of the transaction workload received this error.
+    DiskFull,
+    OutcomeUnknown,
+    /// EXEC succeeded after WATCH, or was aborted by it.
+    WatchHeld,
+    WatchBroken,
+    /// A script that had declared none of its keys succeeded.
+    UndeclaredKeys,
+    BlockingPopAcrossSlots,
+    DeepPipeline,
+    /// A transaction removed the TTLs of two keys in time, or came too late.
+    KeysRescued,
+    KeysExpired,
 }
 
 #[derive(Default)]

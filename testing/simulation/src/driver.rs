@@ -37,7 +37,7 @@ pub(crate) struct Report {
     /// Time from the end of the faults until the cluster converged.
     pub(crate) rest_ms: u64,
     pub(crate) ring_epoch: u64,
-    /// How often a replicated run reached each of the situations that a campaign must cover.
+    /// How often the run reached each of the situations that a campaign must cover.
     pub(crate) coverage: BTreeMap<String, u64>,
     /// The hash of the trace, which must be the same in every run of a seed.
     pub(crate) trace: String,
@@ -106,9 +106,7 @@ pub(crate) fn run(
     report.simulated_ms = cluster.now_ms();
     report.trace = format!("{:016x}", shared.trace.hash());
     report.ring_epoch = shared.document.borrow().1.as_ref().map_or(0, |document| document.epoch);
-    if shared.plan.is_replicated {
-        report.coverage = shared.coverage.counts();
-    }
+    report.coverage = shared.coverage.counts();
     // The history of a run that has ended early lacks the writes in flight, so it proves nothing.
     outcome?;
     match &history.violations()[..] {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use judge::append;
 use judge::key_group::KeyGroups;
 use judge::register::{self, Action, NIL, Operation, Value};
+use judge::serializable::{self, Snapshot, Transaction};
 use ring::{HashTags, KeyHash, RangeSet};
 
-/// The history of operations on registers, deleted keys, expiring keys, counters and key groups.
+/// The history of operations on registers, deleted and expiring keys, counters, groups and logs.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// A logical clock that advances with each call and each reply.
@@ -20,6 +21,8 @@ pub(crate) struct History {
     lost: RangeSet,
     counters: BTreeMap<String, Vec<append::Operation>>,
     pub(crate) groups: KeyGroups,
+    pub(crate) transactions: Vec<Transaction>,
+    pub(crate) snapshots: Vec<Snapshot>,
     pub(crate) n_operations: u64,
     pub(crate) n_errors: u64,
     violations: Vec<String>,
@@ -144,6 +147,8 @@ impl History {
             Some(format!("NoLostAck: key {key}: {violation}"))
         });
         let checked = checked.chain(self.groups.check(|key| self.is_lost(key)).err());
+        let anomaly = serializable::check(&self.transactions, &self.snapshots).err();
+        let checked = checked.chain(anomaly.map(|it| format!("StrictlySerializable: {it}")));
         self.violations.iter().cloned().chain(checked).chain(self.counter_violations()).collect()
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod queues;
 pub(crate) mod router;
 pub(crate) mod shard;
 mod subscriber;
+mod transactions;
 pub(crate) mod types;
 
 use std::rc::Rc;
@@ -36,6 +37,7 @@ pub(crate) async fn run_client(shared: Rc<Shared>, number: usize) -> turmoil::Re
     match shared.workload {
         Workload::Strings => client::run(shared, number).await,
         Workload::Queues => queues::run(shared, number).await,
+        Workload::Transactions => transactions::run(shared, number).await,
         Workload::Types => types::run(shared, number).await,
     }
 }

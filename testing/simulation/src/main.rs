@@ -69,7 +69,7 @@ fn main() -> ExitCode {
     }
     let plan = if replicated { Plan::replicated(seed) } else { Plan::of(seed) };
     let mut report = Report { seed, ..Report::default() };
-    let outcome = run(plan.adapted_to(workload), workload, Trace::new(trace), &mut report);
+    let outcome = run(plan.adapted_to(workload, seed), workload, Trace::new(trace), &mut report);
     report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));
     println!("{}", serde_json::to_string(&report).unwrap_or_default());
     match outcome {

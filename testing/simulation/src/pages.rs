@@ -20,6 +20,8 @@ pub(crate) struct Census {
     pub(crate) n_garbage: usize,
     /// The type of each collection that has pages.
     pub(crate) paged: Vec<Kind>,
+    /// The intents and decisions of transactions.
+    pub(crate) unfinished: Vec<RecordKey>,
 }
 
 /// The pages that no tree has read yet, and the collection that is being read.
@@ -39,6 +41,7 @@ pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Resul
     // A handoff's target may keep a flushed head whose pages the source has already deleted.
     let flushes = store.flushes()?;
     let (mut pages, mut heads) = (BTreeMap::new(), Vec::new());
+    let mut unfinished = Vec::new();
     for entry in ranges.iter().flat_map(|range| store.scan(range, None)) {
         let (key, record) = entry?;
         let Record { version, kind, expiry_ms, value: Some(value) } = Record::decode(record)?
@@ -47,6 +50,8 @@ pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Resul
         };
         if key.as_page().is_some() {
             pages.insert(key, value);
+        } else if key.as_transaction_record().is_some() {
+            unfinished.push(key);
         } else if kind.is_tree() && expiry_ms.is_none() && !flushes.hides(&key, version) {
             heads.push((key, kind, Head::decode(&value)?));
         }
@@ -59,7 +64,7 @@ pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Resul
             .with_context(|| format!("NoMissingPage: {}", key.key().escape_ascii()))?;
         paged.push(kind);
     }
-    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len(), paged })
+    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len(), paged, unfinished })
 }
 
 fn read_whole(key: &RecordKey, head: &Head, pages: &mut Unread<'_>) -> anyhow::Result<()> {

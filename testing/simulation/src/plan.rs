@@ -21,8 +21,11 @@ const TICKS_MS: [u64; 3] = [1, 2, 4];
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
+/// In a calm run, clients contend for this long, and then a router is dead for this long.
+pub(crate) const CONTENTION_MS: u64 = 3_000;
+pub(crate) const DEAD_ROUTER_MS: u64 = 5_200;
 
-/// What the clients do. A seed has the same faults under every workload.
+/// What the clients do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Workload {
     /// Read and write strings.
@@ -32,12 +35,19 @@ pub(crate) enum Workload {
     Queues,
     /// Change values of every type, in ordinary and in colocated databases, and flush those.
     Types,
+    /// Run transactions, scripts and commands across shards, among plain commands on their keys.
+    Transactions,
 }
 
 /// The configuration and event schedule of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) is_replicated: bool,
+    /// Whether the only fault is the death of one router, so that waiting times can be checked.
+    pub(crate) is_calm: bool,
+    /// Whether the first router never learns that the ring supports transactions. It then renames
+    /// keys and splits commands as during an upgrade.
+    pub(crate) has_outdated_router: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
     /// Number of clients, each with one connection.
@@ -125,6 +135,10 @@ pub(crate) enum Event {
     StepClock(usize, i64),
     /// Sets the maximum delay of blocking work, in microseconds.
     SlowDisk(u64),
+    /// Sets whether a shard's disk is full.
+    FullDisk(usize, bool),
+    /// Holds back the messages between two hosts.
+    Delay(Host, Host),
 }
 
 impl Plan {
@@ -133,6 +147,8 @@ impl Plan {
         let faults_end_ms = rng.between(FAULTS_MS.0, FAULTS_MS.1).into();
         let mut plan = Self {
             is_replicated: false,
+            is_calm: false,
+            has_outdated_router: seed.is_multiple_of(3),
             shards: rng.between(1, 4) as usize,
             clients: rng.between(2, 4) as usize,
             think_factor: 1,
@@ -183,14 +199,49 @@ impl Plan {
         }
     }
 
-    /// Leaves out the events that a workload cannot be checked under.
-    pub(crate) fn adapted_to(mut self, workload: Workload) -> Self {
+    /// Leaves out the events that a workload cannot be checked under, and adds those that it needs.
+    pub(crate) fn adapted_to(mut self, workload: Workload, seed: u64) -> Self {
         // Collections need hash tags, and their migration often lasts until the end of the run.
         self.hash_tags_at_ms.take_if(|_| workload != Workload::Strings);
-        if workload == Workload::Types {
+        if matches!(workload, Workload::Types | Workload::Transactions) {
             self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
         }
+        if workload == Workload::Transactions {
+            self.has_outdated_router = false;
+            self.is_calm = seed % 10 == 7;
+            self.shards = self.shards.max(2);
+            // A transaction holds its keys for many steps, so slow disks would let few of them run.
+            self.disk_max_us = self.disk_max_us.min(2_000);
+            if !self.is_replicated {
+                self.add_transaction_faults(&mut Rng::new(!seed));
+            }
+        }
         self
+    }
+
+    fn add_transaction_faults(&mut self, rng: &mut Rng) {
+        if self.is_calm {
+            let router = Host::Router(rng.below(ROUTERS));
+            self.faults_end_ms = CONTENTION_MS + DEAD_ROUTER_MS;
+            self.events = vec![
+                (CONTENTION_MS, Event::Kill(router)),
+                (self.faults_end_ms, Event::Restart(router)),
+            ];
+            return;
+        }
+        for _ in 0..rng.between(2, 4) {
+            let router = Host::Router(rng.below(ROUTERS));
+            let shard = rng.below(self.shards);
+            let (start, end, max_ms) = match rng.below(5) {
+                0 => (Event::Kill(router), Event::Restart(router), 1_000),
+                1 => (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 7_000),
+                2 => (Event::FullDisk(shard, true), Event::FullDisk(shard, false), 1_500),
+                _ => (Event::PowerLoss(shard), Event::Restart(Host::Shard(shard)), 300),
+            };
+            let at = self.some_fault_time(rng);
+            self.events.extend([(at, start), (at + u64::from(rng.between(20, max_ms)), end)]);
+        }
+        self.events.sort_by_key(|(at, _)| *at);
     }
 
     fn add_scales(&mut self, rng: &mut Rng) {

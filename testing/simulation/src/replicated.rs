@@ -16,7 +16,7 @@ use ring::KeyHash;
 use crate::checks::{self, Stores};
 use crate::driver::{Cluster, Report};
 use crate::hosts::client::HOT_KEY;
-use crate::plan::{Host, MACHINES, Rng};
+use crate::plan::{Host, MACHINES, Rng, Workload};
 use crate::shared::{Phase, Shared};
 use fault::{Fault, Target};
 use infrastructure::Infrastructure;
@@ -93,7 +93,11 @@ impl World {
     pub(crate) fn new(shared: Rc<Shared>, seed: u64) -> anyhow::Result<Self> {
         // The plan has already drawn from the sequence of `seed`.
         let mut rng = Rng::new(!seed);
-        let schedule = Schedule::of(seed, &mut rng);
+        let schedule = if shared.workload == Workload::Transactions {
+            Schedule::for_transactions(seed, shared.plan.is_calm, &mut rng)
+        } else {
+            Schedule::of(seed, &mut rng)
+        };
         let mut infrastructure =
             Infrastructure::new(Rc::clone(&shared), seed, &schedule, &mut rng)?;
         infrastructure
@@ -197,6 +201,9 @@ impl World {
     /// Returns the time at which the fault ends.
     fn strike(&mut self, target: Target, fault: Fault, delay_ms: u64, length_ms: u64) -> u64 {
         self.log(&format!("{fault:?} strikes {target:?}"));
+        if fault == Fault::KillRouter {
+            checks::count_router_death(&self.shared, self.stores());
+        }
         let mut start_ms = self.now_ms() + delay_ms;
         for effects in fault.stages(&target, &mut self.rng) {
             self.infrastructure.schedule(start_ms..start_ms + length_ms, effects);

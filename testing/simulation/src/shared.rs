@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use engine::MemoryEngine;
+use engine::FaultyEngine;
 use handoff::ClusterId;
+use judge::key_group::KeyGroups;
 use kvnode::simulated::Probe;
 use rebalance::Coordinator;
 use ring::{RangeSet, RingDocument};
@@ -31,7 +32,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
 pub(crate) struct Disk {
     /// The data directory. Its files do not survive a crash.
     pub(crate) dir: PathBuf,
-    pub(crate) engine: Arc<MemoryEngine>,
+    pub(crate) engine: Arc<FaultyEngine>,
 }
 
 /// The phase of the clients' workload.
@@ -81,6 +82,8 @@ pub(crate) struct Shared {
     pub(crate) is_settled: Cell<bool>,
     /// The hosts' reports, if the controller has seen them change since they were last checked.
     pub(crate) reports: RefCell<Hosts>,
+    /// The router that was killed last.
+    pub(crate) killed_router: Cell<Option<usize>>,
     pub(crate) phase: Cell<Phase>,
     /// Number of clients that have finished their workload and have no request in flight.
     pub(crate) n_idle: Cell<usize>,
@@ -98,12 +101,16 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(plan: Plan, workload: Workload, trace: Trace, root: &Path) -> Rc<Self> {
         let initial = (0..plan.shards).map(|number| format!("kv-{number}")).collect();
+        let mut history = History::default();
+        if workload == Workload::Transactions {
+            history.groups = KeyGroups::with_transactions();
+        }
         Rc::new(Self {
             plan,
             workload,
             trace,
             coverage: Coverage::default(),
-            history: RefCell::default(),
+            history: RefCell::new(history),
             ledgers: RefCell::default(),
             published: RefCell::default(),
             desired: watch::Sender::new(initial),
@@ -117,6 +124,7 @@ impl Shared {
             leader: Cell::new(0),
             is_settled: Cell::new(false),
             reports: RefCell::default(),
+            killed_router: Cell::new(None),
             phase: Cell::new(Phase::Workload),
             n_idle: Cell::new(0),
             n_finished: Cell::new(0),
@@ -151,7 +159,7 @@ impl Shared {
     }
 
     pub(crate) fn new_disk(&self, name: &str) -> anyhow::Result<()> {
-        let disk = Disk { dir: self.new_dir(name)?, engine: Arc::new(MemoryEngine::default()) };
+        let disk = Disk { dir: self.new_dir(name)?, engine: Arc::default() };
         self.disks.borrow_mut().insert(name.to_owned(), disk);
         Ok(())
     }
@@ -166,7 +174,7 @@ impl Shared {
     ) -> anyhow::Result<Option<Disk>> {
         let Some(disk) = self.disks.borrow().get(name).cloned() else { return Ok(None) };
         let engine = disk.engine.after_crash(kept_of(disk.engine.n_unsynced()));
-        Ok(Some(Disk { dir: self.new_dir(name)?, engine: Arc::new(engine) }))
+        Ok(Some(Disk { dir: self.new_dir(name)?, engine }))
     }
 
     pub(crate) fn new_dir(&self, name: &str) -> anyhow::Result<PathBuf> {

@@ -191,6 +191,12 @@ impl World<'_> {
                 }
             }
             Event::SlowDisk(us) => simulation::set_max_disk_delay(Duration::from_micros(us)),
+            Event::FullDisk(shard, is_full) => {
+                if let Some(disk) = self.shared.disks.borrow().get(&Host::Shard(shard).name()) {
+                    disk.engine.faults().free_bytes = is_full.then_some(0);
+                }
+            }
+            Event::Delay(one, other) => self.sim.hold(one.name(), other.name()),
             Event::Cut(..) | Event::CutOneWay(..) => {}
         }
         Ok(())
@@ -212,6 +218,11 @@ impl World<'_> {
                 if self.shared.leader.get() == number {
                     self.shared.coordinator.replace(None);
                 }
+                self.sim.crash(name);
+            }
+            Host::Router(number) => {
+                checks::count_router_death(&self.shared, self.stores());
+                self.shared.killed_router.set(Some(number));
                 self.sim.crash(name);
             }
             _ => self.sim.crash(name),
@@ -276,10 +287,13 @@ impl World<'_> {
         }
     }
 
-    /// Ends the fault phase: repairs the network, restarts all hosts and restores the disk speed.
+    /// Ends the fault phase: repairs the network, restarts all hosts and restores the disks.
     fn heal_all(&mut self) {
         self.log("all faults healed");
         self.heal();
+        for disk in self.shared.disks.borrow().values() {
+            disk.engine.faults().free_bytes = None;
+        }
         for host in std::mem::take(&mut self.down) {
             self.sim.bounce(host.name());
         }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
+use judge::serializable::Snapshot;
 use net::http::HttpClient;
-use rdb::{Entry, Item, Limits, Reader};
+use rdb::{Entry, Item, Limits, Part, Reader};
 use resp::Value;
 use ring::Point;
 use shard_api::{
@@ -21,7 +22,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::client::Connection;
+use super::transactions::logs;
 use super::{HTTP_PORT, RESP_PORT, below};
+use crate::coverage::Situation;
 use crate::plan::{Host, ROUTERS};
 use crate::shared::{Phase, Request, Shared};
 use crate::snapshot::{self, step_key};
@@ -98,7 +101,9 @@ impl Backup {
             self.writer_router.send_replace(Some((router + 1) % ROUTERS));
             sleep(Duration::from_millis(next_u64() % (10 * self.shared.plan.latency_max_ms))).await;
             let first = self.n_acknowledged.get();
+            let called = self.shared.history.borrow_mut().tick();
             let taken = self.run_barrier(router).await?;
+            let replied = self.shared.history.borrow_mut().tick();
             let steps = first..=self.n_acknowledged.get() + 1;
             self.writer_router.send_replace(None);
             let Some(taken) = taken else { continue };
@@ -106,6 +111,15 @@ impl Backup {
             if let Some(entries) = self.read(&taken).await? {
                 let is_lost = |key: &str| self.shared.history.borrow().is_lost(key);
                 snapshot::check(&taken.shards, &entries, steps, is_lost).context("OneInstant")?;
+                let action = logs::in_snapshot(&entries);
+                if !action.is_empty() {
+                    self.shared.coverage.count(Situation::SnapshotAmongTransactions);
+                }
+                self.shared.history.borrow_mut().snapshots.push(Snapshot {
+                    action,
+                    called,
+                    replied,
+                });
                 self.log(&format!("checked a snapshot of {} keys", entries.len()));
                 self.shared.n_snapshots.set(self.shared.n_snapshots.get() + 1);
             }
@@ -121,7 +135,7 @@ impl Backup {
             let request = Request::SetMaxLatency(Host::Router(router), shard, ms);
             self.shared.requests.borrow_mut().push(request);
         };
-        if below(2) == 0 {
+        if below(2) == 0 && !self.shared.plan.is_calm {
             set_max_latency(MAX_SLOW_LATENCY_MS);
         }
         let max_pause_ms = if below(4) == 0 { 1 + next_u64() % 50 } else { DEFAULT_PAUSE_MS };
@@ -148,7 +162,8 @@ impl Backup {
                 for item in Reader::from_fragment(page.into_body(), Limits::default()) {
                     match item? {
                         Item::Entry(entry) => entries.push(entry),
-                        Item::Part(_) | Item::Script(_) => {}
+                        Item::Part(part) => add_part(&mut entries, part),
+                        Item::Script(_) => {}
                         Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
                     }
                 }
@@ -183,5 +198,16 @@ impl Backup {
         };
         self.log(&format!("{method} {url}: {failure}"));
         Ok(None)
+    }
+}
+
+/// Joins the parts of a list. Of other collections, only the keys are checked.
+fn add_part(entries: &mut Vec<Entry>, part: Part) {
+    if part.offset == 0 {
+        entries.push(part.entry);
+    } else if let Some(Entry { value: rdb::Value::List(elements), .. }) = entries.last_mut()
+        && let rdb::Value::List(more) = part.entry.value
+    {
+        elements.extend(more);
     }
 }

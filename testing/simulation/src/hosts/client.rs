@@ -19,6 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::RESP_PORT;
+use crate::collection::Words;
 use crate::plan::ROUTERS;
 use crate::shared::{Phase, Shared};
 
@@ -390,11 +391,14 @@ async fn increment_twice(connection: &mut Connection, key: &str) -> anyhow::Resu
 }
 
 /// Formats a reply as [`judge::key_group`] expects it.
-fn text_of(value: &Value) -> String {
+pub(super) fn text_of(value: &Value) -> String {
     match value {
-        Value::Simple(text) | Value::Bulk(Some(text)) => String::from_utf8_lossy(text).into_owned(),
+        Value::Simple(text) | Value::Bulk(Some(text)) => {
+            String::from_utf8_lossy(text).trim_end_matches('_').to_owned()
+        }
+        Value::Integer(number) => number.to_string(),
         Value::Error(text) => format!("-{}", String::from_utf8_lossy(text)),
-        Value::Bulk(None) => "(nil)".to_owned(),
+        Value::Bulk(None) | Value::Array(None) => "(nil)".to_owned(),
         Value::Array(Some(values)) => {
             format!("[{}]", values.iter().map(text_of).collect::<Vec<_>>().join(" "))
         }
@@ -402,7 +406,7 @@ fn text_of(value: &Value) -> String {
     }
 }
 
-/// A RESP connection with one request at a time.
+/// A RESP connection.
 pub(super) struct Connection {
     stream: TcpStream,
     decoder: ReplyDecoder,
@@ -419,6 +423,18 @@ impl Connection {
     pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
         timeout(REPLY_TIMEOUT, self.stream.write_all(Command::new(words).raw())).await??;
         self.receive().await
+    }
+
+    /// Sends requests in one write, without waiting for their replies.
+    pub(super) async fn send(
+        &mut self,
+        requests: impl IntoIterator<Item = &Words>,
+    ) -> anyhow::Result<()> {
+        let mut output = Vec::new();
+        for words in requests {
+            output.extend_from_slice(Command::new(words).raw());
+        }
+        Ok(timeout(REPLY_TIMEOUT, self.stream.write_all(&output)).await??)
     }
 
     /// Reads the next reply or message.

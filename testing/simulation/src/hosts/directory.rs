@@ -12,7 +12,7 @@ use bytes::Bytes;
 use net::http::{HttpClient, Security};
 use net::{Sharing, TcpListener, listen};
 use rebalance::{RingStore, RingStoreError};
-use ring::RingDocument;
+use ring::{RingDocument, SUMMARIES_FORMAT};
 use serde::{Deserialize, Serialize};
 use shard_api::{HostAddresses, PortRequest, ReplicaPorts, RingMembership};
 use tokio::sync::watch;
@@ -22,6 +22,8 @@ use crate::plan::{Host, MACHINES};
 use crate::shared::Shared;
 
 pub(crate) const URL: &str = "http://directory:5000";
+/// Serves the ring in a format without transactions.
+pub(super) const OUTDATED_URL: &str = "http://directory:5000/outdated";
 /// How long a long poll waits for a change.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(1);
 /// The replicas of each shard listen on four consecutive ports, starting here.
@@ -51,6 +53,7 @@ pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
         DirectoryState { document: shared.document.clone(), shards: shared.directory.clone() };
     let routes = Router::new()
         .route("/membership", get(membership))
+        .route("/outdated/membership", get(outdated_membership))
         .route("/document", get(load).put(swap))
         .with_state(state)
         .route("/replica-ports", post(replica_ports))
@@ -72,6 +75,19 @@ async fn membership(
     let shards = state.shards.borrow().clone();
     let document = document.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     Ok(Json(RingMembership { generation, document, shards }))
+}
+
+async fn outdated_membership(
+    state: State<DirectoryState>,
+    query: Query<After>,
+) -> Result<Json<RingMembership>, StatusCode> {
+    let mut membership = membership(state, query).await?;
+    hide_transactions(&mut membership.document);
+    Ok(membership)
+}
+
+pub(super) fn hide_transactions(document: &mut RingDocument) {
+    document.format = document.format.min(SUMMARIES_FORMAT);
 }
 
 async fn hosts(

@@ -113,9 +113,12 @@ impl Session<'_> {
         while self.think().await {
             let id = self.shared.history.borrow_mut().new_value();
             let (key, message) = (self.new_list().key, id.to_string());
-            let words = match below(3) {
+            let words = match below(4) {
                 0 => vec!["PUBLISH", CHANNEL, &message],
                 1 => vec!["SPUBLISH", CHANNEL, &message],
+                2 if !self.shared.plan.has_outdated_router => {
+                    vec!["EVAL", PUBLISH, "2", &key, &message, CHANNEL, &message]
+                }
                 _ => vec!["EVAL", PUBLISH, "1", &key, CHANNEL, &message],
             };
             if let Outcome::Done(_) = self.call(&words, &[]).await? {

@@ -5,11 +5,19 @@ use std::rc::Rc;
 use router::{Config, Source};
 
 use super::{HTTP_PORT, RESP_PORT, any, directory, discovery};
+use crate::plan::Host;
 use crate::shared::Shared;
 
 /// Runs the router until the simulation crashes the host.
 pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
-    let url = if shared.plan.is_replicated { discovery::start(&shared)? } else { directory::URL };
+    let is_outdated = shared.plan.has_outdated_router && name == Host::Router(0).name();
+    let url = if shared.plan.is_replicated {
+        discovery::start(&shared, is_outdated)?
+    } else if is_outdated {
+        directory::OUTDATED_URL
+    } else {
+        directory::URL
+    };
     let source = Source::Coordinator(url.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = 1;

@@ -40,6 +40,8 @@ pub(super) enum Fault {
     SlowLeaderDisk,
     SlowFollowerDisk,
     HangLeaderDisk,
+    /// Fills the disks of all replicas of a shard.
+    FullDisks,
     /// Kills the leader's machine while the disks of both followers are slow.
     SlowElection,
     /// Steps the leader's wall clock, and changes the rate of its monotonic clock.
@@ -76,6 +78,8 @@ pub(super) enum Effect {
     Drop(Host, Host),
     /// Each fsync takes this many milliseconds.
     SlowDisk(usize, u64),
+    /// The volumes of this shard have no free space.
+    FullDisks(String),
     /// Sets the drift of the monotonic clock, in parts per million.
     Drift(usize, i64),
     /// Sets the offset of the wall clock, in milliseconds.
@@ -159,6 +163,7 @@ impl Fault {
             Self::SlowLeaderDisk => vec![slow_disk(leader)],
             Self::SlowFollowerDisk => vec![slow_disk(followers[0])],
             Self::HangLeaderDisk => vec![Effect::SlowDisk(leader, 60_000)],
+            Self::FullDisks => vec![Effect::FullDisks(shard)],
             Self::SlowElection => {
                 let slow = followers.map(|it| Effect::SlowDisk(it, 700));
                 slow.into_iter().chain([Effect::Kill(own)]).collect()

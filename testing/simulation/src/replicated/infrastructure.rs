@@ -22,6 +22,8 @@ use crate::shared::{Request, Shared};
 
 /// The wall-clock time at which a run starts, so that clocks can be set back.
 const START_TIME: Duration = Duration::from_secs(1_800_000_000);
+/// The free space of a volume that is no longer full.
+const FREE_BYTES: u64 = 1 << 40;
 
 /// A storage machine.
 pub(super) struct Node {
@@ -149,6 +151,7 @@ impl Infrastructure {
                 match host {
                     Host::Shard(node) => self.nodes[node].machine.kill(),
                     Host::Coordinator(_) => drop(self.shared.coordinator.take()),
+                    Host::Router(number) => self.shared.killed_router.set(Some(number)),
                     _ => {}
                 }
                 self.sim.crash(host.name());
@@ -162,6 +165,7 @@ impl Infrastructure {
             Effect::Freeze(node) => self.nodes[node].machine.freeze(),
             Effect::Block(from, to) | Effect::Drop(from, to) => self.update_link(from, to),
             Effect::SlowDisk(node, ms) => self.nodes[node].set_sync_latency(ms),
+            Effect::FullDisks(ref shard) => self.set_free_bytes(shard, 0),
             Effect::Drift(node, ppm) => {
                 simulation::set_clock_drift(self.nodes[node].address, ppm, self.now());
             }
@@ -182,12 +186,19 @@ impl Infrastructure {
             Effect::SlowDisk(node, _) => {
                 self.nodes[node].set_sync_latency(self.nodes[node].sync_latency_ms);
             }
+            Effect::FullDisks(ref shard) => self.set_free_bytes(shard, FREE_BYTES),
             Effect::KillReplica(..)
             | Effect::WipeReplica(..)
             | Effect::PowerLoss(_)
             | Effect::Restart(_)
             | Effect::Drift(..)
             | Effect::StepClock(..) => {}
+        }
+    }
+
+    fn set_free_bytes(&self, shard: &str, n_bytes: u64) {
+        if let Some(number) = (0..MACHINES).find(|it| Host::Shard(*it).name() == shard) {
+            self.nodes.iter().for_each(|node| node.volumes[number].set_free_bytes(n_bytes));
         }
     }
 

@@ -329,11 +329,10 @@ impl Replica {
 
     /// Records the ranges that the replica serves, and checks the pages in the new ones.
     fn take_over(&mut self, shared: &Shared, ranges: RangeSet) -> anyhow::Result<()> {
-        let gained = ranges.subtract(&self.ranges);
-        self.ranges = ranges;
+        let before = std::mem::replace(&mut self.ranges, ranges);
         let state = self.volume.applied_state();
         let state = state.with_context(|| format!("{} serves while it replays", self.name()))?;
-        for kind in checks::census(shared, &self.name(), state, &gained)?.paged {
+        for kind in checks::take_over(shared, &self.name(), state, &before, &self.ranges)?.paged {
             shared.coverage.count(match kind {
                 Kind::LargeHash => Situation::PagedHash,
                 Kind::List => Situation::PagedList,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use handoff::{Side, SourceState, TargetState};
 
 use super::fault::Fault;
-use crate::plan::{MACHINES, REPLICAS, Rng};
+use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, REPLICAS, Rng};
 
 /// One step of the fault phase. A fault lasts for the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +100,21 @@ impl Schedule {
                 }
                 schedule.steps.extend(random_steps(rng));
             }
+        }
+        schedule
+    }
+
+    /// Like [`Self::of`], but interrupts commits just before the ring changes, so that
+    /// handoffs and failovers meet unfinished transactions.
+    pub(super) fn for_transactions(seed: u64, is_calm: bool, rng: &mut Rng) -> Self {
+        let mut schedule = Self::of(seed, rng);
+        if is_calm {
+            schedule.steps =
+                vec![Step::Wait(CONTENTION_MS), Step::Endure(Fault::KillRouter, DEAD_ROUTER_MS)];
+        } else if let Some(index) = schedule.steps.iter().position(|it| *it == Step::Scale) {
+            let fault =
+                rng.one_of(&[Fault::KillRouter, Fault::CutLeaderFromOneRouter, Fault::FullDisks]);
+            schedule.steps.insert(index, Step::Strike(fault, length_ms(rng)));
         }
         schedule
     }

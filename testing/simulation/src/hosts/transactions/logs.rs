@@ -1,0 +1,254 @@
+//! Shell. Reads and appends to logs in every way that a client can, and records the history for
+//! [`judge::serializable`]. A log is a string or a list. All clients contend for a few at a time.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use judge::client_error::ErrorKind;
+use judge::serializable::{Access, Action, Key, Outcome, Token, Transaction};
+use resp::Value;
+use tokio::time::sleep;
+
+use super::session::{RETRY_INTERVAL, Session, eval, words};
+use crate::collection::Words;
+use crate::coverage::Situation;
+use crate::hosts::below;
+use crate::hosts::client::text_of;
+use crate::shared::Shared;
+
+/// After this many transactions, a new log replaces the oldest one in use.
+const TRANSACTIONS_PER_LOG: usize = 25;
+const MAX_STEPS: usize = 4;
+const MAX_PIPELINE_DEPTH: usize = 24;
+/// A list gets pages after a few elements of this size.
+const ELEMENT_BYTES: usize = 150;
+/// Runs each argument as a command.
+const SCRIPT: &str = "local replies = {} for i, line in ipairs(ARGV) do local words = {} \
+    for word in line:gmatch('%S+') do words[#words + 1] = word end \
+    replies[i] = redis.call(unpack(words)) end return replies";
+
+/// Appends the token to a log, or reads the log if there is no token.
+#[derive(Clone, Copy)]
+struct Step {
+    key: Key,
+    token: Option<Token>,
+}
+
+/// How the steps of a transaction are sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Plain,
+    Mget,
+    Multi,
+    Script { n_declared: usize },
+}
+
+struct Request {
+    form: Form,
+    steps: Vec<Step>,
+}
+
+/// Two consecutive logs share a slot.
+fn name(key: Key) -> String {
+    format!("log-{{{}}}-{key}", key / 2)
+}
+
+const fn is_list(key: Key) -> bool {
+    key % 3 == 2
+}
+
+fn tokens_in(text: &str) -> Vec<Token> {
+    text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
+}
+
+/// Extracts the logs from the entries of a snapshot.
+pub(crate) fn in_snapshot(entries: &[rdb::Entry]) -> BTreeMap<Key, Vec<Token>> {
+    let numbers = |bytes: &[u8]| tokens_in(&String::from_utf8_lossy(bytes));
+    let logs = entries.iter().filter(|entry| entry.key.starts_with(b"log-"));
+    logs.filter_map(|entry| {
+        let tokens = match &entry.value {
+            rdb::Value::String(text) => numbers(text),
+            rdb::Value::List(elements) => numbers(&elements.concat()),
+            _ => return None,
+        };
+        Some((numbers(&entry.key).pop()?, tokens))
+    })
+    .collect()
+}
+
+/// The number of logs that may have been used so far.
+fn n_logs(shared: &Shared) -> usize {
+    shared.history.borrow().transactions.len() / TRANSACTIONS_PER_LOG + n_active(shared)
+}
+
+fn n_active(shared: &Shared) -> usize {
+    3 + shared.plan.shared_keys as usize / 4
+}
+
+impl Step {
+    fn random(shared: &Shared, is_append: bool) -> Self {
+        // A client can starve only on a key that stays hot.
+        let is_hot = shared.plan.is_calm && below(3) == 0;
+        let key = if is_hot { 0 } else { n_logs(shared) - 1 - below(n_active(shared)) };
+        Self { key: key as Key, token: is_append.then(|| shared.history.borrow_mut().new_value()) }
+    }
+
+    fn line(&self) -> String {
+        let name = name(self.key);
+        match (self.token, is_list(self.key)) {
+            (Some(token), true) => format!("RPUSH {name} {token:_<ELEMENT_BYTES$}"),
+            (Some(token), false) => format!("APPEND {name} {token},"),
+            (None, true) => format!("LRANGE {name} 0 -1"),
+            (None, false) => format!("GET {name}"),
+        }
+    }
+}
+
+impl Request {
+    fn random(shared: &Shared) -> Self {
+        let n_steps = 1 + below(MAX_STEPS);
+        let form = match below(10) {
+            0..=3 => Form::Plain,
+            4..=5 => Form::Mget,
+            6..=7 => Form::Multi,
+            _ => Form::Script { n_declared: below(n_steps + 1) },
+        };
+        let step = || Step::random(shared, form != Form::Mget && below(5) < 3);
+        let steps =
+            std::iter::repeat_with(step).filter(|it| form != Form::Mget || !is_list(it.key));
+        Self { form, steps: steps.take(if form == Form::Plain { 1 } else { n_steps }).collect() }
+    }
+
+    fn read(key: Key) -> Self {
+        Self { form: Form::Plain, steps: vec![Step { key, token: None }] }
+    }
+
+    fn commands(&self) -> Vec<Words> {
+        let names = self.steps.iter().map(|step| name(step.key));
+        let commands = self.steps.iter().map(|step| words(&step.line()));
+        match self.form {
+            Form::Plain => commands.collect(),
+            Form::Mget => vec![words("MGET").into_iter().chain(names).collect()],
+            Form::Multi => [vec![words("MULTI")], commands.collect(), vec![words("EXEC")]].concat(),
+            Form::Script { n_declared } => {
+                let keys = [n_declared.to_string()].into_iter().chain(names.take(n_declared));
+                // A router remembers which scripts leave their slot, so some must be new to it.
+                let script = format!("{SCRIPT} -- {}", self.steps[0].key);
+                vec![eval(&script, keys.chain(self.steps.iter().map(Step::line)).collect())]
+            }
+        }
+    }
+
+    /// Interprets the last reply. Fails on an error that no fault explains.
+    fn action(&self, reply: Option<Value>) -> anyhow::Result<Action> {
+        let failed = |outcome| {
+            let appends =
+                self.steps.iter().filter_map(|it| Some((it.key, Access::Append(it.token?))));
+            Ok(Action { accesses: appends.collect(), outcome })
+        };
+        let replies = match reply {
+            None => return failed(Outcome::Unknown),
+            Some(Value::Array(None)) => return failed(Outcome::Refused),
+            Some(Value::Error(error)) => {
+                return match ErrorKind::from_reply(&String::from_utf8_lossy(&error)) {
+                    ErrorKind::OutcomeUnknown => failed(Outcome::Unknown),
+                    kind if kind.is_refusal() => failed(Outcome::Refused),
+                    _ => bail!("{error:?}"),
+                };
+            }
+            Some(Value::Array(Some(replies))) if self.form != Form::Plain => replies,
+            Some(reply) => vec![reply],
+        };
+        let has_error = replies.iter().any(|it| matches!(it, Value::Error(_)));
+        ensure!(!has_error && replies.len() == self.steps.len(), "{replies:?}");
+        let accesses = self.steps.iter().zip(&replies).map(|(step, reply)| {
+            let read = || Access::Read(tokens_in(&text_of(reply)));
+            (step.key, step.token.map_or_else(read, Access::Append))
+        });
+        Ok(Action { accesses: accesses.collect(), outcome: Outcome::Committed })
+    }
+}
+
+/// Runs transactions until the final reads begin.
+pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
+    let shared = session.shared;
+    while session.think().await {
+        if below(4) == 0 {
+            check_and_append(&mut session).await?;
+            continue;
+        }
+        let depth = if below(10) == 0 { 1 + below(MAX_PIPELINE_DEPTH) } else { 1 };
+        let requests = Vec::from_iter((0..depth).map(|_| Request::random(shared)));
+        let transactions = pipeline(&mut session, &requests).await?;
+        if record(shared, transactions) && depth > MAX_PIPELINE_DEPTH / 2 {
+            shared.coverage.count(Situation::DeepPipeline);
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn read_all(mut session: Session<'_>) -> anyhow::Result<()> {
+    let requests = Vec::from_iter((0..n_logs(session.shared) as Key).map(Request::read));
+    while !record(session.shared, pipeline(&mut session, &requests).await?) {
+        sleep(RETRY_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Watches and reads two logs, and then appends to any log. If EXEC succeeds, the reads count as
+/// part of its transaction, so write skew shows as a cycle.
+async fn check_and_append(session: &mut Session<'_>) -> anyhow::Result<()> {
+    let shared = session.shared;
+    let keys = [(); 2].map(|()| Step::random(shared, false).key);
+    let watch = words(&format!("WATCH {}", keys.map(name).join(" ")));
+    if let Some(Value::Simple(_)) = session.call(&[watch]).await? {
+        let reads = pipeline(session, &keys.map(Request::read)).await?;
+        if record(shared, reads.clone()) {
+            let request = Request { form: Form::Multi, steps: vec![Step::random(shared, true)] };
+            let mut exec = pipeline(session, &[request]).await?;
+            let Action { accesses, outcome } = &mut exec[0].action;
+            if *outcome == Outcome::Committed {
+                accesses.splice(..0, reads.into_iter().flat_map(|it| it.action.accesses));
+                shared.coverage.count(Situation::WatchHeld);
+            }
+            record(shared, exec);
+            return Ok(());
+        }
+    }
+    session.call(&[words("UNWATCH")]).await.map(drop)
+}
+
+async fn pipeline(
+    session: &mut Session<'_>,
+    requests: &[Request],
+) -> anyhow::Result<Vec<Transaction>> {
+    let shared = session.shared;
+    let commands = Vec::from_iter(requests.iter().map(Request::commands));
+    let called = shared.history.borrow_mut().tick();
+    session.send(commands.iter().flatten()).await;
+    let mut transactions = Vec::new();
+    for (request, commands) in requests.iter().zip(&commands) {
+        let reply = session.receive(commands).await?;
+        if reply == Some(Value::Array(None)) {
+            shared.coverage.count(Situation::WatchBroken);
+        }
+        let action = request.action(reply).with_context(|| format!("the reply to {commands:?}"))?;
+        if request.form == (Form::Script { n_declared: 0 }) && action.outcome == Outcome::Committed
+        {
+            shared.coverage.count(Situation::UndeclaredKeys);
+        }
+        transactions.push(Transaction {
+            action,
+            called,
+            replied: shared.history.borrow_mut().tick(),
+        });
+    }
+    Ok(transactions)
+}
+
+/// Adds transactions to the history. Returns whether all of them have committed.
+fn record(shared: &Shared, transactions: Vec<Transaction>) -> bool {
+    let have_committed = transactions.iter().all(|it| it.action.outcome == Outcome::Committed);
+    shared.history.borrow_mut().transactions.extend(transactions);
+    have_committed
+}
