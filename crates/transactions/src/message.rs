@@ -64,6 +64,13 @@ pub struct Lock {
     pub max_bytes: usize,
 }
 
+impl Lock {
+    /// The points of the keys to lock, which may repeat.
+    pub fn points(&self) -> impl Iterator<Item = Point> {
+        self.keys.iter().map(|(key, _)| key).chain(&self.watched).map(RecordKey::point)
+    }
+}
+
 /// A record or a page as its shard has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fetched {
@@ -176,17 +183,55 @@ pub enum Request {
     },
 }
 
+impl Request {
+    /// The points that a shard must serve to execute this step. Keys that were locked earlier are
+    /// not among them: the ticket ends when their range stops being served.
+    pub fn points(&self) -> impl Iterator<Item = Point> {
+        let lock = if let Self::Lock(lock) = self { Some(lock) } else { None };
+        let writes = match self {
+            Self::Prepare { writes, .. } | Self::Commit { writes, .. } => writes.as_slice(),
+            _ => &[],
+        };
+        let slots = match self {
+            Self::Commit { home, slots, .. } if !slots.is_empty() => std::slice::from_ref(home),
+            Self::Forget { home } | Self::Resolve { home } => std::slice::from_ref(home),
+            Self::Finish { slots, .. } => slots.as_slice(),
+            _ => &[],
+        };
+        lock.into_iter()
+            .flat_map(|lock| lock.points().chain(lock.pages.iter().map(RecordKey::point)))
+            .chain(writes.iter().map(|(key, _)| key.point()))
+            .chain(slots.iter().copied())
+    }
+
+    /// What the disk must admit. The steps that end an attempt may always run.
+    pub fn growth(&self) -> Growth {
+        match self {
+            Self::Prepare { growth, .. } | Self::Commit { growth, .. } => *growth,
+            _ => Growth::None,
+        }
+    }
+}
+
+/// The name of the slot that contains `point`.
+pub(crate) fn slot_of(point: Point) -> Point {
+    point.slot().start()
+}
+
 /// A shard's response. Unavailable ranges and exceeded limits are ordinary error replies instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The keys are locked.
     Granted(Grant),
-    /// Another transaction has one of the keys. The shard wakes the router, which asks again.
-    Queued,
+    /// The key at this point is taken or, without a point, a backup has paused transactions. The
+    /// shard wakes the router, which asks again. The attempt keeps its earlier locks.
+    Queued(Option<Point>),
     /// The ticket has ended, and the step had no effect. The router starts another attempt.
     Revoked,
     /// The step has taken effect.
     Done,
+    /// Like `Done`, for a [`Request::Finish`] that has found intents and discarded them.
+    Discarded,
     /// The attempt has committed, and may still have intents in these slots.
     Decided(Vec<Point>),
     /// The attempt has no decision, and will never get one.

@@ -1,0 +1,424 @@
+//! Pure. A shard's lock table, which exists only in memory.
+//!
+//! Conflicts follow wound-wait. A request gets all its keys or none. It waits for older attempts
+//! that hold or await one of them, and revokes the tickets of younger holders. It also waits for
+//! intents and reservations, but those never wait for a lock. So there is no cycle, and the oldest
+//! transaction always proceeds.
+//!
+//! Keys are identified by their points, so that all locks have the same size. Two keys with the
+//! same point would merely share a lock.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use planted::Bug;
+use ring::Point;
+
+use crate::message::{Lock, LockMode, Priority, Ticket, TransactionId};
+
+/// How long a ticket lasts after the attempt's latest [`Lock`].
+pub const TICKET_LIFETIME: Duration = Duration::from_secs(3);
+/// How often a router renews the tickets of a long attempt.
+pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a queued attempt asks again if it is not woken.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a queued attempt keeps its place, and its ticket, without asking again.
+pub(crate) const PLACE_LIFETIME: Duration = Duration::from_secs(1);
+/// How long a released key stays free for the plain commands that were refused.
+pub const MAX_RESERVATION: Duration = Duration::from_millis(5);
+/// The memory that is charged for each attempt, and for each key that it holds or awaits.
+pub const LOCK_BYTES: usize = 256;
+/// The number of keys for which the table keeps room after a large transaction.
+const RETAINED_KEYS: usize = 1_024;
+
+/// The answer to a request for locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The attempt has all the keys.
+    Granted(Ticket),
+    /// The attempt waits for this key or, without one, for the end of a pause.
+    Queued(Option<Point>),
+    /// The attempt cannot continue.
+    Revoked,
+}
+
+/// What a router should send again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wake {
+    /// The request of this queued attempt.
+    Attempt(TransactionId),
+    /// The plain commands that were refused for this key.
+    Key(Point),
+}
+
+/// A total order of attempts, oldest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    priority: Priority,
+    id: TransactionId,
+}
+
+/// Somebody's interest in a key.
+#[derive(Debug)]
+enum Claim<W> {
+    Held { rank: Rank, mode: LockMode, fetched_at_ms: Option<u64> },
+    Awaited { rank: Rank, mode: LockMode },
+    Intent(TransactionId),
+    Refused { waiter: W, reserved_until: Option<Duration> },
+}
+
+impl<W> Claim<W> {
+    fn excludes(&self) -> bool {
+        matches!(self, Self::Intent(_) | Self::Held { mode: LockMode::Exclusive, .. })
+    }
+
+    fn holder(&self) -> Option<TransactionId> {
+        if let Self::Held { rank, .. } = self { Some(rank.id) } else { None }
+    }
+}
+
+/// What an attempt holds and awaits on this shard.
+#[derive(Debug)]
+pub(crate) struct Attempt<W> {
+    rank: Rank,
+    pub(crate) mode: LockMode,
+    /// `None` until the first grant.
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) held: Vec<Point>,
+    /// The newest batch whose writes the attempt has seen.
+    pub(crate) fetched_batch: u64,
+    /// When the first of the keys that it has seen expires, in Unix milliseconds.
+    pub(crate) first_expiry_ms: u64,
+    awaited: Vec<Point>,
+    /// Whom to wake, if the attempt is queued and has not been woken.
+    waiter: Option<W>,
+    expires_at: Duration,
+}
+
+#[derive(Debug)]
+pub(crate) struct LockTable<W> {
+    /// No list is empty. The map is never iterated, because its order is random.
+    keys: HashMap<Point, Vec<Claim<W>>>,
+    attempts: BTreeMap<TransactionId, Attempt<W>>,
+    /// The number of keys that the attempts hold or await.
+    n_locks: usize,
+    /// The keys whose waiters may be able to proceed.
+    changed: Vec<Point>,
+    wakes: Vec<(W, Wake)>,
+    /// The ends of reservations, in order.
+    reservations: VecDeque<(Duration, Point)>,
+    /// No attempt expires before this time.
+    sweep_at: Option<Duration>,
+    pub(crate) paused_until: Option<Duration>,
+}
+
+impl<W: Copy + Eq> LockTable<W> {
+    pub(crate) fn new() -> Self {
+        Self {
+            keys: HashMap::default(),
+            attempts: BTreeMap::new(),
+            n_locks: 0,
+            changed: Vec::new(),
+            wakes: Vec::new(),
+            reservations: VecDeque::new(),
+            sweep_at: None,
+            paused_until: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    pub(crate) fn n_attempts(&self) -> usize {
+        self.attempts.len()
+    }
+
+    pub(crate) fn n_bytes(&self) -> usize {
+        (self.attempts.len() + self.n_locks) * LOCK_BYTES
+    }
+
+    pub(crate) fn attempt(&mut self, id: TransactionId) -> Option<&mut Attempt<W>> {
+        self.attempts.get_mut(&id)
+    }
+
+    fn claims(&self, point: Point) -> &[Claim<W>] {
+        self.keys.get(&point).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn is_locked(&self, point: Point) -> bool {
+        self.claims(point).iter().any(Claim::excludes)
+    }
+
+    fn add(&mut self, point: Point, claim: Claim<W>) {
+        self.keys.entry(point).or_insert_with(|| Vec::with_capacity(1)).push(claim);
+    }
+
+    fn remove(&mut self, point: Point, is_removed: impl Fn(&Claim<W>) -> bool) {
+        let Entry::Occupied(mut claims) = self.keys.entry(point) else { return };
+        let n_before = claims.get().len();
+        claims.get_mut().retain(|claim| !is_removed(claim));
+        if claims.get().is_empty() {
+            claims.remove();
+        } else if claims.get().len() < n_before {
+            self.changed.push(point);
+        }
+    }
+
+    /// The distinct keys of a request that its attempt does not hold yet.
+    pub(crate) fn missing(&self, id: TransactionId, lock: &Lock) -> Vec<Point> {
+        let mut points: Vec<Point> = lock.points().collect();
+        if self.attempts.contains_key(&id) {
+            points.retain(|point| self.claims(*point).iter().all(|it| it.holder() != Some(id)));
+        }
+        points.sort_unstable();
+        points.dedup();
+        points
+    }
+
+    /// Grants the [missing](Self::missing) keys of a request, or queues for them.
+    pub(crate) fn acquire(
+        &mut self,
+        id: TransactionId,
+        lock: &Lock,
+        points: Vec<Point>,
+        waiter: W,
+        fresh: Ticket,
+        now: Duration,
+    ) -> Admission {
+        let mut attempt = self.attempts.remove(&id).unwrap_or_else(|| Attempt {
+            rank: Rank { priority: lock.priority, id },
+            mode: lock.mode,
+            ticket: None,
+            held: Vec::new(),
+            fetched_batch: 0,
+            first_expiry_ms: u64::MAX,
+            awaited: Vec::new(),
+            waiter: None,
+            expires_at: now,
+        });
+        let has_waited = !attempt.awaited.is_empty();
+        self.leave_queues(&mut attempt);
+        let obstacle = self.obstacle(&attempt, &points);
+        let is_queued = obstacle.is_some() || self.is_paused_for(&attempt);
+        let is_stale = lock.ticket.is_some() && lock.ticket != attempt.ticket;
+        // Everyone overtakes a soft request, so it could wait forever.
+        let is_overtaken = is_queued && has_waited && attempt.mode == LockMode::Soft;
+        if is_stale || is_overtaken || lock.mode != attempt.mode {
+            self.release(attempt);
+            return Admission::Revoked;
+        }
+        self.n_locks += points.len();
+        let admission = if is_queued {
+            for point in &points {
+                self.add(*point, Claim::Awaited { rank: attempt.rank, mode: attempt.mode });
+            }
+            attempt.awaited = points;
+            attempt.waiter = Some(waiter);
+            Admission::Queued(obstacle)
+        } else {
+            self.grant(&mut attempt, points);
+            Admission::Granted(*attempt.ticket.get_or_insert(fresh))
+        };
+        attempt.expires_at = now + if is_queued { PLACE_LIFETIME } else { TICKET_LIFETIME };
+        self.sweep_at = Some(self.sweep_at.unwrap_or(Duration::MAX).min(attempt.expires_at));
+        self.attempts.insert(id, attempt);
+        admission
+    }
+
+    fn is_paused_for(&self, attempt: &Attempt<W>) -> bool {
+        self.paused_until.is_some()
+            && attempt.mode == LockMode::Exclusive
+            && attempt.ticket.is_none()
+    }
+
+    /// The first of `points` for which the attempt must wait.
+    fn obstacle(&self, attempt: &Attempt<W>, points: &[Point]) -> Option<Point> {
+        points.iter().copied().find(|point| {
+            let claims = self.claims(*point);
+            let is_locked = claims.iter().any(Claim::excludes);
+            if attempt.mode == LockMode::Soft {
+                return is_locked;
+            }
+            claims.iter().any(|claim| match claim {
+                Claim::Held { mode: LockMode::Soft, .. }
+                | Claim::Awaited { mode: LockMode::Soft, .. } => false,
+                Claim::Held { rank, .. } => *rank < attempt.rank || planted::is(Bug::NoWounding),
+                Claim::Awaited { rank, .. } => *rank < attempt.rank,
+                Claim::Intent(_) => true,
+                // While the key is locked, this would mean waiting for a holder of any age.
+                Claim::Refused { .. } => !is_locked,
+            })
+        })
+    }
+
+    fn grant(&mut self, attempt: &mut Attempt<W>, mut points: Vec<Point>) {
+        let mode = attempt.mode;
+        for point in &points {
+            while mode == LockMode::Exclusive
+                && let Some(wounded) = self.claims(*point).iter().find_map(Claim::holder)
+            {
+                self.end(wounded);
+            }
+            self.add(*point, Claim::Held { rank: attempt.rank, mode, fetched_at_ms: None });
+        }
+        points.append(&mut attempt.held);
+        attempt.held = points;
+    }
+
+    pub(crate) fn fetched_at_ms(&mut self, id: TransactionId, point: Point, now_ms: u64) -> u64 {
+        let mut claims = self.keys.get_mut(&point).into_iter().flatten();
+        match claims.find(|claim| claim.holder() == Some(id)) {
+            Some(Claim::Held { fetched_at_ms, .. }) => *fetched_at_ms.get_or_insert(now_ms),
+            _ => now_ms,
+        }
+    }
+
+    pub(crate) fn n_awaited(&self, id: TransactionId) -> usize {
+        self.attempts.get(&id).map_or(0, |attempt| attempt.awaited.len())
+    }
+
+    fn leave_queues(&mut self, attempt: &mut Attempt<W>) {
+        let id = attempt.rank.id;
+        attempt.waiter = None;
+        self.n_locks -= attempt.awaited.len();
+        for point in mem::take(&mut attempt.awaited) {
+            self.remove(point, |it| matches!(it, Claim::Awaited { rank, .. } if rank.id == id));
+        }
+    }
+
+    fn release(&mut self, mut attempt: Attempt<W>) {
+        let id = attempt.rank.id;
+        self.wakes.extend(attempt.waiter.map(|waiter| (waiter, Wake::Attempt(id))));
+        self.leave_queues(&mut attempt);
+        self.n_locks -= attempt.held.len();
+        for point in attempt.held {
+            self.remove(point, |claim| claim.holder() == Some(id));
+        }
+    }
+
+    /// Ends the ticket of an attempt, and its places in the queues.
+    pub(crate) fn end(&mut self, id: TransactionId) {
+        if let Some(attempt) = self.attempts.remove(&id) {
+            self.release(attempt);
+        }
+    }
+
+    fn end_where(&mut self, is_ended: impl Fn(&Attempt<W>) -> bool) {
+        let ended = self.attempts.values().filter(|attempt| is_ended(attempt));
+        let ended: Vec<TransactionId> = ended.map(|attempt| attempt.rank.id).collect();
+        ended.into_iter().for_each(|id| self.end(id));
+    }
+
+    pub(crate) fn revoke(&mut self, covers: impl Fn(Point) -> bool) {
+        self.end_where(|it| it.held.iter().chain(&it.awaited).any(|point| covers(*point)));
+    }
+
+    pub(crate) fn revoke_soft(&mut self, point: Point) {
+        let reader = |claim: &Claim<W>| claim.holder().filter(|_| !claim.excludes());
+        while let Some(id) = self.claims(point).iter().find_map(reader) {
+            self.end(id);
+        }
+    }
+
+    pub(crate) fn add_intent(&mut self, id: TransactionId, point: Point) {
+        self.add(point, Claim::Intent(id));
+    }
+
+    pub(crate) fn remove_intent(&mut self, id: TransactionId, point: Point) {
+        self.remove(point, |claim| matches!(claim, Claim::Intent(owner) if *owner == id));
+    }
+
+    pub(crate) fn add_refused(&mut self, point: Point, refused: W) {
+        self.remove(point, |it| matches!(it, Claim::Refused { waiter, .. } if *waiter == refused));
+        self.add(point, Claim::Refused { waiter: refused, reserved_until: None });
+        self.changed.push(point);
+    }
+
+    /// A waiter that has not been woken yet keeps its claim, because it is owed a wake-up.
+    pub(crate) fn end_reservation(&mut self, point: Point, served: W) {
+        self.remove(point, |claim| {
+            matches!(claim, Claim::Refused { waiter, reserved_until: Some(_) } if *waiter == served)
+        });
+    }
+
+    pub(crate) fn resume(&mut self) {
+        if self.paused_until.take().is_some() {
+            self.wake_attempts(self.attempts.keys().copied().collect());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn needs_poll(&self) -> bool {
+        !self.changed.is_empty() || !self.wakes.is_empty()
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+        let reservation = self.reservations.front().map(|(until, _)| *until);
+        [reservation, self.sweep_at, self.paused_until].into_iter().flatten().min()
+    }
+
+    pub(crate) fn poll(&mut self, now: Duration) -> Vec<(W, Wake)> {
+        self.expire(now);
+        let mut queued = BTreeSet::new();
+        for point in self.changed.drain(..) {
+            let Some(claims) = self.keys.get_mut(&point) else { continue };
+            let is_free = !claims.iter().any(Claim::excludes);
+            for claim in claims {
+                match claim {
+                    Claim::Awaited { rank, mode } if is_free || *mode == LockMode::Exclusive => {
+                        queued.insert(rank.id);
+                    }
+                    Claim::Refused { waiter, reserved_until: until @ None } if is_free => {
+                        *until = Some(now + MAX_RESERVATION);
+                        self.reservations.push_back((now + MAX_RESERVATION, point));
+                        self.wakes.push((*waiter, Wake::Key(point)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.wake_attempts(queued);
+        mem::take(&mut self.wakes)
+    }
+
+    /// Wakes those of the attempts that would not be queued again. That includes all soft ones,
+    /// whose keys may never be free at the same time.
+    fn wake_attempts(&mut self, ids: BTreeSet<TransactionId>) {
+        for id in ids {
+            let is_ready = self.attempts.get(&id).is_some_and(|attempt| {
+                attempt.mode == LockMode::Soft
+                    || !self.is_paused_for(attempt)
+                        && self.obstacle(attempt, &attempt.awaited).is_none()
+            });
+            if is_ready && let Some(waiter) = self.attempt(id).and_then(|it| it.waiter.take()) {
+                self.wakes.push((waiter, Wake::Attempt(id)));
+            }
+        }
+    }
+
+    fn expire(&mut self, now: Duration) {
+        let is_due = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
+        while let Some(&(until, point)) = self.reservations.front()
+            && until <= now
+        {
+            self.reservations.pop_front();
+            self.remove(point, |claim| match claim {
+                Claim::Refused { reserved_until, .. } => is_due(*reserved_until),
+                _ => false,
+            });
+        }
+        if is_due(self.sweep_at) {
+            self.end_where(|attempt| attempt.expires_at <= now);
+            self.sweep_at = self.attempts.values().map(|attempt| attempt.expires_at).min();
+            self.keys.shrink_to(RETAINED_KEYS);
+        }
+        if is_due(self.paused_until) {
+            self.resume();
+        }
+    }
+}

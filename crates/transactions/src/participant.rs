@@ -1,0 +1,468 @@
+//! Pure. A shard's side of the protocol: what each step does to its locks, intents and decisions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use planted::Bug;
+use resp::Command;
+use ring::Point;
+use store::TransactionRecordKind::{Decision, Intent};
+use store::{RecordKey, TransactionRecord};
+
+use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake};
+use crate::message::{
+    Lock, LockMode, Outcome, Request, Response, Ticket, TransactionId, Write, slot_of,
+};
+use crate::records::{Abandoned, Index, Stored};
+
+/// The memory that transactions may use on a shard, in bytes. Attempts that do not fit beside the
+/// others are revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// For locks, at [`LOCK_BYTES`] each.
+    pub lock_bytes: usize,
+    /// For intents and decisions. One request may exceed it, so that a large one cannot starve.
+    pub intent_bytes: usize,
+}
+
+/// What a shard currently keeps for transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The attempts that hold or await locks.
+    pub tickets: usize,
+    /// The intents, of which an attempt has one for each slot.
+    pub intents: usize,
+    /// The decisions.
+    pub decisions: usize,
+    /// The intents and decisions that cannot be read.
+    pub damaged_records: usize,
+}
+
+/// Why a step has had no effect. It displays as the text of the error reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StepError {
+    /// The attempt alone needs more locks than the shard admits, which is this many.
+    #[error(
+        "ERR transaction is over the limit of {0} keys on one shard; use fewer keys, or give the \
+         shards more memory"
+    )]
+    TooManyKeys(usize),
+    /// The request breaks the protocol.
+    #[error("ERR RINGKV.TXN may write only the keys that it has locked")]
+    NotLocked,
+    /// The step depends on an intent that cannot be read, or on such a decision.
+    #[error(
+        "ERR the record of an unfinished transaction is damaged; replace the replica, or restore \
+         a backup"
+    )]
+    Damaged,
+}
+
+/// What must happen before the response to a step is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// As for a read that depends on this batch. 0 stands for none.
+    Fetched(u64),
+    /// As for a plain write in the newest batch.
+    Committed,
+    /// The newest batch must be durable, whatever the shard's durability setting. This holds even
+    /// if the step has written nothing, because an earlier copy of it may have.
+    Durable,
+    /// Like `Durable`, but no client is waiting.
+    Lazy,
+}
+
+/// What a shard must do for a step. The writes and the records belong in one batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Effects {
+    /// The response to the router.
+    pub response: Response,
+    /// The writes to apply.
+    pub writes: Vec<(RecordKey, Write)>,
+    /// The records to store or, without a value, to delete.
+    pub records: Vec<(TransactionRecord, Option<Bytes>)>,
+    /// The messages to publish once the batch is committed.
+    pub messages: Vec<Command>,
+    /// When the response may be sent.
+    pub wait: Wait,
+}
+
+impl Effects {
+    const fn new(response: Response, wait: Wait) -> Self {
+        Self { response, writes: Vec::new(), records: Vec::new(), messages: Vec::new(), wait }
+    }
+}
+
+const AT_ONCE: Wait = Wait::Fetched(0);
+
+/// The transactions of one shard. `W` names a router's connection, for wake-ups. A [`Duration`] is
+/// a time on the shard's monotonic clock.
+///
+/// Before each step, the shard must check its lease, [`Request::points`] and [`Request::growth`].
+#[derive(Debug)]
+pub struct Participant<W> {
+    limits: Limits,
+    locks: LockTable<W>,
+    index: Index,
+}
+
+impl<W: Copy + Eq> Participant<W> {
+    /// Starts without any records. [Load](Self::load) those of a range before serving it.
+    pub fn new(limits: Limits) -> Self {
+        Self { limits, locks: LockTable::new(), index: Index::default() }
+    }
+
+    /// Whether plain commands may ignore transactions altogether.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.locks.is_empty() && self.index.damaged.is_empty()
+    }
+
+    /// Whether nothing else may read, write or expire the key at `point`.
+    #[inline]
+    pub fn is_locked(&self, point: Point) -> bool {
+        !self.is_idle() && (self.locks.is_locked(point) || self.index.is_closed(point))
+    }
+
+    /// Notes that a plain command was refused. Once the key is free, `waiter` is woken, and no
+    /// transaction gets the key for up to [`MAX_RESERVATION`](crate::MAX_RESERVATION).
+    pub fn note_refused(&mut self, point: Point, waiter: W) {
+        if !self.index.is_closed(point) {
+            self.locks.add_refused(point, waiter);
+        }
+    }
+
+    /// Notes that a plain command of `waiter` has run, which ends its reservation.
+    #[inline]
+    pub fn note_served(&mut self, point: Point, waiter: W) {
+        if !self.locks.is_empty() {
+            self.locks.end_reservation(point, waiter);
+        }
+    }
+
+    /// Notes that a key was written or removed, which revokes its soft locks.
+    #[inline]
+    pub fn note_written(&mut self, point: Point) {
+        if !self.locks.is_empty() && !planted::is(Bug::SoftLockSurvivesWrite) {
+            self.locks.revoke_soft(point);
+        }
+    }
+
+    /// Locks all keys of the request, or none. `fresh` is a random ticket, which is used if the
+    /// attempt has none. A granted request may be repeated.
+    ///
+    /// # Errors
+    /// Fails if the attempt has too many keys, or if one may have an unreadable intent.
+    pub fn lock(
+        &mut self,
+        id: TransactionId,
+        lock: &Lock,
+        waiter: W,
+        fresh: Ticket,
+        now: Duration,
+    ) -> Result<Admission, StepError> {
+        let points = self.locks.missing(id, lock);
+        if points.iter().any(|point| self.index.is_closed(*point)) {
+            return Err(StepError::Damaged);
+        }
+        let n_held = self.locks.attempt(id).map(|attempt| attempt.held.len());
+        let max_keys = (self.limits.lock_bytes / LOCK_BYTES).saturating_sub(1);
+        if n_held.unwrap_or(0) + points.len() > max_keys {
+            return Err(StepError::TooManyKeys(max_keys));
+        }
+        let n_added =
+            usize::from(n_held.is_none()) + points.len().saturating_sub(self.locks.n_awaited(id));
+        if self.locks.n_bytes() + n_added * LOCK_BYTES > self.limits.lock_bytes {
+            // Waiting for memory while holding locks could deadlock.
+            self.locks.end(id);
+            return Ok(Admission::Revoked);
+        }
+        Ok(self.locks.acquire(id, lock, points, waiter, fresh, now))
+    }
+
+    /// The Unix time at which to judge the expiry of a locked key: `now_ms` of the first call for
+    /// this lock. A key thus neither expires between two fetches nor comes back to life.
+    pub fn fetched_at_ms(&mut self, id: TransactionId, point: Point, now_ms: u64) -> u64 {
+        self.locks.fetched_at_ms(id, point, now_ms)
+    }
+
+    /// Notes what a grant has revealed: writes of `batch`, and live keys of which the first expires
+    /// at `expiry_ms`. Others can see that expiry despite a soft lock, so it ends the ticket.
+    pub fn note_fetched(&mut self, id: TransactionId, batch: u64, expiry_ms: Option<u64>) {
+        if let Some(attempt) = self.locks.attempt(id) {
+            attempt.fetched_batch = attempt.fetched_batch.max(batch);
+            attempt.first_expiry_ms = attempt.first_expiry_ms.min(expiry_ms.unwrap_or(u64::MAX));
+        }
+    }
+
+    /// Executes any step but [`Request::Lock`]. `now_ms` is the Unix time by which keys expire.
+    ///
+    /// # Errors
+    /// Fails if the step writes without a lock, or needs a damaged record.
+    pub fn step(
+        &mut self,
+        id: TransactionId,
+        request: Request,
+        now: Duration,
+        now_ms: u64,
+    ) -> Result<Effects, StepError> {
+        let is_full = self.index.n_bytes >= self.limits.intent_bytes;
+        let revoked = Effects::new(Response::Revoked, AT_ONCE);
+        let decision = |home| TransactionRecord { kind: Decision, id: id.0, slot: slot_of(home) };
+        match request {
+            Request::Lock(_) => Err(StepError::NotLocked),
+            Request::Prepare { ticket, home, writes, .. } => {
+                Ok(match self.consume(id, ticket, &writes, None, now_ms)? {
+                    Some(batch) if writes.is_empty() => {
+                        Effects::new(Response::Done, Wait::Fetched(batch))
+                    }
+                    Some(_) if !is_full => self.prepare(id, home, writes, now),
+                    _ => revoked,
+                })
+            }
+            Request::Commit { ticket, home, writes, slots, messages, .. } => {
+                let decides = !slots.is_empty();
+                let batch = self.consume(id, ticket, &writes, decides.then_some(home), now_ms)?;
+                if batch.is_none() || decides && (is_full || self.locks.paused_until.is_some()) {
+                    return Ok(revoked);
+                }
+                let record =
+                    decides.then(|| self.store(decision(home), &Stored::Decision(slots), now));
+                let records = record.into_iter().collect();
+                let wait = if decides { Wait::Durable } else { Wait::Committed };
+                Ok(Effects { response: Response::Done, writes, records, messages, wait })
+            }
+            Request::Finish { outcome, slots } => self.finish(id, outcome, &slots),
+            Request::Forget { home } => {
+                let mut effects = Effects::new(Response::Done, AT_ONCE);
+                self.delete(decision(home), &mut effects);
+                Ok(effects)
+            }
+            Request::Resolve { home } => {
+                if self.index.damaged.contains(&decision(home)) {
+                    return Err(StepError::Damaged);
+                }
+                if !planted::is(Bug::ResolveKeepsTicket) {
+                    self.locks.end(id);
+                }
+                let response = match self.index.get(decision(home)) {
+                    Some(Stored::Decision(slots)) => Response::Decided(slots.clone()),
+                    _ => Response::Undecided,
+                };
+                Ok(Effects::new(response, Wait::Durable))
+            }
+        }
+    }
+
+    /// Ends a ticket. If it was valid, returns the batch on which the attempt's reads depend.
+    fn consume(
+        &mut self,
+        id: TransactionId,
+        ticket: Ticket,
+        writes: &[(RecordKey, Write)],
+        home: Option<Point>,
+        now_ms: u64,
+    ) -> Result<Option<u64>, StepError> {
+        let attempt = self.locks.attempt(id).filter(|attempt| attempt.ticket == Some(ticket));
+        let Some(attempt) = attempt else { return Ok(None) };
+        let is_exclusive = attempt.mode == LockMode::Exclusive;
+        attempt.held.sort_unstable();
+        let held = if is_exclusive { attempt.held.as_slice() } else { &[] };
+        let has_slot =
+            |point| held.binary_search_by_key(&slot_of(point), |it| slot_of(*it)).is_ok();
+        let may_write = |key: &RecordKey| {
+            held.binary_search(&key.point()).is_ok()
+                || has_slot(key.point()) && key.as_page().is_some()
+        };
+        // Without a lock in the home slot, the ticket could outlive a RESOLVE at another owner.
+        if !home.is_none_or(has_slot) || !writes.iter().all(|(key, _)| may_write(key)) {
+            return Err(StepError::NotLocked);
+        }
+        let is_valid = is_exclusive || now_ms < attempt.first_expiry_ms;
+        let batch = attempt.fetched_batch;
+        self.locks.end(id);
+        Ok(is_valid.then_some(batch))
+    }
+
+    fn prepare(
+        &mut self,
+        id: TransactionId,
+        home: Point,
+        writes: Vec<(RecordKey, Write)>,
+        now: Duration,
+    ) -> Effects {
+        let mut by_slot: BTreeMap<Point, Vec<_>> = BTreeMap::new();
+        for (key, write) in writes {
+            by_slot.entry(slot_of(key.point())).or_default().push((key, write));
+        }
+        let records = by_slot.into_iter().map(|(slot, writes)| {
+            self.store(intent(id, slot), &Stored::Intent { home, writes }, now)
+        });
+        Effects { records: records.collect(), ..Effects::new(Response::Done, Wait::Durable) }
+    }
+
+    fn finish(
+        &mut self,
+        id: TransactionId,
+        outcome: Outcome,
+        slots: &[Point],
+    ) -> Result<Effects, StepError> {
+        let is_damaged = |slot: &Point| self.index.damaged.contains(&intent(id, *slot));
+        if outcome == Outcome::Committed && slots.iter().any(is_damaged) {
+            return Err(StepError::Damaged);
+        }
+        self.locks.end(id);
+        let wait = if slots.is_empty() { AT_ONCE } else { Wait::Lazy };
+        let mut effects = Effects::new(Response::Done, wait);
+        for slot in slots {
+            if let Some(Stored::Intent { writes, .. }) =
+                self.delete(intent(id, *slot), &mut effects)
+            {
+                match outcome {
+                    Outcome::Committed => effects.writes.extend(writes),
+                    Outcome::Aborted => effects.response = Response::Discarded,
+                }
+            }
+        }
+        Ok(effects)
+    }
+
+    /// Indexes the encoded copy, because the original keeps a connection's whole buffer alive.
+    fn store(
+        &mut self,
+        record: TransactionRecord,
+        stored: &Stored,
+        now: Duration,
+    ) -> (TransactionRecord, Option<Bytes>) {
+        let value = Some(stored.encode());
+        self.load(record, value.clone(), now);
+        (record, value)
+    }
+
+    fn delete(&mut self, record: TransactionRecord, effects: &mut Effects) -> Option<Stored> {
+        let is_damaged = self.index.damaged.contains(&record);
+        let stored = self.unindex(record);
+        if is_damaged || stored.is_some() {
+            effects.records.push((record, None));
+        }
+        stored
+    }
+
+    fn unindex(&mut self, record: TransactionRecord) -> Option<Stored> {
+        let stored = self.index.remove(record)?;
+        for (key, _) in stored.writes() {
+            self.locks.remove_intent(TransactionId(record.id), key.point());
+        }
+        Some(stored)
+    }
+
+    /// Indexes a stored record, whose `value` is `None` if it could not be read. Returns false if
+    /// it is damaged. A damaged intent locks its whole slot.
+    pub fn load(&mut self, record: TransactionRecord, value: Option<Bytes>, now: Duration) -> bool {
+        let since = self.index.since(record).unwrap_or(now);
+        self.unindex(record);
+        let Some(stored) = self.index.insert(record, value, since) else { return false };
+        for (key, _) in stored.writes() {
+            self.locks.add_intent(TransactionId(record.id), key.point());
+        }
+        true
+    }
+
+    /// Drops the records of slots that the shard no longer owns from memory.
+    pub fn unload(&mut self, covers: impl Fn(Point) -> bool) {
+        let records: Vec<_> = self.records().filter(|record| covers(record.slot)).collect();
+        for record in records {
+            self.unindex(record);
+        }
+    }
+
+    /// Ends the attempts that hold or await a covered key. Call it when a range freezes, closes or
+    /// is flushed.
+    pub fn revoke(&mut self, covers: impl Fn(Point) -> bool) {
+        if !planted::is(Bug::TicketSurvivesHandoff) {
+            self.locks.revoke(covers);
+        }
+    }
+
+    /// Orders a flush after the prepared attempts, by turning their writes to its keys into
+    /// removals. Returns the changed records, which belong in the batch of the flush.
+    #[must_use]
+    pub fn flush_intents(
+        &mut self,
+        includes: impl Fn(&RecordKey) -> bool,
+    ) -> Vec<(TransactionRecord, Bytes)> {
+        self.index.flush(includes)
+    }
+
+    /// All intents and decisions, including damaged ones.
+    pub fn records(&self) -> impl Iterator<Item = TransactionRecord> {
+        self.index.records()
+    }
+
+    /// The keys and pages that intents would write.
+    pub fn intent_keys(&self) -> impl Iterator<Item = &RecordKey> {
+        self.index.intent_keys()
+    }
+
+    /// What finishing an attempt would write to a slot.
+    pub fn intent_writes(&self, id: TransactionId, slot: Point) -> Vec<(RecordKey, Write)> {
+        self.index.get(intent(id, slot)).map(|it| it.writes().to_vec()).unwrap_or_default()
+    }
+
+    /// The attempts whose records have reached [`ABANDONED_AFTER`](crate::ABANDONED_AFTER). If
+    /// there are too many for one report, the next call continues with the others.
+    pub fn abandoned(&mut self, now: Duration) -> Vec<Abandoned> {
+        self.index.abandoned(now)
+    }
+
+    /// Lets the decisions drain for a snapshot. Attempts that would add one are revoked, and new
+    /// exclusive attempts are queued.
+    pub fn pause(&mut self, until: Duration) {
+        self.locks.paused_until = Some(until);
+    }
+
+    /// Ends a pause early.
+    pub fn resume(&mut self) {
+        self.locks.resume();
+    }
+
+    /// Whether the shard has no decision. If that holds for all shards at one instant, no intent
+    /// is committed, and snapshots that omit the intents contain only whole transactions.
+    pub fn allows_snapshot(&self) -> bool {
+        self.records().all(|record| record.kind != Decision)
+            || planted::is(Bug::SnapshotWithDecision)
+    }
+
+    /// Whether [`Self::poll`] is due before its deadline.
+    #[inline]
+    pub fn needs_poll(&self) -> bool {
+        self.locks.needs_poll()
+    }
+
+    /// When [`Self::poll`] is due at the latest.
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.locks.next_deadline()
+    }
+
+    /// Ends the tickets, reservations and pauses that have expired, and returns whom to wake.
+    pub fn poll(&mut self, now: Duration) -> Vec<(W, Wake)> {
+        self.locks.poll(now)
+    }
+
+    /// Counts the tickets and the records.
+    pub fn usage(&self) -> Usage {
+        let count = |kind| self.records().filter(|record| record.kind == kind).count();
+        Usage {
+            tickets: self.locks.n_attempts(),
+            intents: count(Intent),
+            decisions: count(Decision),
+            damaged_records: self.index.damaged.len(),
+        }
+    }
+}
+
+fn intent(id: TransactionId, slot: Point) -> TransactionRecord {
+    TransactionRecord { kind: Intent, id: id.0, slot: slot_of(slot) }
+}

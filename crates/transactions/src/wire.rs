@@ -1,0 +1,138 @@
+//! Pure. The encoding of requests and responses. Different releases exchange them during an
+//! upgrade, and writes are also stored in intents, so a changed layout needs a new tag.
+
+use std::fmt::Write as _;
+
+use bytes::{Bytes, BytesMut};
+use commands::{Change, Entry, Growth, Value};
+use resp::Command;
+use ring::Point;
+use store::{Kind, RecordHeader, RecordKey};
+
+use crate::codec::{self, Codec, Sink, encoded_bytes, enum_codec, struct_codec};
+use crate::message::{
+    Extent, Fetched, Grant, Lock, LockMode, Outcome, Priority, Request, Response, Ticket,
+    TransactionId, Write,
+};
+
+/// An upper bound on what the frame of a request adds to its payload.
+const FRAME_BYTES: usize = 48;
+
+impl Request {
+    /// Returns the frame of the command `RINGKV.TXN <payload>`.
+    pub fn encode(&self, id: TransactionId) -> Bytes {
+        let n_bytes = encoded_bytes(&id) + encoded_bytes(self);
+        let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
+        // Writing to memory cannot fail.
+        let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
+        id.write(&mut frame);
+        self.write(&mut frame);
+        frame.append(b"\r\n");
+        frame.freeze()
+    }
+
+    /// Decodes the argument of `RINGKV.TXN`, or returns `None` if it is malformed. Keys and values
+    /// share the payload's memory.
+    pub fn decode(payload: &Bytes) -> Option<(TransactionId, Self)> {
+        codec::decode(payload)
+    }
+}
+
+impl Response {
+    /// Returns the content of the bulk reply.
+    pub fn encode(&self) -> Bytes {
+        codec::encode(self)
+    }
+
+    /// Decodes the content of a bulk reply, or returns `None` if it is malformed. Values share the
+    /// payload's memory.
+    pub fn decode(payload: &Bytes) -> Option<Self> {
+        codec::decode(payload)
+    }
+}
+
+/// The size of a write in a request or an intent, in bytes.
+pub fn write_bytes(write: &(RecordKey, Write)) -> usize {
+    encoded_bytes(write)
+}
+
+enum_codec!(Request {
+    0 => Lock(lock),
+    1 => Prepare { ticket, home, writes, growth },
+    2 => Commit { ticket, home, writes, growth, slots, messages },
+    3 => Finish { outcome, slots },
+    4 => Forget { home },
+    5 => Resolve { home },
+});
+enum_codec!(Response {
+    0 => Granted(grant),
+    1 => Queued(point),
+    2 => Revoked,
+    3 => Done,
+    4 => Discarded,
+    5 => Decided(slots),
+    6 => Undecided,
+});
+enum_codec!(Fetched {
+    0 => Unread,
+    1 => Missing,
+    2 => Header(header),
+    3 => Whole(entry),
+    4 => Damaged(error),
+});
+enum_codec!(Write {
+    0 => Put { value, expiry_ms, change },
+    1 => SetExpiry(expiry_ms),
+    2 => Remove,
+});
+enum_codec!(LockMode { 0 => Soft, 1 => Exclusive, });
+enum_codec!(Extent { 0 => Nothing, 1 => Header, 2 => Whole, });
+enum_codec!(Outcome { 0 => Aborted, 1 => Committed, });
+enum_codec!(Growth { 0 => None, 1 => Incidental, 2 => Data, });
+enum_codec!(Change { 0 => Deliveries, 1 => Groups, 2 => Content, });
+
+struct_codec!(TransactionId);
+struct_codec!(Ticket);
+struct_codec!(Point);
+struct_codec!(Priority { started_micros, nonce });
+struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes });
+struct_codec!(Grant { ticket, now_ms, max_growth, records, versions, pages, answers });
+struct_codec!(RecordHeader { version, expiry_ms, kind, value_bytes, is_tombstone });
+struct_codec!(Entry { version, expiry_ms, kind, value });
+struct_codec!(Value { kind, bytes });
+
+impl Codec for Kind {
+    fn write(&self, out: &mut impl Sink) {
+        (*self as u8).write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Self::ALL.get(usize::from(u8::read(input)?)).copied()
+    }
+}
+
+impl Codec for RecordKey {
+    fn write(&self, out: &mut impl Sink) {
+        self.as_bytes().write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        Self::from_raw(Bytes::read(input)?)
+    }
+}
+
+/// A list of arguments. The frame would not do: a command within a MULTI shares it with others.
+impl Codec for Command {
+    fn write(&self, out: &mut impl Sink) {
+        self.len().write(out);
+        for arg in self.args() {
+            arg.len().write(out);
+            out.append(arg);
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        let args = Vec::<Bytes>::read(input)?;
+        (!args.is_empty()).then(|| Self::new(&args))
+    }
+}
