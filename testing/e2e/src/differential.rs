@@ -55,6 +55,8 @@ pub struct Plan {
 pub enum Workload {
     /// Strings, small hashes, expiry, connections and malformed frames.
     General,
+    /// The same, without the commands across slots that only a router accepts.
+    WithinSlots,
     /// Collections of all types, or only those of the named type, such as `list`.
     Collections(Option<String>),
 }
@@ -112,8 +114,9 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
     let started = Instant::now();
     let mut pair = Pair::connect(plan).await?;
     let mut next_step: Box<dyn FnMut() -> Step> = match &plan.workload {
-        Workload::General => {
-            let mut steps = generate::Steps::new(plan.seed);
+        Workload::General | Workload::WithinSlots => {
+            let spans_slots = matches!(plan.workload, Workload::General);
+            let mut steps = generate::Steps::new(plan.seed, spans_slots);
             Box::new(move || steps.step())
         }
         Workload::Collections(only) => {
@@ -206,17 +209,21 @@ impl<'a> Pair<'a> {
     }
 
     async fn pipeline(&mut self, requests: &[Request]) -> anyhow::Result<Option<Mismatch>> {
-        let frames: Vec<Vec<u8>> = requests.iter().map(Request::encode).collect();
+        let frames: Vec<Vec<u8>> = requests.iter().flat_map(Request::frames).collect();
         let ours = self.ours.exchange(&frames);
         let (ours, theirs) = both(ours, self.theirs.exchange(&frames)).await?;
-        let replies = ours.into_iter().zip(theirs);
-        for (request, ((our_reply, ours), (reply, theirs))) in requests.iter().zip(replies) {
+        let mut our_replies = ours.into_iter().map(|(_, bytes)| bytes);
+        let mut their_replies = theirs.into_iter().map(|(_, bytes)| bytes);
+        for request in requests {
+            let ours = request.take_reply(&mut our_replies).context("too few replies")?;
+            let theirs = request.take_reply(&mut their_replies).context("too few replies")?;
+            let reply = Reply::parse(&theirs)?;
             self.summary.errors += usize::from(matches!(reply, Reply::Error(_)));
             let verdict = compare_replies(request, &ours, &theirs);
             if verdict == Verdict::Known(Difference::LongDouble) {
                 self.resync_value(request, &reply).await?;
             } else if verdict == Verdict::Known(Difference::Random) && request.name() == b"SPOP" {
-                self.resync_set(request, &our_reply, &reply).await?;
+                self.resync_set(request, &Reply::parse(&ours)?, &reply).await?;
             }
             let mismatch = self.count(verdict, request.to_string(), ours, theirs);
             if mismatch.is_some() {

@@ -95,24 +95,19 @@ impl ArgGenerator {
             2 => b"with space {t}".to_vec(),
             3 => vec![b'x'; 300],
             4 => "schlüssel".as_bytes().to_vec(),
-            5..9 => self.tagged_key(),
+            5..9 => format!("{{t}}{}", self.below(KEYS)).into_bytes(),
             _ => format!("k{}", self.below(KEYS)).into_bytes(),
         }
-    }
-
-    /// Picks a key with the shared hash tag, which places all such keys on one shard.
-    pub(super) fn tagged_key(&mut self) -> Vec<u8> {
-        format!("{{t}}{}", self.below(KEYS)).into_bytes()
     }
 
     /// Picks one of a family's few keys, and now and then a key of another type.
     pub(super) fn key_of(&mut self, prefix: &str) -> Vec<u8> {
         let prefix = match self.below(60) {
-            0 => return b"{t}string".to_vec(),
+            0 => return b"string".to_vec(),
             1 | 2 => self.one_of(&["l", "s", "h", "z", "x"]),
             _ => prefix,
         };
-        format!("{{t}}{prefix}{}", self.below(FAMILY_KEYS)).into_bytes()
+        format!("{prefix}{}", self.below(FAMILY_KEYS)).into_bytes()
     }
 
     /// Fills the placeholder `keys` with a few keys of a family, `counted_keys` with their number

@@ -4,7 +4,7 @@
 use super::arguments::{ArgGenerator, FAMILY_KEYS};
 use super::family::{Family, Phase};
 use super::generate::{MAX_PIPELINE, ends_pipeline};
-use super::step::{Request, Step};
+use super::step::{Form, Request, Step};
 use super::{hashes, hyperloglogs, lists, sets, sort, sorted_sets, streams};
 
 /// The number of pipelines in a phase. Every family gets a turn within 10,000 commands.
@@ -34,7 +34,7 @@ const GENERIC: [(u32, &str); 12] = [
     (2, "COPY $key $key REPLACE|"),
     (1, "DEL|UNLINK $key"),
     (2, "GETRANGE $key 0 3"),
-    (1, "SET {t}string 1"),
+    (1, "SET string 1"),
 ];
 
 /// An endless generator of steps.
@@ -58,23 +58,28 @@ impl Steps {
         let phases = [Phase::Small, Phase::Growing, Phase::Shrinking];
         let (random, n_phases) = (&mut self.random, self.n_steps / PHASE_STEPS);
         let (prefix, family) = self.families[n_phases / phases.len() % self.families.len()];
-        let mut commands = Vec::new();
+        let mut requests = Vec::new();
         if self.n_steps.is_multiple_of(PHASE_STEPS * phases.len()) {
-            let keys = (0..FAMILY_KEYS).map(|n| format!("{{t}}{prefix}{n}").into_bytes());
-            commands.push([b"DEL".to_vec()].into_iter().chain(keys).collect());
+            let keys = (0..FAMILY_KEYS).map(|n| format!("{prefix}{n}").into_bytes());
+            requests.push(Request::new([b"DEL".to_vec()].into_iter().chain(keys).collect()));
         }
         self.n_steps += 1;
         for _ in 0..MAX_PIPELINE {
-            if random.once_in(15) {
+            let commands = if random.once_in(15) {
                 let template = *random.weighted(&GENERIC);
-                commands.push(random.expand(template, |random, _| vec![random.key_of(prefix)]));
+                vec![random.expand(template, |random, _| vec![random.key_of(prefix)])]
             } else {
-                commands.extend((family.generate)(random, phases[n_phases % phases.len()]));
-            }
-            if commands.last().is_some_and(|args| ends_pipeline(args)) {
+                (family.generate)(random, phases[n_phases % phases.len()])
+            };
+            let can_be_queued =
+                commands.iter().all(|args| args[0] != b"MULTI" && args[0] != b"HELLO");
+            let form =
+                if can_be_queued && random.once_in(3) { Form::Transaction } else { Form::Array };
+            requests.extend(commands.into_iter().map(|args| Request { args, form }));
+            if requests.last().is_some_and(|request| ends_pipeline(&request.args)) {
                 break;
             }
         }
-        Step::Pipeline(commands.into_iter().map(Request::new).collect())
+        Step::Pipeline(requests)
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
     };
     difference
         .or_else(|| longer_error(&ours, &theirs))
-        .or_else(|| cross_slot(request, &ours, &theirs))
+        .or_else(|| subcommand(request, &ours, &theirs))
         .or_else(|| non_text(request, &ours, &theirs))
         .map_or(Verdict::Different, Verdict::Known)
 }
@@ -134,10 +134,10 @@ fn longer_error(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
 }
 
-fn cross_slot(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
-    let (Reply::Error(ours), Reply::Error(_)) = (ours, theirs) else { return None };
-    let counts_keys = request.args.get(1).is_some_and(|count| count.iter().all(u8::is_ascii_digit));
-    (counts_keys && ours.starts_with("CROSSSLOT")).then_some(Difference::CrossSlot)
+fn subcommand(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
+    let (Reply::Error(_), Reply::Error(theirs)) = (ours, theirs) else { return None };
+    let has_subcommands = matches!(request.name().as_slice(), b"XGROUP" | b"XINFO");
+    (has_subcommands && theirs.starts_with("EXECABORT")).then_some(Difference::Subcommand)
 }
 
 /// Accepts two errors that start alike if the request has non-printable bytes. The servers echo
@@ -198,7 +198,7 @@ mod tests {
         check("MGET a b", two[0], two[1], None);
         check("KEYS *", two[0], "*1\r\n$1\r\nb\r\n", None);
         check("SMEMBERS a", two[0], two[1], Some(Order));
-        check("SMEMBERS {t}integers", two[0], two[1], None);
+        check("SMEMBERS integers", two[0], two[1], None);
         check("SMEMBERS a", two[0], &two[1].replace('*', "~"), None);
         check("HGETALL a", two[0], two[1], None);
         check("LRANGE a 0 -1", two[0], two[1], None);

@@ -15,7 +15,7 @@ pub(super) enum Difference {
     StreamInfo,
     LongDouble,
     LongerError,
-    CrossSlot,
+    Subcommand,
     NonText,
     Cursor,
     Expired,
@@ -36,9 +36,7 @@ impl Difference {
                  doubles of the platform, whose last digits differ between platforms"
             }
             Self::LongerError => "over-long strings: ringkv appends a remedy to the error",
-            Self::CrossSlot => {
-                "a wrong number of keys: ringkv takes options for keys of other slots"
-            }
+            Self::Subcommand => "XGROUP, XINFO in MULTI: ringkv checks the subcommand only at EXEC",
             Self::NonText => {
                 "errors that echo the input: ringkv substitutes non-text bytes; Redis \
                  echoes them unchanged, up to the first NUL"

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::arguments::{ArgGenerator, BAD_WORDS};
-use super::step::{Args, Request, Step};
+use super::step::{Args, Form, Request, Step};
 
 /// Maximum pipeline depth.
 pub(super) const MAX_PIPELINE: u32 = 40;
@@ -34,10 +34,6 @@ enum Part {
     Pattern,
     Keys,
     Pairs,
-    /// A key with the shared hash tag.
-    Tagged,
-    /// Key-value pairs whose keys have the shared hash tag.
-    TaggedPairs,
     SetOptions,
     GetExOptions,
     ExpireOptions,
@@ -46,7 +42,7 @@ enum Part {
 
 use Part::{
     Bit, ExpireOptions, Float, GetExOptions, Index, Key, Keys, Milliseconds, Number, Offset, Pairs,
-    Pattern, Seconds, SetOptions, Tagged, TaggedPairs, UnixMilliseconds, UnixSeconds, Value, Word,
+    Pattern, Seconds, SetOptions, UnixMilliseconds, UnixSeconds, Value, Word,
 };
 
 /// Command templates: relative weight, name and arguments.
@@ -62,7 +58,7 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (5, "GETEX", &[Key, GetExOptions]),
     (3, "MGET", &[Keys]),
     (3, "MSET", &[Pairs]),
-    (2, "MSETNX", &[TaggedPairs]),
+    (2, "MSETNX", &[Pairs]),
     (4, "APPEND", &[Key, Value]),
     (2, "STRLEN", &[Key]),
     (5, "GETRANGE", &[Key, Index, Index]),
@@ -78,12 +74,12 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (2, "EXISTS", &[Keys]),
     (1, "TOUCH", &[Keys]),
     (2, "TYPE", &[Key]),
-    (2, "RENAME", &[Tagged, Tagged]),
-    (2, "RENAMENX", &[Tagged, Tagged]),
-    (2, "COPY", &[Tagged, Tagged]),
-    (1, "COPY", &[Tagged, Tagged, Word("REPLACE")]),
-    (1, "COPY", &[Tagged, Tagged, Word("DB"), Number]),
-    (1, "COPY", &[Tagged, Tagged, Word("DB"), Word("2")]),
+    (2, "RENAME", &[Key, Key]),
+    (2, "RENAMENX", &[Key, Key]),
+    (2, "COPY", &[Key, Key]),
+    (1, "COPY", &[Key, Key, Word("REPLACE")]),
+    (1, "COPY", &[Key, Key, Word("DB"), Number]),
+    (1, "COPY", &[Key, Key, Word("DB"), Word("2")]),
     (2, "MOVE", &[Key, Word("2")]),
     (1, "MOVE", &[Key, Number]),
     (2, "SETBIT", &[Key, Bit, Word("1")]),
@@ -96,9 +92,9 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (2, "BITPOS", &[Key, Word("1"), Index]),
     (2, "BITPOS", &[Key, Word("0"), Index, Index]),
     (2, "BITPOS", &[Key, Word("1"), Index, Index, Word("BIT")]),
-    (2, "BITOP", &[Word("XOR"), Tagged, Tagged, Tagged]),
-    (1, "BITOP", &[Word("AND"), Tagged, Tagged, Tagged, Tagged]),
-    (1, "BITOP", &[Word("NOT"), Tagged, Tagged]),
+    (2, "BITOP", &[Word("XOR"), Key, Key, Key]),
+    (1, "BITOP", &[Word("AND"), Key, Key, Key, Key]),
+    (1, "BITOP", &[Word("NOT"), Key, Key]),
     (2, "BITFIELD", &[Key, Word("INCRBY"), Word("i7"), Bit, Number]),
     (
         1,
@@ -177,11 +173,13 @@ const PROBES: [&str; 12] = [
 pub(super) struct Steps {
     random: ArgGenerator,
     n_expiring: u64,
+    /// Whether to generate atomic commands on keys of several slots, which only a router accepts.
+    spans_slots: bool,
 }
 
 impl Steps {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { random: ArgGenerator::new(seed), n_expiring: 0 }
+    pub(super) fn new(seed: u64, spans_slots: bool) -> Self {
+        Self { random: ArgGenerator::new(seed), n_expiring: 0, spans_slots }
     }
 
     /// Generates the next step.
@@ -223,12 +221,16 @@ impl Steps {
             if is_short && self.random.once_in(8) {
                 self.random.mutate(&mut args);
             }
-            if !may_be_sent(&args) {
+            // Flushes have steps of their own, which are rare enough for keys to accumulate.
+            if matches!(&args[..], [name] if name.eq_ignore_ascii_case(b"FLUSHALL")) {
+                continue;
+            }
+            if !self.spans_slots && needs_router(&args) {
                 continue;
             }
             let inline =
                 self.random.once_in(30) && args.iter().map(Vec::len).sum::<usize>() < 9_000;
-            return Request { args, inline };
+            return Request { args, form: if inline { Form::Inline } else { Form::Array } };
         }
     }
 
@@ -267,12 +269,6 @@ impl Steps {
             Pairs => {
                 (0..=random.below(MAX_KEYS))
                     .for_each(|_| args.extend([random.key(), random.value()]));
-            }
-            Tagged => args.push(random.tagged_key()),
-            TaggedPairs => {
-                for _ in 0..=random.below(3) {
-                    args.extend([random.tagged_key(), random.value()]);
-                }
             }
             Word(word) => args.push(random.cased(word)),
             SetOptions => self.options(&["NX", "XX", "GET", "KEEPTTL"], args),
@@ -410,16 +406,14 @@ pub(super) fn ends_pipeline(args: &[Vec<u8>]) -> bool {
     matches!(name.as_slice(), b"INCRBYFLOAT" | b"SPOP")
 }
 
-/// Whether both servers would be in the same state after the command. As documented, ringkv rejects
-/// atomic commands whose keys may belong to different shards.
-fn may_be_sent(args: &[Vec<u8>]) -> bool {
+/// Whether the command is atomic, and has a key without the shared hash tag.
+fn needs_router(args: &[Vec<u8>]) -> bool {
     let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-    let is_tagged = |key: &Vec<u8>| key.starts_with(b"{t}");
+    let is_untagged = |key: &Vec<u8>| !key.starts_with(b"{t}");
     match name.as_slice() {
-        b"RENAME" | b"RENAMENX" | b"COPY" => args.iter().skip(1).take(2).all(is_tagged),
-        b"BITOP" => args.iter().skip(2).all(is_tagged),
-        b"MSETNX" => args.iter().skip(1).step_by(2).all(is_tagged),
-        b"FLUSHALL" => args.len() != 1,
-        _ => true,
+        b"RENAME" | b"RENAMENX" | b"COPY" => args.iter().skip(1).take(2).any(is_untagged),
+        b"BITOP" => args.iter().skip(2).any(is_untagged),
+        b"MSETNX" => args.iter().skip(1).step_by(2).any(is_untagged),
+        _ => false,
     }
 }

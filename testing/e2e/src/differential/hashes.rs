@@ -11,7 +11,7 @@ use crate::resp::Reply;
 pub(super) const FAMILY: Family = Family { generate, compare };
 
 /// A key that holds only a few short fields, so that their order must be the same.
-const ORDERED: &[u8] = b"{t}ordered";
+const ORDERED: &[u8] = b"ordered";
 
 const TEMPLATES: &[Template] = &[
     ([16, 6, 3], "HSET|HMSET $key $pairs"),
@@ -34,7 +34,7 @@ const TEMPLATES: &[Template] = &[
          WITHVALUES|WITHVALUES|||X",
     ),
     ([3, 2, 2], "HSCAN $one_key 0 COUNT 100000 ||MATCH,m1*|MATCH,[1-3]|COUNT,0|MATCH"),
-    ([4, 0, 0], "HSET|HSET|HDEL {t}ordered $short $short\nHGETALL|HKEYS|HVALS {t}ordered"),
+    ([4, 0, 0], "HSET|HSET|HDEL ordered $short $short\nHGETALL|HKEYS|HVALS ordered"),
 ];
 
 fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {

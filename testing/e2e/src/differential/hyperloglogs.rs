@@ -13,12 +13,12 @@ const TEMPLATES: &[Template] = &[
     ([10, 10, 10], "PFCOUNT $keys"),
     ([4, 2, 4], "PFMERGE $keys"),
     ([0, 0, 4], "DEL $one_key"),
-    ([2, 2, 2], "DEL {t}sparse\nPFADD {t}sparse $many\nGETRANGE {t}sparse 16 -1"),
-    ([0, 1, 0], "PFADD {t}dense $thousands\nGETRANGE {t}dense 16 -1\nPFCOUNT {t}dense $key"),
+    ([2, 2, 2], "DEL sparse\nPFADD sparse $many\nGETRANGE sparse 16 -1"),
+    ([0, 1, 0], "PFADD dense $thousands\nGETRANGE dense 16 -1\nPFCOUNT dense $key"),
     (
         [3, 0, 0],
-        "DEL {t}bad\nPFADD {t}bad a b\nAPPEND,{t}bad,x|SETRANGE,{t}bad,0,x|SETRANGE,{t}bad,4,x\n\
-         PFCOUNT|PFMERGE {t}bad $key|",
+        "DEL bad\nPFADD bad a b\nAPPEND,bad,x|SETRANGE,bad,0,x|SETRANGE,bad,4,x\n\
+         PFCOUNT|PFMERGE bad $key|",
     ),
 ];
 

@@ -11,7 +11,7 @@ use crate::resp::Reply;
 pub(super) const FAMILY: Family = Family { generate, compare };
 
 /// A key that holds only a few integers, so that the order of its members must be the same.
-const INTEGERS: &[u8] = b"{t}integers";
+const INTEGERS: &[u8] = b"integers";
 
 const TEMPLATES: &[Template] = &[
     ([20, 6, 3], "SADD $key $members"),
@@ -31,7 +31,7 @@ const TEMPLATES: &[Template] = &[
     ([1, 0, 0], "SINTERCARD 0|-1|x|1|2 $one_key"),
     ([3, 2, 2], "SSCAN $one_key 0 COUNT 100000 ||MATCH,m1*|MATCH,[1-3]|COUNT,0|MATCH|TYPE,set"),
     ([1, 0, 0], "SSCAN $one_key x"),
-    ([4, 0, 0], "SADD|SADD|SREM {t}integers $integer $integer\nSMEMBERS {t}integers"),
+    ([4, 0, 0], "SADD|SADD|SREM integers $integer $integer\nSMEMBERS integers"),
 ];
 
 fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {

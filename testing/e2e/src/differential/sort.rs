@@ -8,18 +8,20 @@ use super::step::Args;
 pub(super) const FAMILY: Family = Family { generate, compare: |_, _, _| None };
 
 const TEMPLATES: &[Template] = &[
-    ([3, 3, 0], "RPUSH {t}o0 $numbers"),
-    ([3, 3, 0], "SADD {t}o1 $numbers"),
-    ([3, 3, 0], "ZADD {t}o2 $integer $number $integer $number"),
-    ([1, 1, 1], "RPUSH {t}o0 word\nSORT {t}o0 |ALPHA\nRPOP {t}o0"),
-    ([1, 0, 3], "LPOP {t}o0 40"),
-    ([8, 4, 8], "SORT|SORT_RO {t}o0|{t}o1|{t}o2|{t}string|{t}none $options"),
+    ([3, 3, 0], "RPUSH o0 $numbers"),
+    ([3, 3, 0], "SADD o1 $numbers"),
+    ([3, 3, 0], "ZADD o2 $integer $number $integer $number"),
+    ([1, 1, 1], "RPUSH o0 word\nSORT o0 |ALPHA\nRPOP o0"),
+    ([1, 0, 3], "LPOP o0 40"),
+    ([8, 4, 8], "SORT|SORT_RO o0|o1|o2|string|none $options"),
     // Any of the family's keys may have become a set, which has no order to keep.
-    ([2, 1, 2], "SORT {t}o0 DESC STORE {t}out\nSORT|SORT_RO {t}out BY nosort $options"),
-    ([2, 1, 2], "ZUNIONSTORE {t}out 1 {t}o2\nSORT|SORT_RO {t}out BY nosort $options"),
-    ([3, 2, 3], "SORT {t}o0|{t}o1|{t}o2 |BY,nosort $options STORE {t}out\nLRANGE {t}out 0 -1"),
-    ([1, 0, 0], "SORT_RO {t}o0 STORE {t}out"),
-    ([1, 0, 0], "SORT {t}o0 LIMIT,1|LIMIT,x,1|BY|GET|STORE|X"),
+    ([2, 1, 2], "SORT o0 DESC STORE out\nSORT|SORT_RO out BY nosort $options"),
+    ([2, 1, 2], "ZUNIONSTORE out 1 o2\nSORT|SORT_RO out BY nosort $options"),
+    ([3, 2, 3], "SORT o0|o1|o2 |BY,nosort $options STORE out\nLRANGE out 0 -1"),
+    ([3, 3, 0], "MSET $weight $integer $weight $integer"),
+    ([2, 1, 2], "SORT o0|o1|o2 BY w* |DESC |GET,w*|GET,#,GET,w*|GET,w*->field |LIMIT,1,9"),
+    ([1, 0, 0], "SORT_RO o0 STORE out"),
+    ([1, 0, 0], "SORT o0 LIMIT,1|LIMIT,x,1|BY|GET|STORE|X"),
 ];
 
 const OPTIONS: &str = "||ASC|DESC|DESC ||ALPHA |||GET,#|GET,#,GET,# \
@@ -29,6 +31,7 @@ fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {
     from_templates(random, phase, TEMPLATES, |random, name| match name {
         "options" => random.choose(OPTIONS),
         "integer" => vec![random.below(50).to_string().into_bytes()],
+        "weight" => vec![[b"w".to_vec(), number(random)].concat()],
         "number" => vec![number(random)],
         _ => random.repeated(if phase == Phase::Growing { 20 } else { 2 }, number),
     })

@@ -8,16 +8,27 @@ use crate::resp::frame;
 
 /// Arguments are truncated to this length when printed.
 const WORD_BYTES_SHOWN: usize = 120;
+/// Reads keys that never exist, and enough of them to reach every shard.
+const READ_ALL_SHARDS: &str = "EXISTS no:1 no:2 no:3 no:4 no:5 no:6 no:7 no:8";
 
 /// A command's name followed by its arguments.
 pub(super) type Args = Vec<Vec<u8>>;
 
-/// One command, in array or inline form.
+/// One command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) args: Args,
-    /// Whether to send it as an inline command, quoted as needed.
-    pub(super) inline: bool,
+    pub(super) form: Form,
+}
+
+/// How a command is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Array,
+    /// As an inline command, quoted as needed.
+    Inline,
+    /// In a transaction that starts with [`READ_ALL_SHARDS`], so that a router has to run it.
+    Transaction,
 }
 
 /// A unit of the test, whose replies are compared before the next step is sent.
@@ -78,17 +89,38 @@ impl Step {
 impl Request {
     /// Creates a request in array form.
     pub(super) fn new(args: Args) -> Self {
-        Self { args, inline: false }
+        Self { args, form: Form::Array }
     }
 
-    /// Encodes the request for the wire.
+    /// Encodes the command for the wire.
     pub(super) fn encode(&self) -> Vec<u8> {
-        if self.inline {
+        if self.form == Form::Inline {
             let args: Vec<String> = self.args.iter().map(|word| quoted(word)).collect();
             return format!("{} \r\n", args.join(" ")).into_bytes();
         }
         let args: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
         frame(&args)
+    }
+
+    /// Encodes the command, with its transaction if it has one.
+    pub(super) fn frames(&self) -> Vec<Vec<u8>> {
+        if self.form != Form::Transaction {
+            return vec![self.encode()];
+        }
+        let inline = |line: &str| format!("{line}\r\n").into_bytes();
+        vec![inline("MULTI"), inline(READ_ALL_SHARDS), self.encode(), inline("EXEC")]
+    }
+
+    /// Consumes the replies to [`Self::frames`], and returns that of the command itself.
+    pub(super) fn take_reply(
+        &self,
+        replies: &mut impl Iterator<Item = Vec<u8>>,
+    ) -> Option<Vec<u8>> {
+        if self.form != Form::Transaction {
+            return replies.next();
+        }
+        let exec = replies.nth(3)?;
+        Some(exec.strip_prefix(b"*2\r\n:0\r\n").unwrap_or(&exec).to_vec())
     }
 
     /// Returns the command name in upper case.
@@ -126,7 +158,11 @@ impl fmt::Display for Request {
                 None => write!(f, "{gap}{}", quoted(word))?,
             }
         }
-        if self.inline { write!(f, "   (inline)") } else { Ok(()) }
+        match self.form {
+            Form::Array => Ok(()),
+            Form::Inline => write!(f, "   (inline)"),
+            Form::Transaction => write!(f, "   (in a transaction across shards)"),
+        }
     }
 }
 
