@@ -1,7 +1,7 @@
 //! Shell. `cargo xtask compatibility` runs third-party Redis tests and applications against ringkv.
 //!
 //! A full run needs redis-server, Redis' Tcl suite, redis-py with its tests, and the applications.
-//! Node.js and Go come from micromamba, and Ruby and PHP from Debian.
+//! Node.js, Go and, if it is missing, Java come from micromamba, and Ruby and PHP from Debian.
 
 use std::fs;
 use std::path::PathBuf;
@@ -34,8 +34,10 @@ const PROGRAMS: [(&str, &str); 12] = [
 ];
 /// The setup scripts in `compatibility/`: the name of each, what it installs, and the environment
 /// variable that passes the installation directory to the tests.
-const SETUP_SCRIPTS: [(&str, &str, &str); 5] = [
+const SETUP_SCRIPTS: [(&str, &str, &str); 7] = [
+    ("django_cacheops", "the tests of django-cacheops", "RINGKV_DJANGO_CACHEOPS"),
     ("go_applications", "Go libraries for Redis", "RINGKV_GO_APPLICATIONS"),
+    ("java_applications", "Java libraries for Redis", "RINGKV_JAVA_APPLICATIONS"),
     ("node_applications", "Node.js libraries for Redis", "RINGKV_NODE_APPLICATIONS"),
     ("python_applications", "Python applications for Redis", "RINGKV_PYTHON_APPLICATIONS"),
     ("redis_sources", "the Tcl suite of Redis", "RINGKV_REDIS_SOURCES"),

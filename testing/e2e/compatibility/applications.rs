@@ -1,10 +1,13 @@
-//! Shell. Runs unmodified third-party applications and client libraries against ringkv.
+//! Shell. Runs unmodified third-party applications and client libraries against ringkv. They get
+//! only a URL.
 
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use e2e::cluster::{LocalCluster, Options};
+use e2e::scenario;
 
-use crate::{against_colocated, directory_or_skip};
+use crate::{Target, directory_or_skip};
 
 mod many_jobs;
 
@@ -12,8 +15,7 @@ mod many_jobs;
 const DEBIAN: &str = "RINGKV_DEBIAN_APPLICATIONS";
 const NODE: &str = "RINGKV_NODE_APPLICATIONS";
 const PYTHON: &str = "RINGKV_PYTHON_APPLICATIONS";
-/// The database that `RINGKV_COLOCATED_URL` names.
-const COLOCATED: u8 = 5;
+const PYTEST: &str = "venv/bin/python -m pytest -q --timeout 120";
 
 #[test]
 fn python_applications() -> anyhow::Result<()> {
@@ -52,7 +54,13 @@ fn rq() -> anyhow::Result<()> {
 
 #[test]
 fn django_channels() -> anyhow::Result<()> {
-    pytest("test_channels.py")
+    pytest("test_channels.py --deselect test_channels.py::test_flush")
+}
+
+/// The flush calls `KEYS` in a script.
+#[test]
+fn django_channels_flushes_a_colocated_database() -> anyhow::Result<()> {
+    run_against(Target::Colocated, PYTHON, &format!("{PYTEST} test_channels.py::test_flush"))
 }
 
 #[test]
@@ -62,7 +70,12 @@ fn bullmq() -> anyhow::Result<()> {
 
 #[test]
 fn bullmq_removes_large_backlogs() -> anyhow::Result<()> {
-    run(NODE, "node/bin/node --test --test-force-exit --test-timeout 900000 backlog.test.mjs")
+    remove_backlogs(Target::Sharded, 10_000)
+}
+
+#[test]
+fn bullmq_removes_large_backlogs_in_a_colocated_database() -> anyhow::Result<()> {
+    remove_backlogs(Target::Colocated, 100_000)
 }
 
 #[test]
@@ -75,29 +88,54 @@ fn sidekiq() -> anyhow::Result<()> {
     run(DEBIAN, "/usr/bin/timeout 300 ruby sidekiq_test.rb")
 }
 
+#[test]
+fn django_cacheops() -> anyhow::Result<()> {
+    run("RINGKV_DJANGO_CACHEOPS", &format!("{PYTEST} --ds cacheops_settings tests"))
+}
+
+#[test]
+fn redisson() -> anyhow::Result<()> {
+    let command = "/usr/bin/timeout 300 ./java -cp .:target/dependency/* RedissonTest";
+    run("RINGKV_JAVA_APPLICATIONS", command)
+}
+
+fn remove_backlogs(target: Target, jobs: u32) -> anyhow::Result<()> {
+    let test = "node/bin/node --test --test-force-exit --test-timeout 900000 backlog.test.mjs";
+    run_against(target, NODE, &format!("/usr/bin/env RINGKV_BACKLOG={jobs} {test}"))
+}
+
 fn pytest(file: &str) -> anyhow::Result<()> {
-    run(PYTHON, &format!("venv/bin/python -m pytest -q --timeout 120 {file}"))
+    run(PYTHON, &format!("{PYTEST} {file}"))
 }
 
 fn node_test(file: &str) -> anyhow::Result<()> {
     run(NODE, &format!("node/bin/node --test --test-force-exit --test-timeout 120000 {file}"))
 }
 
-/// Runs a command against a cluster's router, in the directory that `variable` names.
 fn run(variable: &str, command: &str) -> anyhow::Result<()> {
+    run_against(Target::Sharded, variable, command)
+}
+
+/// The target's options, with the durability that ringkv has by default.
+fn durable(target: Target) -> Options {
+    Options { durability: "always", ..target.options() }
+}
+
+/// Runs a command against a cluster's router, in the directory that `variable` names.
+fn run_against(target: Target, variable: &str, command: &str) -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(variable) else { return Ok(()) };
     let mut words = command.split(' ');
     let program = directory.join(words.next().unwrap_or_default());
-    against_colocated(&[COLOCATED], async |address| {
+    scenario(async {
+        let mut cluster = LocalCluster::start(durable(target)).await?;
         let output = Command::new(&program)
             .args(words)
-            .env("RINGKV_URL", format!("redis://{address}"))
-            .env("RINGKV_COLOCATED_URL", format!("redis://{address}/{COLOCATED}"))
+            .env("RINGKV_URL", format!("redis://{}", cluster.resp))
             .current_dir(&directory)
             .output()
             .with_context(|| program.display().to_string())?;
         let text = [output.stdout, output.stderr].concat();
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&text));
-        Ok(())
+        cluster.stop().await
     })
 }

@@ -8,7 +8,7 @@ use e2e::differential::{Plan, Workload, run};
 use e2e::redis_server::{Flavor, RedisServer};
 use stages::skips::is_installed;
 
-use crate::{against_router, against_shard};
+use crate::Target;
 
 /// Default number of commands through the router. A single shard receives half as many.
 const COMMANDS: usize = 20_000;
@@ -57,17 +57,25 @@ async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result
 
 #[test]
 fn random_commands_through_the_router() -> anyhow::Result<()> {
-    against_router(async |address| compare(address, 1, Workload::General).await)
+    Target::Sharded.run(async |address| compare(address, 1, Workload::General).await)
 }
 
 /// `RINGKV_COMPATIBILITY_TYPE` restricts the commands to one type, such as `list`.
 #[test]
 fn random_commands_on_collections() -> anyhow::Result<()> {
     let workload = Workload::Collections(env::var("RINGKV_COMPATIBILITY_TYPE").ok());
-    against_router(async |address| compare(address, 1, workload).await)
+    Target::Sharded.run(async |address| compare(address, 1, workload).await)
 }
 
 #[test]
 fn random_commands_to_a_single_shard() -> anyhow::Result<()> {
-    against_shard(async |address| compare(address, 2, Workload::General).await)
+    Target::Shard.run(async |address| compare(address, 2, Workload::WithinSlots).await)
+}
+
+#[test]
+fn commands_in_a_colocated_database() -> anyhow::Result<()> {
+    Target::Colocated.run(async |address| {
+        compare(address, 1, Workload::General).await?;
+        compare(address, 1, Workload::Collections(None)).await
+    })
 }

@@ -1,17 +1,25 @@
 //! Pure. Compares the results of a third-party test suite with a list of expected failures.
 //!
-//! In the list, a line that starts with `#` gives a reason, and the lines below it name tests.
+//! In the list, a line that starts with `#` gives a reason, and the lines below it name tests. A
+//! test that fails only against some targets has them in front of it, as in `[Sharded Shard] name`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::ensure;
 
+use crate::Target;
+
 /// Whether each test passed, by name.
 pub(crate) type Results = BTreeMap<String, bool>;
 
 /// Checks the results against the list. The error says which lines of the file at `path` to fix.
-pub(crate) fn check(path: &str, list: &str, results: &Results) -> anyhow::Result<()> {
+pub(crate) fn check(
+    path: &str,
+    list: &str,
+    target: Target,
+    results: &Results,
+) -> anyhow::Result<()> {
     let passed = results.values().filter(|passed| **passed).count();
     println!("    {passed} tests passed, {} failed", results.len() - passed);
     let mut lines = BTreeMap::new();
@@ -20,8 +28,9 @@ pub(crate) fn check(path: &str, list: &str, results: &Results) -> anyhow::Result
         match text.trim() {
             "" => has_reason = false,
             reason if reason.starts_with('#') => has_reason = true,
-            name => {
+            entry => {
                 ensure!(has_reason, "{path}:{line}: no reason is given above this test");
+                let Some(name) = name_for(target, entry) else { continue };
                 ensure!(lines.insert(name, line).is_none(), "{path}:{line}: duplicate entry");
             }
         }
@@ -40,15 +49,28 @@ pub(crate) fn check(path: &str, list: &str, results: &Results) -> anyhow::Result
     Ok(())
 }
 
+/// Returns the name of an entry's test, unless the entry is for other targets.
+fn name_for(target: Target, entry: &str) -> Option<&str> {
+    let Some((targets, name)) = entry.strip_prefix('[').and_then(|rest| rest.split_once("] "))
+    else {
+        return Some(entry);
+    };
+    targets.split(' ').any(|listed| listed == format!("{target:?}")).then_some(name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const LIST: &str = "# It is not there.\nfirst\nsecond one\n\n# By design.\nthird\n";
+    const LIST: &str =
+        "# It is not there.\nfirst\nsecond one\n\n# By design.\n[Shard] third\n[Sharded] more\n";
 
     fn error_of(list: &str, results: &[(&str, bool)]) -> String {
         let results = results.iter().map(|(name, passed)| ((*name).to_owned(), *passed)).collect();
-        check("list", list, &results).err().map(|error| error.to_string()).unwrap_or_default()
+        check("list", list, Target::Shard, &results)
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
     }
 
     #[test]

@@ -22,29 +22,38 @@ fn directory_or_skip(variable: &str) -> Option<PathBuf> {
     directory
 }
 
-/// Runs a test against the router of a three-shard cluster.
-fn against_router(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    against_colocated(&[], test)
+/// What a test connects to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    /// The router of three shards.
+    Sharded,
+    /// The same, with database 0 colocated, and database 9, which Redis' own tests select.
+    Colocated,
+    /// A single shard that owns the whole ring.
+    Shard,
 }
 
-/// Like [`against_router`], with some databases colocated.
-fn against_colocated(
-    databases: &[u8],
-    test: impl AsyncFnOnce(&str) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let extra_args = databases.iter().map(|database| format!("--colocate-db={database}")).collect();
-    scenario(async {
-        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
-        test(&cluster.resp).await?;
-        cluster.stop().await
-    })
-}
+impl Target {
+    fn options(self) -> Options {
+        match self {
+            Self::Sharded => Options::shards(3),
+            Self::Colocated => {
+                Options { extra_args: vec!["--colocate-db=0,9".to_owned()], ..Options::shards(3) }
+            }
+            Self::Shard => Options::shards(1),
+        }
+    }
 
-/// Runs a test directly against a single shard that owns the whole ring.
-fn against_shard(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    scenario(async {
-        let mut cluster = LocalCluster::start(Options::shards(1)).await?;
-        test(&cluster.first_shard().await?).await?;
-        cluster.stop().await
-    })
+    /// Starts a cluster, and runs a test against the target's address.
+    fn run(self, test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        scenario(async {
+            let mut cluster = LocalCluster::start(self.options()).await?;
+            let address = match self {
+                Self::Sharded | Self::Colocated => cluster.resp.clone(),
+                Self::Shard => cluster.first_shard().await?,
+            };
+            test(&address).await?;
+            cluster.stop().await
+        })
+    }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_colocated, directory_or_skip};
+use crate::{Target, directory_or_skip};
 
 /// The test files that need only a standalone Redis server.
 const FILES: [&str; 8] = [
@@ -33,11 +33,16 @@ const DIRECTORY: &str = "RINGKV_REDIS_PY";
 #[test]
 fn redis_py_through_the_router() -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
-    // The tests use keys without hash tags in one command.
-    against_colocated(&[0], async |address| suite(&directory, address))
+    Target::Sharded.run(async |address| suite(&directory, Target::Sharded, address))
 }
 
-fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {
+#[test]
+fn redis_py_in_a_colocated_database() -> anyhow::Result<()> {
+    let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
+    Target::Colocated.run(async |address| suite(&directory, Target::Colocated, address))
+}
+
+fn suite(directory: &Path, target: Target, address: &str) -> anyhow::Result<()> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility");
     let report = tempfile::NamedTempFile::new()?;
     let output = Command::new(directory.join("venv/bin/python"))
@@ -55,7 +60,7 @@ fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {
     let results = read(&fs::read_to_string(report.path())?);
     ensure!(!results.is_empty(), "no test ran:\n{text}");
     let list = include_str!("redis_py_failures.txt");
-    check("testing/e2e/compatibility/redis_py_failures.txt", list, &results)
+    check("testing/e2e/compatibility/redis_py_failures.txt", list, target, &results)
 }
 
 /// Parses lines of the form `outcome name`, ignoring tests that the suite skipped.

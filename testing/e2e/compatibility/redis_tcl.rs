@@ -7,14 +7,13 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use crate::expected::{Results, check};
-use crate::{against_colocated, against_router, against_shard, directory_or_skip};
+use crate::{Target, directory_or_skip};
 
-/// The units that run on a sharded database.
-const UNITS: [&str; 16] = [
+/// The units that also run directly against a shard.
+const SHARD_UNITS: [&str; 14] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/hash",
-    "unit/multi",
     "unit/scripting",
     "unit/bitops",
     "unit/bitfield",
@@ -24,12 +23,13 @@ const UNITS: [&str; 16] = [
     "unit/dump",
     "unit/protocol",
     "unit/quit",
-    "unit/other",
     "unit/introspection",
     "unit/introspection-2",
 ];
-/// The units that run on a colocated database, because they use several keys without a hash tag.
-const COLOCATED_UNITS: [&str; 10] = [
+/// The units that need a router, for transactions, blocking commands or subscriptions.
+const ROUTER_UNITS: [&str; 12] = [
+    "unit/multi",
+    "unit/other",
     "unit/type/list",
     "unit/type/list-3",
     "unit/type/set",
@@ -41,17 +41,23 @@ const COLOCATED_UNITS: [&str; 10] = [
     "unit/pubsub",
     "unit/pubsubshard",
 ];
-/// The database that the suite selects.
-const DATABASE: u8 = 9;
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
 /// leaves its transaction open for the next; script tests run first with FUNCTION, which ringkv
 /// lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
-const CHANGES: [(&str, &str, &str); 5] = [
+const CHANGES: [(&str, &str, &str); 10] = [
     ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"),
     ("scripting.tcl", "for i=1, 100000 do", "for i=1, 10000 do"),
     ("pubsubshard.tcl", "external:skip\"}} {\n    test \"SPUBLISH", "\"}} {\n    test \"SPUBLISH"),
+    // The tests before these two fail, and leave their client in another database or out of step.
+    ("scripting.tcl", "} {original value} {singledb:skip}", "} {original value}\nreconnect"),
+    ("scripting.tcl", "test {Script check unpack", "reconnect\ntest {Script check unpack"),
+    // A blocked client pops in a step of its own, so two tests must wait for their clients.
+    ("type/list.tcl", "r rpush list1{t} foo\n\n", "r rpush list1{t} foo; $rd1 read; $rd2 read\n"),
+    // This test assumes that concurrent commands of two connections run in the order of sending.
+    ("type/list.tcl", "target1{t} 0\n", "target1{t} 0; wait_for_blocked_clients_count 1\n"),
+    ("type/list.tcl", "target2{t} 0\n", "target2{t} 0; wait_for_blocked_clients_count 2\n"),
 ];
 const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -slow";
 /// Timeout of each unit.
@@ -64,29 +70,29 @@ const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 
 #[test]
 fn redis_tcl_through_the_router() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
-    against_router(async |address| suite(&sources, address, &UNITS))
+    run(Target::Sharded, &[&SHARD_UNITS[..], &ROUTER_UNITS].concat())
 }
 
 #[test]
-fn redis_tcl_on_a_colocated_database() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
-    against_colocated(&[DATABASE], async |address| suite(&sources, address, &COLOCATED_UNITS))
+fn redis_tcl_in_a_colocated_database() -> anyhow::Result<()> {
+    run(Target::Colocated, &[&SHARD_UNITS[..], &ROUTER_UNITS].concat())
 }
 
 #[test]
 fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
-    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
-    // A single shard owns all keys, so it accepts transactions that a router refuses, and it has no
-    // subscribers. The list of expected failures describes a router, so two units are skipped.
-    let units = Vec::from_iter(
-        UNITS.into_iter().filter(|unit| !matches!(*unit, "unit/multi" | "unit/other")),
-    );
-    against_shard(async |address| suite(&sources, address, &units))
+    run(Target::Shard, &SHARD_UNITS)
 }
 
-fn suite(sources: &Path, address: &str, units: &[&str]) -> anyhow::Result<()> {
+fn run(target: Target, units: &[&str]) -> anyhow::Result<()> {
+    let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
+    target.run(async |address| suite(&sources, target, address, units))
+}
+
+fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyhow::Result<()> {
     let directory = copy(sources)?;
+    if target != Target::Shard {
+        remove_hash_tags(directory.path(), units)?;
+    }
     let (host, port) = address.rsplit_once(':').context("no port")?;
     let mut results = Results::new();
     for unit in units {
@@ -112,7 +118,7 @@ fn suite(sources: &Path, address: &str, units: &[&str]) -> anyhow::Result<()> {
         _ => line,
     });
     let list = list.collect::<Vec<_>>().join("\n");
-    check("testing/e2e/compatibility/redis_tcl_failures.txt", &list, &results)
+    check("testing/e2e/compatibility/redis_tcl_failures.txt", &list, target, &results)
 }
 
 /// Copies the suite, which writes to its own directory, then adds the shim and the patches.
@@ -130,6 +136,15 @@ fn copy(sources: &Path) -> anyhow::Result<tempfile::TempDir> {
         fs::write(&path, text.replace(old, new))?;
     }
     Ok(directory)
+}
+
+/// Renames the keys that the suite tags for Redis Cluster, so that they spread over the shards.
+fn remove_hash_tags(directory: &Path, units: &[&str]) -> anyhow::Result<()> {
+    for file in units.iter().chain(&["support/util"]) {
+        let path = directory.join(format!("tests/{file}.tcl"));
+        fs::write(&path, fs::read_to_string(&path)?.replace("{t}", "-t-"))?;
+    }
+    Ok(())
 }
 
 /// Parses coloured lines such as `[ok]: name (5 ms)` and `[err]: name in tests/unit/x.tcl`. A test

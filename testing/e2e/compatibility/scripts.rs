@@ -7,13 +7,14 @@ use anyhow::{Context, ensure};
 use e2e::random::Random;
 use e2e::resp::{Client, Reply, frame};
 
+use crate::Target;
 use crate::differential::{Redis, number};
-use crate::{against_router, against_shard};
 
 /// Number of scripts per protocol version, unless `--commands` overrides it.
 const SCRIPTS: u64 = 1_000;
-/// A string, a hash, and a key that is missing at first.
-const KEYS: [&[u8]; 3] = [b"{t}string", b"{t}hash", b"{t}missing"];
+/// A string, a hash, and two keys that are missing at first. A random script does not declare the
+/// last one.
+const KEYS: [&str; 4] = ["string", "hash", "missing", "missing2"];
 /// Maximum number of differences reported.
 const MAX_DIFFERENCES: usize = 10;
 
@@ -27,9 +28,11 @@ const INSPECT: &str = "cjson.encode_sparse_array(false, 2, 10) cjson.encode_numb
 const PREPARE: &str = "redis.call('DEL', unpack(KEYS)) redis.call('SET', KEYS[1], 10) \
     redis.call('HSET', KEYS[2], 'a', 1, 'b', 'two')";
 
-fn eval(script: &str) -> Vec<u8> {
-    let start = [b"EVAL", script.as_bytes(), b"3"];
-    frame(&[&start[..], &KEYS, &[b"7", b"\xff\0x", b"1.5"]].concat())
+fn eval(script: &str, keys: &[String]) -> Vec<u8> {
+    let n_keys = keys.len().to_string();
+    let keys: Vec<_> = keys.iter().map(String::as_bytes).collect();
+    let start = [b"EVAL", script.as_bytes(), n_keys.as_bytes()];
+    frame(&[&start[..], &keys, &[b"7", b"\xff\0x", b"1.5"]].concat())
 }
 
 /// Renders replies for comparison. Errors are decoded lossily, because ringkv replaces invalid
@@ -45,7 +48,8 @@ fn comparable(replies: &[(Reply, Vec<u8>)]) -> String {
     replies.iter().map(text).collect()
 }
 
-async fn compare(ours: &str) -> anyhow::Result<()> {
+async fn compare(ours: &str, key_prefix: &str) -> anyhow::Result<()> {
+    let keys = KEYS.map(|key| format!("{key_prefix}{key}"));
     let Some(redis) = Redis::start().await? else { return Ok(()) };
     let mut random = Random::new(redis.seed);
     let (mut ours, mut theirs) = (Client::connect(ours).await?, redis.server.client().await?);
@@ -56,11 +60,12 @@ async fn compare(ours: &str) -> anyhow::Result<()> {
         }
         for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", SCRIPTS)? {
             let script = generate::script(&mut random);
-            let mut commands = vec![eval(&script)];
+            let mut commands = vec![eval(&script, &keys[..3])];
             if random.once_in(4) {
-                commands = vec![frame(&[b"MULTI"]), eval(&script), frame(&[b"EXEC"])];
+                commands = vec![frame(&[b"MULTI"]), eval(&script, &keys[..3]), frame(&[b"EXEC"])];
             }
-            let commands = [vec![eval(PREPARE)], commands, vec![eval(INSPECT)]].concat();
+            let commands =
+                [vec![eval(PREPARE, &keys)], commands, vec![eval(INSPECT, &keys)]].concat();
             let replies = tokio::try_join!(ours.exchange(&commands), theirs.exchange(&commands));
             let (found, expected) = replies.with_context(|| script.clone())?;
             let (found, expected) = (comparable(&found), comparable(&expected));
@@ -82,10 +87,15 @@ async fn compare(ours: &str) -> anyhow::Result<()> {
 
 #[test]
 fn random_scripts_through_the_router() -> anyhow::Result<()> {
-    against_router(compare)
+    Target::Sharded.run(async |address| compare(address, "").await)
 }
 
 #[test]
 fn random_scripts_to_a_single_shard() -> anyhow::Result<()> {
-    against_shard(compare)
+    Target::Shard.run(async |address| compare(address, "{t}").await)
+}
+
+#[test]
+fn scripts_in_a_colocated_database() -> anyhow::Result<()> {
+    Target::Colocated.run(async |address| compare(address, "").await)
 }

@@ -117,7 +117,7 @@ same(true, $cache->clear());
 same([false, true], [$cache->hasItem('user.7'), $other->hasItem('user.7')]);
 
 // Its script deletes keys that it has not declared.
-$client = RedisAdapter::createConnection(getenv('RINGKV_COLOCATED_URL'));
+$client = RedisAdapter::createConnection(getenv('RINGKV_URL'));
 $cache = new RedisTagAwareAdapter($client, 'tagged');
 foreach (['a' => 'red', 'b' => 'red', 'c' => 'blue'] as $key => $tag) {
     same(true, $cache->save($cache->getItem($key)->set(1)->tag($tag)));

@@ -7,8 +7,8 @@ import { Queue } from "bullmq";
 
 import { eventually, startWorker } from "./processes.mjs";
 
-const connection = { url: process.env.RINGKV_COLOCATED_URL };
-const BACKLOG = 100_000;
+const connection = { url: process.env.RINGKV_URL };
+const BACKLOG = Number(process.env.RINGKV_BACKLOG);
 
 /** @param {Queue} queue */
 async function addBacklog(queue) {

@@ -1,4 +1,4 @@
-// BullMQ with worker processes, and its predecessor Bull, in a colocated database.
+// BullMQ with worker processes, and its predecessor Bull.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -9,7 +9,7 @@ import { FlowProducer, Queue, QueueEvents } from "bullmq";
 
 import { eventually, startWorker } from "./processes.mjs";
 
-const url = process.env.RINGKV_COLOCATED_URL;
+const url = process.env.RINGKV_URL;
 const connection = { url };
 
 /**

@@ -33,7 +33,7 @@ const worker = new Worker(
     process.send(job.id);
     return processors[job.name](job);
   },
-  { connection: { url: process.env.RINGKV_COLOCATED_URL }, ...JSON.parse(options) },
+  { connection: { url: process.env.RINGKV_URL }, ...JSON.parse(options) },
 );
 worker.on("error", (error) => console.error(`worker: ${error.message}`));
 process.on("disconnect", () => process.exit());

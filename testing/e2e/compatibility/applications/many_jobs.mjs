@@ -19,7 +19,7 @@ const WORKER = { concurrency: 16, lockDuration: 5000, stalledInterval: 2000, max
 const minJobs = Number(process.argv[2]);
 const maxBacklog = Math.ceil(minJobs / 10);
 const queue = new Queue("jobs", {
-  connection: { url: process.env.RINGKV_COLOCATED_URL },
+  connection: { url: process.env.RINGKV_URL },
   // A worker that gets an error while it stores a result counts that as a failed attempt.
   defaultJobOptions: { attempts: 5 },
 });

@@ -1,11 +1,11 @@
-//! Shell. Sends jobs through BullMQ while their database fails over and moves between shards.
+//! Shell. Sends jobs through BullMQ while their shards fail over and are replaced.
 //! `many_jobs.mjs` checks that every acknowledged job is done.
 
 use std::env;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
-use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
+use e2e::cluster::{LocalCluster, SETTLE_TIMEOUT};
 use e2e::network::Party;
 use e2e::process::{Signal, replica_name, send};
 use e2e::status::{ShardStatus, Status};
@@ -13,26 +13,33 @@ use e2e::{scenario, wait};
 use serde_json::json;
 use tokio::process::Command;
 
-use super::{COLOCATED, NODE};
-use crate::directory_or_skip;
+use super::{NODE, durable};
+use crate::{Target, directory_or_skip};
 
-/// The number of jobs, unless `RINGKV_JOBS` sets another.
-const DEFAULT_JOBS: u64 = 100_000;
-const SHARDS: u16 = 3;
 /// The most jobs that are enqueued between two faults.
 const MAX_JOBS_BETWEEN_FAULTS: u64 = 3_000;
 
 #[test]
 fn acknowledged_jobs_survive_failovers_and_rescaling() -> anyhow::Result<()> {
+    run(Target::Sharded, 20_000)
+}
+
+#[test]
+fn acknowledged_jobs_survive_in_a_colocated_database() -> anyhow::Result<()> {
+    run(Target::Colocated, 100_000)
+}
+
+/// `RINGKV_JOBS` overrides the number of jobs.
+fn run(target: Target, jobs: u64) -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(NODE) else { return Ok(()) };
-    let jobs = env::var("RINGKV_JOBS").map_or(Ok(DEFAULT_JOBS), |jobs| jobs.parse())?;
-    let extra_args = vec!["--copies=3".to_owned(), format!("--colocate-db={COLOCATED}")];
-    let options = Options { extra_args, durability: "always", ..Options::shards(SHARDS) };
+    let jobs = env::var("RINGKV_JOBS").map_or(Ok(jobs), |jobs| jobs.parse())?;
+    let mut options = durable(target);
+    options.extra_args.push("--copies=3".to_owned());
     scenario(async {
         let mut cluster = LocalCluster::start(options).await?;
         let mut load = Command::new(directory.join("node/bin/node"))
             .args(["many_jobs.mjs", &jobs.to_string()])
-            .env("RINGKV_COLOCATED_URL", format!("redis://{}/{COLOCATED}", cluster.resp))
+            .env("RINGKV_URL", format!("redis://{}", cluster.resp))
             .current_dir(&directory)
             .stdin(Stdio::piped())
             .kill_on_drop(true)
@@ -49,14 +56,14 @@ fn acknowledged_jobs_survive_failovers_and_rescaling() -> anyhow::Result<()> {
     })
 }
 
-/// Kills the leader of the database's shard and replaces that shard, until `jobs` are enqueued.
+/// Kills leaders and replaces shards that hold jobs, until `jobs` are enqueued.
 async fn inject_faults(cluster: &LocalCluster, jobs: u64) -> anyhow::Result<()> {
     let step = (jobs / 10).clamp(1, MAX_JOBS_BETWEEN_FAULTS);
-    let shards = usize::from(SHARDS);
+    let shards = usize::from(cluster.options.shards);
     let (mut enqueued, mut rounds) = (wait_for_jobs(cluster, step).await?, 0);
     while rounds == 0 || enqueued < jobs {
         let status = cluster.wait_settled(shards).await?;
-        let shard = owner(&status)?;
+        let shard = victim(&status, rounds)?;
         let host = shard.replication.as_ref().and_then(|it| it.leader.as_ref());
         let leader = replica_name(&shard.name, host.context("a settled shard has no leader")?);
         send(cluster.process_of(&Party::Shard(leader))?, Signal::KILL)?;
@@ -64,25 +71,28 @@ async fn inject_faults(cluster: &LocalCluster, jobs: u64) -> anyhow::Result<()> 
 
         cluster.wait_settled(shards).await?;
         cluster.change("/add-server", json!({})).await?;
-        let source = owner(&cluster.wait_settled(shards + 1).await?)?.name.clone();
+        let source = victim(&cluster.wait_settled(shards + 1).await?, rounds)?.name.clone();
         cluster.change("/remove-server", json!({ "name": source })).await?;
-        ensure!(owner(&cluster.wait_settled(shards).await?)?.name != source);
+        cluster.wait_settled(shards).await?;
         enqueued = wait_for_jobs(cluster, step).await?;
         rounds += 1;
     }
-    println!("    the database's leader was killed and its shard removed {rounds} times");
+    println!("    a leader was killed and a shard removed {rounds} times");
     Ok(())
 }
 
-fn owner(status: &Status) -> anyhow::Result<&ShardStatus> {
-    let name = status.colocated_databases.first().and_then(|it| it.shard.as_ref());
-    status.shards.iter().find(|it| Some(&it.name) == name).context("the database has no shard")
+/// Returns the shard of the colocated database or, without one, each shard in turn.
+fn victim(status: &Status, round: usize) -> anyhow::Result<&ShardStatus> {
+    let shard = match status.colocated_databases.first() {
+        Some(database) => status.shards.iter().find(|it| Some(&it.name) == database.shard.as_ref()),
+        None => status.shards.iter().cycle().nth(round),
+    };
+    shard.context("the database has no shard")
 }
 
 /// Waits until `more` further jobs have been enqueued, and returns the total.
 async fn wait_for_jobs(cluster: &LocalCluster, more: u64) -> anyhow::Result<u64> {
     let mut client = cluster.client().await?;
-    client.require(&format!("SELECT {COLOCATED}"), "OK").await?;
     let mut first = None;
     wait::until("jobs are enqueued", SETTLE_TIMEOUT, async || {
         let total: u64 = client.words("GET bull:jobs:id").await?.parse()?;

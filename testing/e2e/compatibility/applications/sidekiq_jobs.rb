@@ -4,7 +4,10 @@
 
 require "sidekiq"
 
-Sidekiq.configure_server { |config| config.options[:poll_interval_average] = 0.2 }
+Sidekiq.configure_server do |config|
+  options = Sidekiq::VERSION.to_i < 7 ? config.options : config
+  options[:poll_interval_average] = 0.2
+end
 
 # Appends a value to a list.
 class Record

@@ -1,8 +1,8 @@
 # frozen_string_literal: true
 
-# Sidekiq with a worker process, its API and its web interface, in a colocated database.
+# Sidekiq with a worker process, its API and its web interface.
 
-ENV["REDIS_URL"] = ENV.fetch("RINGKV_COLOCATED_URL")
+ENV["REDIS_URL"] = ENV.fetch("RINGKV_URL")
 
 require "minitest/autorun"
 require "rack"

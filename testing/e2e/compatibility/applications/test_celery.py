@@ -1,4 +1,4 @@
-"""Celery, with a colocated database as broker and result backend. The worker imports this file."""
+"""Celery, with ringkv as broker and result backend. The worker imports this file."""
 
 import os
 import queue
@@ -13,7 +13,7 @@ from celery.exceptions import TaskRevokedError
 
 from processes import TIMEOUT_SECONDS, eventually, running
 
-URL = os.environ["RINGKV_COLOCATED_URL"]
+URL = os.environ["RINGKV_URL"]
 WORKER = f"celery --app {__name__} worker --concurrency 2 --task-events"
 
 app = Celery(__name__, broker=URL, backend=URL)

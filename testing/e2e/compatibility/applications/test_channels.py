@@ -21,7 +21,7 @@ from websockets.sync.client import unix_connect
 from processes import TIMEOUT_SECONDS, eventually, running
 
 # The default read timeout of redis-py 8 is too short for the core layer's BZPOPMIN, on any server.
-HOST = {"address": os.environ["RINGKV_COLOCATED_URL"], "socket_timeout": TIMEOUT_SECONDS}
+HOST = {"address": os.environ["RINGKV_URL"], "socket_timeout": TIMEOUT_SECONDS}
 LAYERS = {
     "core": {
         "BACKEND": "channels_redis.core.RedisChannelLayer",
@@ -100,7 +100,7 @@ def test_groups(servers: list[Path], layer: str) -> None:
         assert received() == {"HELLO"}
 
 
-def test_capacity_and_flush() -> None:
+def test_capacity() -> None:
     async def fill() -> None:
         layer = get_channel_layer("core")
         for number in range(layer.capacity):
@@ -109,11 +109,19 @@ def test_capacity_and_flush() -> None:
             await layer.send("full", {})
         assert await layer.receive("full") == {"number": 0}
         await layer.send("full", {})
-        await layer.flush()
-        await layer.send("full", {"after": "flush"})
-        assert await layer.receive("full") == {"after": "flush"}
 
     asyncio.run(fill())
+
+
+def test_flush() -> None:
+    async def flush() -> None:
+        layer = get_channel_layer("core")
+        await layer.send("flushed", {"before": "flush"})
+        await layer.flush()
+        await layer.send("flushed", {"after": "flush"})
+        assert await layer.receive("flushed") == {"after": "flush"}
+
+    asyncio.run(flush())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""RQ in a colocated database. The workers import this file."""
+"""RQ with worker processes. The workers import this file."""
 
 import os
 import subprocess
@@ -16,7 +16,7 @@ from rq.results import Result
 
 from processes import TIMEOUT_SECONDS, eventually, running
 
-URL = os.environ["RINGKV_COLOCATED_URL"]
+URL = os.environ["RINGKV_URL"]
 WORKER = f"rq.cli worker --url {URL}"
 
 redis = Redis.from_url(URL, socket_timeout=TIMEOUT_SECONDS)
