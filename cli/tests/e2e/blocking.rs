@@ -43,6 +43,9 @@ fn writes_through_another_router_wake_blocked_clients() -> anyhow::Result<()> {
             ("BRPOP {q}a {q}b 0", "RPUSH {q}b x", "[{q}b x]"),
             ("BLMOVE {m}a {m}b LEFT LEFT 0", "EVAL redis.call('rpush',KEYS[1],'x') 1 {m}a", "x"),
             ("BLMPOP 0 1 {r}to LEFT", "RENAME {r}from {r}to", "[{r}to [a]]"),
+            ("BRPOP high default low 0", "RPUSH low x", "[low x]"),
+            ("BLMOVE wait active LEFT LEFT 0", "EVAL redis.call('rpush','wait','x') 0", "x"),
+            ("BLPOP a b c d 0", "LMOVE active d LEFT LEFT", "[d x]"),
             ("BZPOPMIN z 0", "ZADD z 1 x", "[z x 1]"),
             ("XREAD BLOCK 0 STREAMS s $", "XADD s 2-1 new x", "[[s [[2-1 [new x]]]]]"),
             (

@@ -1,4 +1,4 @@
-//! All keys of a colocated database can be combined, and stay on one shard through every change.
+//! All keys of a colocated database stay on one shard through every change.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -59,18 +59,15 @@ fn a_database_changes_its_placement_only_once_it_is_empty() -> anyhow::Result<()
             cluster.wait_status("the change is refused", SETTLE_TIMEOUT, is_refused).await?;
             let mut client = client_in(&cluster, 2).await?;
             client.require("INCR b", "3").await?;
+            // A job queue works although the change is refused.
+            client.require("LPUSH queue:default job", "1").await?;
+            client.require("BRPOP queue:low queue:default 0", "[queue:default job]").await?;
             client.require("FLUSHDB", "OK").await?;
 
             let has_changed = |status: &Status| owner(status).is_some() == is_colocated;
             cluster.wait_status("the placement changes", SETTLE_TIMEOUT, has_changed).await?;
             client.require("MSET a 1 b 2", "OK").await?;
-            let expected = if is_colocated { "0" } else { "CROSSSLOT" };
-            wait::until("the router has the new ring", SETTLE_TIMEOUT, async || {
-                let reply = client.words("MSETNX a 1 b 2").await?;
-                ensure!(reply.contains(expected), "{reply}");
-                Ok(())
-            })
-            .await?;
+            client.require("MSETNX a 1 c 3", "0").await?;
         }
         cluster.stop().await
     })
@@ -120,7 +117,10 @@ async fn check_contents(cluster: &LocalCluster, n_rounds: u64) -> anyhow::Result
         client.require(&format!("GET {key}"), &n_rounds.to_string()).await?;
     }
     other.require("SET left 0", "OK").await?;
-    ensure!(client.words("MOVE {r}ight 0").await?.contains("CROSSSLOT"));
+    client.require("MOVE left 0", "0").await?;
+    client.require("MOVE {r}ight 0", "1").await?;
+    other.require("COPY {r}ight copy DB 2", "1").await?;
+    client.require("GET copy", &n_rounds.to_string()).await?;
     client.require("DBSIZE", &(n_rounds + 3).to_string()).await?;
     let rounds: BTreeSet<_> = (1..=n_rounds).map(|n| format!("round:{n}").into_bytes()).collect();
     ensure!(client.scan(&["MATCH", "round:*"]).await? == rounds);
@@ -132,5 +132,5 @@ async fn check_contents(cluster: &LocalCluster, n_rounds: u64) -> anyhow::Result
     ensure!(picked.len() > 1, "RANDOMKEY always returned {picked:?}");
     client.require("FLUSHDB", "OK").await?;
     client.require("DBSIZE", "0").await?;
-    other.require("DBSIZE", "1").await
+    other.require("DBSIZE", "2").await
 }

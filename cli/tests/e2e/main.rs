@@ -29,3 +29,4 @@ mod scripts;
 mod self_test;
 mod storm;
 mod tls;
+mod transactions;

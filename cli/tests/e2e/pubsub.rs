@@ -15,8 +15,8 @@ use tokio::process::{Child, Command};
 
 /// A second router, which is killed on drop.
 pub(crate) struct Router {
-    address: String,
-    process: Child,
+    pub(crate) address: String,
+    pub(crate) process: Child,
 }
 
 impl Router {
@@ -101,11 +101,13 @@ fn messages_reach_the_subscribers_of_every_router() -> anyhow::Result<()> {
         publisher.require("SPUBLISH news sharded", "1").await?;
         expect(&mut resp2, "[smessage news sharded]").await?;
 
-        let aborted = "EVAL redis.call('publish','news','lost');redis.call('get','other') 0";
+        // `string.dump` aborts the script, after it has used a key that it did not declare.
+        let aborted =
+            "EVAL redis.call('publish','news','lost');redis.call('get','a');string.dump() 0";
         ensure!(publisher.words(aborted).await?.starts_with("-ERR"));
         for (commands, reply) in [
             (&["PUBLISH news x"][..], "2"),
-            (&["EVAL return(redis.call('publish','news','x')) 0"], "2"),
+            (&["EVAL return(redis.call('publish','news','x')+redis.call('del','y','z')) 0"], "2"),
             (&["MULTI", "INCR a", "PUBLISH news x", "EXEC"], "[2 2]"),
             (&["MULTI", "PUBLISH news x", "MSET b 1 c 2 d 3", "EXEC"], "[2 OK]"),
         ] {

@@ -3,7 +3,8 @@
 //!
 //! Each client counts up, and writes every number to the next of its keys once the previous write
 //! is acknowledged. The keys are spread over all shards. The highest number in a backup therefore
-//! determines what each of the client's other keys must hold.
+//! determines what each of the client's other keys must hold. Other clients make transfers across
+//! shards, whose total must be the same in every read and in every backup.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use futures_util::future::try_join_all;
 use serde_json::json;
 
 use super::{backup, chunks_of};
+use crate::transactions::bank::{self, Bank};
 
 /// The environment variable that overrides [`MIN_BACKUPS`].
 const BACKUPS_VARIABLE: &str = "RINGKV_BACKUPS";
@@ -51,12 +53,16 @@ fn load_test_every_backup_is_one_instant() -> anyhow::Result<()> {
         let options = options.longest_lease().bytes_per_second(TRANSFER_BYTES_PER_SECOND);
         let (cluster, progress) = (LocalCluster::start(options).await?, Progress::default());
         let clients = try_join_all((0..CLIENTS).map(|client| count(&cluster, client, &progress)));
+        let bank = Bank::open(vec![cluster.resp.clone()]).await?;
         let result = tokio::select! {
+            result = bank.run() => result,
             result = clients => result.map(drop),
             result = inject_faults(&cluster, &progress) => result,
             result = check_backups(&cluster, &progress, wanted) => result,
         };
-        result.with_context(|| cluster.output())
+        result.with_context(|| cluster.output())?;
+        ensure!(!bank.successes().contains(&0), "a client of the bank never succeeded");
+        Ok(())
     })
 }
 
@@ -110,6 +116,7 @@ async fn check_backups(
         let saved = backup(cluster, location.path()).arg("--keep-last=1").json().await?;
         let after = acknowledged();
         let numbers = read(&chunks_of(location.path(), &saved)?)?;
+        bank::require_total(bank::ACCOUNTS.iter().filter_map(|key| numbers.get(*key).copied()))?;
         for client in 0..CLIENTS {
             let last = require_prefix(&numbers, client)?;
             // One more write may have been applied without its acknowledgement having arrived.
@@ -139,7 +146,11 @@ fn read(chunks: &[PathBuf]) -> anyhow::Result<Numbers> {
     for chunk in chunks {
         let file = BufReader::new(zstd::Decoder::new(File::open(chunk)?)?);
         for item in rdb::Reader::new(file, rdb::Limits::default()) {
-            let rdb::Item::Entry(rdb::Entry { key, value: rdb::Value::String(value), .. }) = item?
+            let item = item?;
+            if matches!(item, rdb::Item::Script(_)) {
+                continue;
+            }
+            let rdb::Item::Entry(rdb::Entry { key, value: rdb::Value::String(value), .. }) = item
             else {
                 bail!("{} holds something other than a string", chunk.display());
             };
