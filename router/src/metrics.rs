@@ -94,7 +94,9 @@ pub(crate) struct Counters {
 impl Counters {
     pub(crate) fn refusals(&self, refusal: &RangeRefusal) -> &LocalCounter {
         match refusal {
-            RangeRefusal::Frozen(_) | RangeRefusal::Locked(_) => &self.frozen,
+            RangeRefusal::Frozen(_) | RangeRefusal::Escaped(_) | RangeRefusal::Locked(_) => {
+                &self.frozen
+            }
             RangeRefusal::Moved { .. } => &self.moved,
             RangeRefusal::Loading(_) => &self.loading,
         }

@@ -52,6 +52,7 @@ impl ShardConnection {
             incarnation: incarnation.as_bytes(),
             token: token.as_ref().map(Secret::reveal),
             reads_resp3: true,
+            runs_transactions: true,
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;

@@ -20,6 +20,8 @@ pub struct Session {
     pub client: ClientSession,
     /// Whether the peer is a router. A router's command that cannot run yet is rejected, not held.
     pub is_router: bool,
+    /// Whether the peer is a router that can rerun a request as a transaction across shards.
+    pub runs_transactions: bool,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
@@ -35,6 +37,7 @@ impl Session {
         Self {
             client,
             is_router: false,
+            runs_transactions: false,
             router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
             arrived_by: Cell::new(None),
@@ -71,6 +74,7 @@ impl Session {
     ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
+            self.runs_transactions = false;
             self.blocked_ranges = RangeSet::default();
         }
         self.client.execute(id, command, now_ms, check)

@@ -235,7 +235,7 @@ impl Frame {
         if crate::is_keyword(name, "RINGKV.TXN") {
             return true;
         }
-        let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.EXEC"];
+        let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.ALONE", "RINGKV.EXEC"];
         bytes - limits.max_bulk_bytes <= crate::MAX_PAYLOAD_OVERHEAD_BYTES
             && carriers.iter().any(|carrier| crate::is_keyword(name, carrier))
     }

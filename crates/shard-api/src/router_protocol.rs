@@ -12,8 +12,10 @@
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
 
+pub mod alone;
 pub mod attempt;
 pub mod feed;
+mod handshake;
 pub mod overtaking;
 pub mod wakeup;
 
@@ -32,6 +34,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::statistics::{Activity, LargeKey};
 
+pub use handshake::{Hello, Welcome};
+
 /// A push message announcing that the shard is shutting down. The router must send nothing more on
 /// this connection, and closes it after receiving the outstanding replies.
 pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";
@@ -39,66 +43,6 @@ pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";
 /// A shard's final message on a connection. It has replied to every command that it accepted, and
 /// has applied none of the others.
 pub const BYE: &[u8] = b">1\r\n$3\r\nBYE\r\n";
-
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3]]`: the handshake, in which a
-/// router authenticates and identifies the shard that it expects. An empty token means no token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hello<'a> {
-    /// The cluster ID from the ring document.
-    pub cluster: &'a [u8],
-    /// The incarnation of the shard's volume.
-    pub incarnation: &'a [u8],
-    /// The cluster's token, if shards require one.
-    pub token: Option<&'a [u8]>,
-    /// Whether the router can parse all RESP3 types. Older routers parse only its maps, and older
-    /// shards ignore this argument.
-    pub reads_resp3: bool,
-}
-
-impl<'a> Hello<'a> {
-    /// Builds the command.
-    pub fn command(&self) -> Command {
-        let args = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
-        let mut args = args.to_vec();
-        if self.reads_resp3 {
-            args.extend([self.token.unwrap_or_default(), b"RESP3"]);
-        } else {
-            args.extend(self.token);
-        }
-        Command::new(&args)
-    }
-
-    /// Parses the command. Returns `None` unless it is a version 1 handshake from a router.
-    pub fn parse(command: &'a Command) -> Option<Self> {
-        let is_known = command.arg(1) == Some(b"1") && command.arg_is(2, "ROUTER");
-        let (cluster, incarnation) = command.arg(3).zip(command.arg(4)).filter(|_| is_known)?;
-        let token = command.arg(5).filter(|token| !token.is_empty());
-        Some(Self { cluster, incarnation, token, reads_resp3: command.arg_is(6, "RESP3") })
-    }
-}
-
-/// The reply to an accepted [`Hello`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Welcome {
-    /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
-    /// queueing reads behind writes.
-    pub replies_after_fsync: bool,
-}
-
-impl Welcome {
-    const AFTER_FSYNC: &str = "OK ALWAYS";
-
-    /// Builds the reply.
-    pub const fn reply(self) -> Reply {
-        if self.replies_after_fsync { Reply::Simple(Self::AFTER_FSYNC) } else { Reply::Ok }
-    }
-
-    /// Parses the reply. Any simple string means that the handshake succeeded.
-    pub fn parse(reply: &[u8]) -> Option<Self> {
-        let text = reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
-        Some(Self { replies_after_fsync: text == Self::AFTER_FSYNC.as_bytes() })
-    }
-}
 
 /// Why a shard cannot currently serve a command's key. No part of the command was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,6 +53,9 @@ pub enum RangeRefusal {
     Frozen(RingRange),
     /// A transaction has locked a key in this slot. A [`wakeup`] follows.
     Locked(RingRange),
+    /// The request, such as a script, has used a key outside this slot. It must run [`alone`], or
+    /// as a transaction across shards.
+    Escaped(RingRange),
     /// The shard does not own the range.
     Moved {
         /// The affected range.
@@ -126,7 +73,10 @@ impl RangeRefusal {
     pub const fn range(&self) -> RingRange {
         match self {
             Self::Loading(_) => RingRange::FULL,
-            Self::Frozen(range) | Self::Locked(range) | Self::Moved { range, .. } => *range,
+            Self::Frozen(range)
+            | Self::Locked(range)
+            | Self::Escaped(range)
+            | Self::Moved { range, .. } => *range,
         }
     }
 
@@ -136,6 +86,9 @@ impl RangeRefusal {
             Self::Loading(reason) => format!("LOADING {reason}").into(),
             Self::Frozen(range) => format!("FROZEN {} {}", range.start(), range.last()).into(),
             Self::Locked(slot) => format!("FROZEN {} {} LOCKED", slot.start(), slot.last()).into(),
+            Self::Escaped(slot) => {
+                format!("FROZEN {} {} ESCAPED", slot.start(), slot.last()).into()
+            }
             Self::Moved { range, epoch, owner } => {
                 let owner = owner.as_deref().unwrap_or("?");
                 format!("MOVED {} {} {epoch} {owner}", range.start(), range.last()).into()
@@ -159,7 +112,7 @@ impl RangeRefusal {
             Self::Moved { owner: Some(owner), .. } => {
                 format!("MOVED key belongs to {owner}; connect to the router").into()
             }
-            Self::Moved { owner: None, .. } => {
+            Self::Moved { owner: None, .. } | Self::Escaped(_) => {
                 "MOVED key belongs to another shard; connect to the router".into()
             }
         }
@@ -168,7 +121,8 @@ impl RangeRefusal {
     /// Whether a router would parse an error reply with this text as a refusal.
     pub fn matches_text(text: &str) -> bool {
         // An error is sent as one line.
-        Self::parse(format!("-{}\r\n", text.replace(['\r', '\n'], " ")).as_bytes()).is_some()
+        let reply = format!("-{}\r\n", text.replace(['\r', '\n'], " "));
+        Self::parse(reply.as_bytes()).is_some() || alone::is_declined(reply.as_bytes())
     }
 
     /// Parses a shard's reply. Returns `None` if it is an ordinary reply for the client.
@@ -179,6 +133,7 @@ impl RangeRefusal {
         let mut range = || RingRange::new(args.next()?.parse().ok()?, args.next()?.parse().ok()?);
         Some(match code {
             "LOADING" => Self::Loading(rest.to_owned()),
+            "FROZEN" if rest.ends_with(" ESCAPED") => Self::Escaped(range()?),
             "FROZEN" if rest.ends_with(" LOCKED") => Self::Locked(range()?),
             "FROZEN" => Self::Frozen(range()?),
             "MOVED" => {
@@ -350,9 +305,10 @@ pub fn in_database(frame: &Bytes, database: u8) -> Bytes {
     Command::prefixed_frame(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
 }
 
-/// Unwraps a command built by [`in_database`]. Returns `None` for any other command.
+/// Unwraps a command built by [`in_database`] or [`alone::frame`]. Returns `None` for any other.
 pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
-    let database = command.arg(1).filter(|_| command.name_is("RINGKV.IN"))?;
+    let is_wrapped = command.name_is("RINGKV.IN") || command.name_is("RINGKV.ALONE");
+    let database = command.arg(1).filter(|_| is_wrapped)?;
     let database = u8::try_from(parse_integer(database)?).ok()?;
     Some((database, command.slice(2..command.len())?))
 }

@@ -26,7 +26,9 @@ pub(crate) enum WaitReason {
 impl From<RangeRefusal> for WaitReason {
     fn from(refusal: RangeRefusal) -> Self {
         match refusal {
-            RangeRefusal::Frozen(_) | RangeRefusal::Locked(_) => Self::Frozen,
+            RangeRefusal::Frozen(_) | RangeRefusal::Escaped(_) | RangeRefusal::Locked(_) => {
+                Self::Frozen
+            }
             RangeRefusal::Moved { .. } => Self::Moved,
             RangeRefusal::Loading(why) => Self::Loading(why),
         }

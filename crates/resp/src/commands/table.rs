@@ -247,6 +247,8 @@ commands! {
         "Puts the connection back into its initial state." "";
     Restore "restore" -4 [1 1 1] Write One Write "2.6.0" "Imports a payload from DUMP under a key."
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]";
+    RingkvAlone "ringkv.alone" -3 [0 0 0] Internal One Admin "7.0.0"
+        "Runs one command in the given database, on any keys that the shard serves." "";
     RingkvAttempt "ringkv.attempt" -5 [0 0 0] Internal One Admin "7.0.0"
         "Tries a blocking command once, and registers a waiter." "feed waiter mode argument...";
     RingkvCount "ringkv.count" 4 [0 0 0] Internal One Admin "7.0.0"

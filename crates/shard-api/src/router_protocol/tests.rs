@@ -32,8 +32,11 @@ fn handshakes_round_trip() {
         (Some(&b"t"[..]), false, "RINGKV.HELLO 1 ROUTER c i t"),
         (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3"),
         (Some(&b"t"[..]), true, "RINGKV.HELLO 1 ROUTER c i t RESP3"),
+        (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN"),
     ] {
-        let hello = Hello { cluster: b"c", incarnation: b"i", token, reads_resp3 };
+        let runs_transactions = expected.ends_with("TXN");
+        let hello =
+            Hello { cluster: b"c", incarnation: b"i", token, reads_resp3, runs_transactions };
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }
@@ -55,6 +58,7 @@ fn refusals_are_distinguished_from_ordinary_replies() {
     for (refusal, expected) in [
         (RangeRefusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
         (RangeRefusal::Locked(range()), format!("FROZEN {LOW} {HIGH} LOCKED")),
+        (RangeRefusal::Escaped(range()), format!("FROZEN {LOW} {HIGH} ESCAPED")),
         (RangeRefusal::Frozen(range()), format!("FROZEN {LOW} {HIGH}")),
         (
             RangeRefusal::Moved { range: range(), epoch: 7, owner },

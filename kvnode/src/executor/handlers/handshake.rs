@@ -48,6 +48,7 @@ impl Executor {
             return Err(text.into());
         }
         session.authenticate_router(hello.reads_resp3);
+        session.runs_transactions = hello.runs_transactions;
         let replies_after_fsync = self.data.writer.store().durability() == Durability::Always;
         Ok(Welcome { replies_after_fsync }.reply())
     }
