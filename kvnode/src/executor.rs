@@ -24,7 +24,8 @@ use barrier::Gate;
 use commands::Growth;
 use handoff::{ClusterId, Shard};
 use resp::redis::ScriptCache;
-use ring::{DatabaseSet, RangeSet};
+use ring::RangeSet;
+use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
@@ -50,7 +51,6 @@ use crate::Access;
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use clock_step::ProvisionalTtls;
-use handlers::script::ScriptRunner;
 use messaging::broker::Broker;
 use messaging::waiters::Waiters;
 use outcome::NotRun;
@@ -62,10 +62,6 @@ use transaction::paged_keys::PagedKeys;
 use transaction::spill::BUFFERS_PER_TRANSACTION;
 use transaction::watched_streams::WatchedStreams;
 use transaction::{Capture, OnCold, ShardData, Transaction};
-
-const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
-    grow the data are refused; enlarge the volume, add a shard, or delete keys (their space \
-    is reclaimed within 30 seconds)";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -93,7 +89,7 @@ pub(crate) struct Executor {
     traffic: Traffic,
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
-    scripts: ScriptRunner,
+    scripts: Scripts,
     /// Scripts cached for directly connected clients.
     script_cache: ScriptCache,
     /// Whether the last command was of a kind that can be slow.
@@ -127,7 +123,6 @@ impl Executor {
                 broker: Broker::default(),
                 waiters: Waiters::default(),
                 supports_collections: false,
-                colocated: DatabaseSet::EMPTY,
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,
@@ -143,7 +138,7 @@ impl Executor {
             metrics,
             traffic: Traffic::new(),
             sampled_batch: 0,
-            scripts: ScriptRunner::default(),
+            scripts: Scripts::default(),
             script_cache: ScriptCache::default(),
             may_have_been_slow: false,
             keys: Vec::new(),

@@ -6,8 +6,8 @@ use crate::node::{FIRST_ENTRY, Node};
 use crate::{Corrupt, PageNo, PageSource, Tree};
 
 impl Tree {
-    /// Returns the pages that hold the entries in `ranks`, without reading them. The leaves below
-    /// an inner node that cannot be read are left out.
+    /// Returns the pages that hold the entries in `ranks`, without reading them. An inner node
+    /// that cannot be read stands for the leaves below it.
     pub fn leaves(
         &self,
         pages: &mut impl PageSource,
@@ -35,6 +35,8 @@ impl Tree {
                     leaves.push(link.page);
                 } else if let Ok(child) = self.child(pages, node, link.page) {
                     self.collect_leaves(pages, &child, ranks.clone(), leaves)?;
+                } else {
+                    leaves.push(link.page);
                 }
             }
             if ranks.end <= link.count {

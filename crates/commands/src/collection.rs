@@ -164,7 +164,7 @@ impl Collection {
     /// Returns the value of a key.
     pub fn get(&self, ctx: &mut Context<'_>, key: &[u8]) -> Result<Option<Bytes>, CommandError> {
         ctx.count_lookup()?;
-        let value = self.head.tree.get(&mut self.pages(ctx.keyspace), key)?;
+        let value = or_absent(self.head.tree.get(&mut self.pages(ctx.keyspace), key))?;
         ctx.work.read(0, value.as_ref().map_or(0, Bytes::len))?;
         Ok(value.map(|value| ctx.work.keep(value)))
     }
@@ -246,7 +246,7 @@ impl Collection {
         value: &[u8],
     ) -> Result<Option<Bytes>, CommandError> {
         ctx.work.look_up(1)?;
-        self.update(ctx, |tree, pages| tree.insert(pages, key, value))
+        self.update(ctx, |tree, pages| or_absent(tree.insert(pages, key, value)))
     }
 
     /// Removes a key, and returns its value.
@@ -256,7 +256,7 @@ impl Collection {
         key: &[u8],
     ) -> Result<Option<Bytes>, CommandError> {
         let was_changed = self.is_changed;
-        let previous = self.update(ctx, |tree, pages| tree.remove(pages, key))?;
+        let previous = self.update(ctx, |tree, pages| or_absent(tree.remove(pages, key)))?;
         self.is_changed = was_changed || previous.is_some();
         Ok(previous)
     }
@@ -416,6 +416,13 @@ impl Collection {
         }
         Ok(has_pages.then_some(range))
     }
+}
+
+/// Lets a command go on to its other elements if the page of one has yet to be fetched. Its results
+/// are discarded anyway, and one run then finds the pages of all of them.
+#[inline]
+fn or_absent(found: Result<Option<Bytes>, CommandError>) -> Result<Option<Bytes>, CommandError> {
+    if let Err(CommandError::Interrupted) = found { Ok(None) } else { found }
 }
 
 fn put_owner_page(keyspace: &mut dyn Keyspace, range: PageRange, owner: &RecordKey) {

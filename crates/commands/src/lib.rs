@@ -10,6 +10,7 @@ mod connection;
 mod counter;
 mod dump;
 mod effects;
+mod error;
 mod expiry;
 mod hash;
 mod hyperloglog;
@@ -26,14 +27,12 @@ mod stream;
 mod string;
 mod versioned;
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
-use ring::{DatabaseSet, PageRange};
+use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
@@ -42,10 +41,9 @@ pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 pub use dump::Elements;
 pub use effects::{Change, Growth};
+pub use error::CommandError;
 pub use hash::hash_fields;
 pub use keys::destination;
-
-const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The records that a command operates on. Expired records and tombstones appear as missing.
 pub trait Keyspace {
@@ -91,8 +89,6 @@ pub trait Keyspace {
     fn new_generation(&mut self) -> u64;
     /// Whether every replica of the cluster can store trees, and every slot has a single owner.
     fn supports_collections(&self) -> bool;
-    /// The databases whose keys all share one slot.
-    fn colocated_databases(&self) -> DatabaseSet;
     /// Returns 64 random bits.
     fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.
@@ -143,79 +139,10 @@ impl Entry {
     }
 }
 
-/// Why a command failed. A failed command has applied nothing.
-#[derive(Debug, thiserror::Error)]
-pub enum CommandError {
-    /// An error that Redis would also return, as reply text starting with the error code.
-    #[error("{0}")]
-    Redis(Cow<'static, str>),
-    /// The key holds another data type. Redis would also return this error.
-    #[error("{WRONG_TYPE}")]
-    WrongType,
-    /// Redis would have succeeded, but the command hit a ringkv limit or an unsupported feature.
-    #[error("{0}")]
-    Limit(Cow<'static, str>),
-    /// The store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
-
-impl CommandError {
-    /// Creates a [`Self::Limit`] error.
-    pub fn limit(text: impl Into<Cow<'static, str>>) -> Self {
-        Self::Limit(text.into())
-    }
-
-    /// Whether the error aborts the enclosing script or transaction. These continue after an error
-    /// that Redis would also return.
-    pub const fn aborts(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::Store(_))
-    }
-
-    /// Converts the error into an error reply.
-    pub fn into_reply(self) -> Reply {
-        Reply::Error(self.into_text())
-    }
-
-    /// Converts the error into the text of an error reply.
-    pub fn into_text(self) -> Cow<'static, str> {
-        match self {
-            Self::Redis(text) | Self::Limit(text) => text,
-            Self::WrongType => WRONG_TYPE.into(),
-            Self::Store(error) => {
-                let error = error.or_fatal();
-                tracing::debug!(%error, "a command read damaged data");
-                format!("ERR {error}; see the server log").into()
-            }
-        }
-    }
-}
-
-impl From<&'static str> for CommandError {
-    fn from(text: &'static str) -> Self {
-        Self::Redis(text.into())
-    }
-}
-
-impl From<String> for CommandError {
-    fn from(text: String) -> Self {
-        Self::Redis(text.into())
-    }
-}
-
-impl From<Cow<'static, str>> for CommandError {
-    fn from(text: Cow<'static, str>) -> Self {
-        Self::Redis(text)
-    }
-}
-
-impl From<btree::Corrupt> for CommandError {
-    fn from(error: btree::Corrupt) -> Self {
-        StoreError::Corrupt(error.to_string()).into()
-    }
-}
-
 type CommandResult = Result<Reply, CommandError>;
+
+/// Returns the record key for a name that a pattern of SORT has formed, if the command may read it.
+pub type ResolveKey<'a> = &'a dyn Fn(&[u8]) -> Result<RecordKey, CommandError>;
 
 /// The inputs of one key command.
 pub struct Context<'a> {
@@ -225,6 +152,8 @@ pub struct Context<'a> {
     pub key: &'a RecordKey,
     /// All of the command's keys, including the first.
     pub keys: &'a [RecordKey],
+    /// `None` if the command may use no other keys.
+    pub resolve_key: Option<ResolveKey<'a>>,
     /// The records to operate on.
     pub keyspace: &'a mut dyn Keyspace,
     /// Maximum size of a written value, in bytes.
@@ -281,7 +210,7 @@ impl<'a> Context<'a> {
         if n_bytes <= limit {
             return Ok(());
         }
-        Err(CommandError::limit(format!(
+        Err(CommandError::too_large(format!(
             "ERR reply is over the limit of {limit} bytes; request fewer {noun}"
         )))
     }

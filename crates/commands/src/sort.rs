@@ -1,14 +1,10 @@
 //! Pure. SORT and SORT_RO. ALPHA compares bytes, as Redis does in the C locale.
-//!
-//! The patterns of BY and GET name keys that the router cannot know in advance, so they are allowed
-//! only in a colocated database.
 
 use std::cmp::Ordering;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use ring::{HashTags, KeyHash};
-use store::{Kind, MAX_KEY_BYTES, RecordKey};
+use store::{Kind, MAX_KEY_BYTES};
 
 use super::collection::{Builder, Collection, Direction, member_of};
 use super::sorted_set::{self, layout::n_members, parse_score};
@@ -72,7 +68,7 @@ enum Weight {
 pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     let mut options = Options::parse(ctx, id == Id::Sort)?;
     let mut patterns = options.by.iter().chain(&options.gets);
-    if patterns.any(|pattern| pattern.contains(&b'*')) && colocated_hash(ctx).is_none() {
+    if patterns.any(|pattern| pattern.contains(&b'*')) && ctx.resolve_key.is_none() {
         return Err(CommandError::limit(NOT_COLOCATED));
     }
     let (kind, mut elements) = read_elements(ctx)?;
@@ -148,13 +144,6 @@ fn sort(
     Ok(weighted.into_iter().map(|(_, element)| element).collect())
 }
 
-/// The hash function of the command's database, if that is colocated.
-fn colocated_hash(ctx: &Context<'_>) -> Option<KeyHash> {
-    let (colocated, database) = (ctx.keyspace.colocated_databases(), ctx.key.database()?);
-    Some(KeyHash { hash_tags: HashTags::On, colocated, database })
-        .filter(|hash| hash.is_colocated())
-}
-
 /// Reads the string, or with `->field` the hash field, that `pattern` names once its first `*` is
 /// replaced with `element`. The pattern `#` stands for the element itself.
 fn look_up(
@@ -175,10 +164,10 @@ fn look_up(
     };
     ctx.work.look_up(1)?;
     let name = [prefix, element, suffix].concat();
-    let Some(hash) = colocated_hash(ctx).filter(|_| name.len() <= MAX_KEY_BYTES) else {
+    let Some(resolve_key) = ctx.resolve_key.filter(|_| name.len() <= MAX_KEY_BYTES) else {
         return Ok(None);
     };
-    let key = RecordKey::of(hash, &name);
+    let key = resolve_key(&name)?;
     let Some(entry) = ctx.keyspace.get(&key)? else { return Ok(None) };
     ctx.work.read(0, entry.value.len())?;
     match field {

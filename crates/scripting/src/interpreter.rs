@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -102,6 +103,11 @@ impl Interpreter {
         self.meter.set_max_memory_bytes(n_bytes.clamp(1, MAX_MEMORY_BYTES));
     }
 
+    /// Restarts `math.random`, so that a script draws the same numbers when it runs again.
+    pub fn seed(&mut self, seed: u64) {
+        self.sandbox.random.store(seed, Ordering::Relaxed);
+    }
+
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
     ///
     /// A [`Reply::Error`] is an error that Redis would also return. As in Redis, the writes made
@@ -117,6 +123,9 @@ impl Interpreter {
         host: &mut dyn Host,
     ) -> Result<Reply, String> {
         self.meter.reset(self.time_limit);
+        if let Some(limit) = host.time_limit() {
+            self.meter.set_time_limit(limit);
+        }
         let outcome = self.compile(script.text).and_then(|compiled| match compiled {
             Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
             Err(error) => Ok(Reply::Error(error.into())),

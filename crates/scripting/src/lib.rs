@@ -36,7 +36,7 @@ pub trait Host {
     /// An `Err` aborts the script, and holds the text of the error reply.
     fn call(&mut self, command: Command) -> Result<Reply, String>;
 
-    /// Asked after each call. A result replaces the CPU time limit of the running script.
+    /// Asked at the start and after each call. A result replaces the script's CPU time limit.
     fn time_limit(&self) -> Option<Duration> {
         None
     }

@@ -16,6 +16,7 @@ mod strings;
 mod structs;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
 
@@ -37,6 +38,8 @@ pub(crate) struct Sandbox {
     /// Runs a script. Takes the script, the line of its tail call, the host, `KEYS` and `ARGV`.
     /// Returns the result, the uncaught error if any, and whether the script selected RESP3.
     pub(crate) run: Function,
+    /// The state of `math.random`.
+    pub(crate) random: Arc<AtomicU64>,
     /// The metatable whose finalizer reports garbage collections.
     sentinel: Table,
 }
@@ -59,7 +62,7 @@ pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>) -> mlua::Result<Sandbox> {
     bits::install(&library("bit")?)?;
     json::install(&library("cjson")?)?;
     msgpack::install(&library("cmsgpack")?)?;
-    random::install(&library("math")?)?;
+    let random = random::install(&library("math")?)?;
     structs::install(&library("struct")?)?;
 
     let internal = Library { lua, meter, table: lua.create_table()? };
@@ -74,7 +77,7 @@ pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>) -> mlua::Result<Sandbox> {
     let (globals, run, sentinel) =
         prelude.call((libraries, internal.table, bound_functions, make_redis))?;
     lua.set_globals(globals)?;
-    Ok(Sandbox { run, sentinel })
+    Ok(Sandbox { run, random, sentinel })
 }
 
 /// Registers what the prelude needs to enforce limits and report errors.

@@ -38,6 +38,8 @@ const BYTES_PER_STEP: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Timer {
     max_cpu_time: Duration,
+    /// A lower limit on CPU time does not shorten the elapsed time that this one allows.
+    initial_limit: Duration,
     last_sample: Instant,
     elapsed: Duration,
     /// The thread's CPU time at the first sample.
@@ -46,7 +48,13 @@ pub(crate) struct Timer {
 
 impl Timer {
     pub(crate) const fn new(max_cpu_time: Duration, now: Instant) -> Self {
-        Self { max_cpu_time, last_sample: now, elapsed: Duration::ZERO, first_cpu_time: None }
+        Self {
+            max_cpu_time,
+            initial_limit: max_cpu_time,
+            last_sample: now,
+            elapsed: Duration::ZERO,
+            first_cpu_time: None,
+        }
     }
 
     pub(crate) fn is_expired(&mut self, now: Instant, cpu_time: impl FnOnce() -> Duration) -> bool {
@@ -59,7 +67,8 @@ impl Timer {
         let cpu_time = cpu_time();
         let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
         shell::busy::report(used);
-        used > self.max_cpu_time || self.elapsed > self.max_cpu_time * ELAPSED_TIME_FACTOR
+        let max_elapsed = self.max_cpu_time.max(self.initial_limit) * ELAPSED_TIME_FACTOR;
+        used > self.max_cpu_time || self.elapsed > max_elapsed
     }
 }
 

@@ -24,7 +24,6 @@ impl Executor {
         match request {
             ControlRequest::Publish { range_table, applied } => {
                 self.data.supports_collections = range_table.supports_collections;
-                self.data.colocated = range_table.colocated;
                 self.publish(range_table);
                 let _ = applied.send(self.data.writer.last_batch());
                 return true;

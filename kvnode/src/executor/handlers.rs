@@ -1,6 +1,7 @@
 //! Shell. Dispatches the commands of clients and routers to their handlers.
 
 mod attempt;
+mod backend;
 mod exec;
 mod flush;
 mod handshake;
@@ -8,9 +9,9 @@ mod info;
 mod internal;
 mod listing;
 pub(super) mod range;
+mod reach;
 pub(super) mod rehearsal;
 pub(super) mod rename;
-pub(super) mod script;
 pub(super) mod transact;
 
 use std::borrow::Cow;
@@ -20,11 +21,13 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
-use shard_api::router_protocol::{RangeRefusal, parse_in};
+use runner::Call;
+use shard_api::router_protocol::{RangeRefusal, alone, parse_in, routing_key};
 use store::RecordKey;
 
-use super::keys::collect_keys;
 use super::{CommandOutcome, Executor, Hold, NotRun};
+use backend::ShardBackend;
+use reach::Reach;
 use transact::{Effects, Finished, Invocation, Prefetch};
 
 /// Capacity of the key buffer that is retained between commands.
@@ -51,9 +54,10 @@ impl Executor {
             return CommandOutcome::Reply(reply, 0);
         }
         let Some(spec) = spec else { return run_unlisted(session, command) };
-        let mut invocation = Invocation { database: session.client.database(), prefetch };
+        let reach = self.reach(session, spec.id);
+        let mut invocation = Invocation { database: session.client.database(), prefetch, reach };
         let inner;
-        let (command, spec) = if spec.id == Id::RingkvIn {
+        let (command, spec) = if is_wrapper(spec.id) {
             let Some((database, found, spec)) = command_within(command) else {
                 return error_reply(NO_COMMAND_IN);
             };
@@ -100,7 +104,42 @@ impl Executor {
             Kind::PubSub => self.run_pubsub(session, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),
         };
-        outcome.unwrap_or_else(|reason| self.resolve_not_run(session, reason))
+        outcome.unwrap_or_else(|reason| self.hand_back(session, invocation, command, reason))
+    }
+
+    /// The reach of a request whose outermost command is `id`.
+    #[inline]
+    fn reach(&self, session: &Session, id: Id) -> Reach {
+        if !session.runs_transactions {
+            Reach::Slot
+        } else if id == Id::RingkvAlone {
+            Reach::Shard
+        } else if self.range_table.supports_transactions {
+            Reach::SlotOrEscape
+        } else {
+            Reach::Slot
+        }
+    }
+
+    /// Like [`Self::resolve_not_run`], for a request that its router may rerun as a transaction.
+    #[cold]
+    fn hand_back(
+        &mut self,
+        session: &mut Session,
+        invocation: Invocation,
+        command: &Command,
+        reason: NotRun,
+    ) -> CommandOutcome {
+        let reason = match (invocation.reach, reason) {
+            (Reach::Shard, NotRun::Refused(_) | NotRun::CaptureFull(..)) => NotRun::Escaped,
+            (Reach::SlotOrEscape, NotRun::Escaped) => {
+                let key = routing_key(command.raw()).unwrap_or_default();
+                let point = self.range_table.key_hash(invocation.database).point(&key);
+                NotRun::Refused(RangeRefusal::Escaped(point.slot()))
+            }
+            (_, reason) => reason,
+        };
+        self.resolve_not_run(session, reason)
     }
 
     /// Whether the last command may have been slow enough that the connection should yield.
@@ -132,10 +171,11 @@ impl Executor {
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
         self.check_admission(session)?;
-        collect_keys(command, spec, self.range_table.key_hash(invocation.database), keys)?;
+        let hash = self.range_table.key_hash(invocation.database);
+        invocation.reach.collect_keys(command, spec, hash, keys)?;
         let keys = keys.as_slice();
         self.check_keys(session, invocation.database, command, spec, keys)?;
-        let limits = self.limits;
+        let limits = self.limits.per_request();
         let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
         let Finished { result, depends_on } = self.transact(
             effects,
@@ -143,11 +183,8 @@ impl Executor {
             session.blocked_ranges(),
             Some(keys),
             |transaction, guards, scripts| {
-                if spec.is_script() {
-                    scripts.run(command, spec, keys, transaction, guards, limits)
-                } else {
-                    Ok(transaction.run(command, spec, keys, limits)?)
-                }
+                let call = Call { command, spec, keys };
+                ShardBackend::run_call(call, transaction, guards, invocation.reach, scripts, limits)
             },
         )?;
         Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))
@@ -185,6 +222,7 @@ impl Executor {
     fn resolve_not_run(&self, session: &mut Session, reason: NotRun) -> CommandOutcome {
         let refusal = match reason {
             NotRun::Failed(error) => return error_reply(error.into_text()),
+            NotRun::Escaped => return error_reply(alone::DECLINED),
             NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
             NotRun::Memory => return CommandOutcome::Hold(Hold::Memory),
             NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
@@ -222,12 +260,16 @@ fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
     }
 }
 
+const fn is_wrapper(id: Id) -> bool {
+    matches!(id, Id::RingkvIn | Id::RingkvAlone)
+}
+
 /// Returns the database and the command within a RINGKV.IN, if that command is allowed there.
 fn command_within(command: &Command) -> Option<(u8, Command, &'static CommandSpec)> {
     let (database, command) = parse_in(command)?;
     let spec = lookup(command.name())?;
     let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
-    (is_allowed && spec.id != Id::RingkvIn).then_some((database, command, spec))
+    (is_allowed && !is_wrapper(spec.id)).then_some((database, command, spec))
 }
 
 fn immediate_reply(

@@ -1,13 +1,10 @@
-//! Shell. Collects and hashes a command's keys, and checks whether it may use them now.
+//! Shell. Checks whether a command may use its keys now.
 //! `planted::is` injects bugs for tests, and is always false in a production build.
 
 use std::sync::Arc;
 
-use commands::{CommandError, Session};
+use commands::Session;
 use planted::Bug;
-use resp::Command;
-use resp::commands::{CommandSpec, Id, Spread, check_key_length};
-use resp::redis::crossslot;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
@@ -16,9 +13,6 @@ use super::check::{check_point, check_unblocked};
 use super::rename_index::Renames;
 use super::transaction::Capture;
 use super::{Admission, Executor, NotRun, RangeTable};
-
-const OTHER_DATABASE: &str = "CROSSSLOT a colocated database has a slot of its own, so MOVE and \
-    COPY cannot cross between it and another database; use DUMP and RESTORE instead";
 
 /// The state that can block access to a key. It does not borrow the records, so that a running
 /// script can check additional keys.
@@ -126,36 +120,4 @@ impl Executor {
             }
         }
     }
-}
-
-/// Appends a command's record keys to `keys`, in order.
-pub(super) fn collect_keys(
-    command: &Command,
-    spec: &CommandSpec,
-    hash: KeyHash,
-    keys: &mut Vec<RecordKey>,
-) -> Result<(), CommandError> {
-    for index in spec.key_positions(command) {
-        let key = command.arg(index).unwrap_or_default();
-        check_key_length(key).map_err(CommandError::limit)?;
-        keys.push(RecordKey::of(hash, key));
-    }
-    if matches!(spec.id, Id::Move | Id::Copy)
-        && let Some((index, database)) = commands::destination(spec.id, command)?
-    {
-        let has_colocated = hash.is_colocated() || hash.colocated.contains(database);
-        if has_colocated && database != hash.database {
-            return Err(CommandError::limit(OTHER_DATABASE));
-        }
-        keys.truncate(1);
-        let key = command.arg(index).unwrap_or_default();
-        keys.push(RecordKey::of(KeyHash { database, ..hash }, key));
-    }
-    if spec.spread == Spread::Together
-        && let Some((first, others)) = keys.split_first()
-        && !others.iter().all(|key| hash.are_colocated(first.point(), key.point()))
-    {
-        return Err(CommandError::limit(crossslot(hash.hash_tags == HashTags::On)));
-    }
-    Ok(())
 }

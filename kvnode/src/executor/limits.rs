@@ -55,15 +55,16 @@ impl ExecutorLimits {
         )))
     }
 
-    /// The memory for elements of collections. An element of the largest size may count three
-    /// times: in the head, in a lookup and in the reply.
-    pub(crate) fn max_element_bytes(&self) -> usize {
-        self.max_working_bytes.max(3 * self.max_value_bytes)
-    }
-
-    /// The maximum size of a script's Lua heap.
-    pub(crate) fn max_script_bytes(&self) -> usize {
-        (self.max_working_bytes / 8 * 5).min(scripting::MAX_MEMORY_BYTES)
+    /// The limits that apply to each request.
+    #[inline]
+    pub(crate) const fn per_request(&self) -> runner::Limits {
+        runner::Limits {
+            max_value_bytes: self.max_value_bytes,
+            max_reply_bytes: self.max_reply_bytes,
+            max_working_bytes: self.max_working_bytes,
+            max_atomic_bytes: self.max_atomic_bytes,
+            max_transaction_time: self.max_transaction_time,
+        }
     }
 }
 

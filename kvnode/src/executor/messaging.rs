@@ -9,6 +9,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Reply, Subscriptions};
 use ring::RingRange;
+use runner::Limits;
 use shard_api::router_protocol::RangeRefusal;
 use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
@@ -16,7 +17,7 @@ use shell::clock::since_boot;
 use store::{BatchNo, ReadMode};
 
 use super::check::check_unblocked;
-use super::{Admission, CommandOutcome, Executor, ExecutorLimits, NotRun, RangeTable};
+use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
 use broker::{Broker, FeedEvents, Succession};
 
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
@@ -43,7 +44,8 @@ impl Executor {
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
             .map_err(NotRun::Refused)?;
         self.check_memory()?;
-        let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, self.limits);
+        let limits = self.limits.per_request();
+        let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, limits);
         self.send_messages(reply.is_ok().then_some(0));
         Ok(CommandOutcome::Reply(reply?, 0))
     }
@@ -120,7 +122,7 @@ pub(super) fn stage(
     command: &Command,
     broker: &mut Broker,
     range_table: &RangeTable,
-    limits: ExecutorLimits,
+    limits: Limits,
 ) -> Result<Reply, NotRun> {
     if !range_table.supports_collections {
         return Err(CommandError::limit(NOT_UPGRADED).into());

@@ -80,6 +80,8 @@ impl Hold {
 pub(super) enum NotRun {
     /// A key is not served by this shard, at least for now.
     Refused(RangeRefusal),
+    /// The request needs more than it may use here, so its router must run it in another way.
+    Escaped,
     /// A handoff that captures writes to this range has a full queue.
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.

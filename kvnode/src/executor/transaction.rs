@@ -11,7 +11,6 @@ pub(super) mod missing_keys;
 pub(super) mod paged_keys;
 pub(super) mod reads;
 pub(super) mod spill;
-mod time_limit;
 pub(super) mod watched_streams;
 
 use std::collections::BTreeMap;
@@ -19,14 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::collection::Work;
-use commands::{Change, CommandError, Context, Growth, Keyspace, Value};
+use commands::{Change, CommandError, Growth, Keyspace, ResolveKey, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
-use resp::Command;
-use resp::commands::{CommandSpec, Kind};
+use resp::commands::Kind;
 use resp::redis::Reply;
-use ring::{DatabaseSet, RangeSet};
+use ring::RangeSet;
+use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
@@ -37,11 +35,10 @@ use super::clock_step::ProvisionalTtls;
 use super::messaging::broker::Broker;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
-use super::{CaptureQueue, CapturedWrite, ExecutorLimits};
+use super::{CaptureQueue, CapturedWrite};
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
 use reads::RecordRead;
-use time_limit::TimeLimit;
 use watched_streams::WatchedStreams;
 
 /// The time limit is checked each time about this many bytes have been loaded.
@@ -72,8 +69,6 @@ pub(super) struct ShardData {
     pub(super) waiters: Waiters,
     /// Follows the range table.
     pub(super) supports_collections: bool,
-    /// Follows the range table.
-    pub(super) colocated: DatabaseSet,
     /// The generator behind commands such as SPOP.
     pub(super) random: SplitMix64,
 }
@@ -176,38 +171,17 @@ impl<'a> Transaction<'a> {
     #[inline]
     pub(super) fn run(
         &mut self,
-        command: &Command,
-        spec: &CommandSpec,
-        keys: &[RecordKey],
-        limits: ExecutorLimits,
+        call: Call<'_>,
+        resolve_key: Option<ResolveKey<'_>>,
+        limits: Limits,
     ) -> Result<Reply, CommandError> {
+        let Call { command, spec, keys } = call;
         self.counts_hits = spec.kind == Kind::Read && !keys.first().is_some_and(is_marker);
         self.change = Change::of(spec.id, command);
-        let result = self.run_uncounted(command, spec, keys, limits);
+        let result = call.run(self, resolve_key, limits);
         self.change = Change::Content;
         self.counts_hits = false;
         result
-    }
-
-    /// Like [`Self::run`], for a command that no client has sent. It counts no hits or misses.
-    pub(super) fn run_uncounted(
-        &mut self,
-        command: &Command,
-        spec: &CommandSpec,
-        keys: &[RecordKey],
-        limits: ExecutorLimits,
-    ) -> Result<Reply, CommandError> {
-        let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
-        let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
-        let work = Work::within(limits.max_element_bytes());
-        let mut ctx =
-            Context { command, key, keys, keyspace: self, max_value_bytes, max_reply_bytes, work };
-        let result = commands::run(spec.id, &mut ctx);
-        match result {
-            // The store cannot name the key for every kind of damage to a collection.
-            Err(CommandError::Store(error)) if keys.len() == 1 => Err(key.name_in(error).into()),
-            _ => result,
-        }
     }
 
     /// Whether a key has changed since WATCH returned `version`. Call this before the first write.
@@ -266,9 +240,7 @@ impl<'a> Transaction<'a> {
         if let Some(Staged { n_bytes, max_bytes, .. }) = self.staged
             && n_bytes > max_bytes
         {
-            return Err(CommandError::limit(format!(
-                "ERR a script or transaction may write at most {max_bytes} bytes; split it"
-            )));
+            return Err(too_many_writes(max_bytes));
         }
         self.time_limit.check()
     }
@@ -295,11 +267,10 @@ impl<'a> Transaction<'a> {
         &mut self.data.broker
     }
 
-    /// Whether the disk allows a script's next write. As in Redis, a script that has begun by
-    /// removing something, such as a job from its queue, may go on to record that.
-    pub(super) fn has_space_for(&self, growth: Growth) -> bool {
+    /// Whether the disk allows a script's next write.
+    pub(super) fn has_space_for(&self, call: Call<'_>) -> bool {
         let has_written = self.staged.as_ref().is_some_and(|staged| !staged.writes.is_empty());
-        self.data.has_space_for(if has_written { growth.min(Growth::Incidental) } else { growth })
+        self.data.has_space_for(call.growth(has_written))
     }
 
     /// Counts a lookup of a client's key.

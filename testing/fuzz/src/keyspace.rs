@@ -8,7 +8,7 @@ use commands::{CommandError, Context, Entry, Keyspace, Value};
 use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
-use ring::{DatabaseSet, PageRange};
+use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use crate::rdb_input::with_checksum;
@@ -78,6 +78,7 @@ impl Records {
             command: &Command::new(&[&[name, KEY][..], args].concat()),
             key: &key,
             keys: std::slice::from_ref(&key),
+            resolve_key: None,
             keyspace: self,
             max_value_bytes: MAX_BYTES,
             max_reply_bytes: MAX_BYTES,
@@ -149,10 +150,6 @@ impl Keyspace for Records {
 
     fn supports_collections(&self) -> bool {
         true
-    }
-
-    fn colocated_databases(&self) -> DatabaseSet {
-        DatabaseSet::EMPTY
     }
 
     fn random(&mut self) -> u64 {

@@ -7,7 +7,8 @@ use super::{File, Violations};
 /// The code that storage processes run in the simulation. They share a runtime.
 const STORAGE: [&str; 4] = ["crates/net/", "crates/shard-api/", "crates/store/", "kvnode/"];
 /// The other code with side effects that the simulation runs.
-const OTHERS: [&str; 4] = ["crates/commands/", "crates/rebalance/", "crates/scripting/", "router/"];
+const OTHERS: [&str; 5] =
+    ["crates/commands/", "crates/rebalance/", "crates/runner/", "crates/scripting/", "router/"];
 /// The files that start a real process's threads, which the simulation does not do.
 const EXEMPT: [&str; 5] = [
     "crates/net/src/security/reload.rs",

@@ -54,7 +54,7 @@ pub fn copy(
     target: &RecordKey,
 ) -> Result<(), CommandError> {
     let Some(entry) = flatten(keyspace, source, entry, MAX_COPIED_BYTES)? else {
-        return Err(CommandError::limit(format!(
+        return Err(CommandError::too_large(format!(
             "ERR a collection over {MAX_COPIED_BYTES} bytes cannot be copied; nothing was changed; \
              copy its elements in batches"
         )));

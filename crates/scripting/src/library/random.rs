@@ -17,7 +17,8 @@ const SEED_PADDING: u64 = 0x330E;
 
 /// As in Redis, the sequence continues from one script to the next. Unlike in Redis, the initial
 /// seed is random. Otherwise every shard would draw the same numbers after every restart.
-pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
+/// Returns the generator's state.
+pub(super) fn install(math: &Library<'_>) -> mlua::Result<Arc<AtomicU64>> {
     let state = Arc::new(AtomicU64::new(OsRng.next_u64()));
     let seeded = Arc::clone(&state);
     math.add("randomseed", move |call| {
@@ -25,13 +26,15 @@ pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
         seeded.store(u64::from(seed) << 16 | SEED_PADDING, Ordering::Relaxed);
         Ok(())
     })?;
+    let shared = Arc::clone(&state);
     math.add("random", move |call| {
         let last = state.load(Ordering::Relaxed);
         let next = last.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
         state.store(next, Ordering::Relaxed);
         let drawn = (next >> 17) as i32 % i32::MAX;
         scale(call, f64::from(drawn) / f64::from(i32::MAX))
-    })
+    })?;
+    Ok(shared)
 }
 
 /// Maps a fraction in `[0, 1)` to the interval given by the arguments.

@@ -8,15 +8,15 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
+use runner::{Call, Limits, Scripts, collect_keys};
 use shard_api::router_protocol::{attempt, parse_exec, parse_in};
 use store::{BatchNo, RecordKey, Store};
 
-use super::script::ScriptRunner;
+use super::backend::ShardBackend;
+use super::reach::Reach;
 use super::transact::{Effects, Invocation, Prefetch};
-use crate::executor::keys::{Guards, collect_keys};
-use crate::executor::{
-    CommandOutcome, Executor, ExecutorLimits, Extent, NotRun, RecordRead, Transaction,
-};
+use crate::executor::keys::Guards;
+use crate::executor::{CommandOutcome, Executor, Extent, NotRun, RecordRead, Transaction};
 
 /// A script or a write that has needed the values of this many of its keys is expected to need the
 /// others too. Until then only their headers are read, since it may just replace or delete them.
@@ -63,7 +63,9 @@ impl Executor {
     ) -> Option<(Reply, BatchNo)> {
         let (database, inner) = unwrap_database(session.client.database(), command);
         let spec = valid_spec(&inner)?;
-        let invocation = Invocation { database, prefetch: Prefetch::NotStarted };
+        let outer = lookup(command.name())?;
+        let reach = self.reach(session, outer.id);
+        let invocation = Invocation { database, prefetch: Prefetch::NotStarted, reach };
         let outcome = match spec.kind {
             Kind::Read | Kind::Write => self.run_keyed(session, invocation, &inner, spec),
             _ if spec.id == Id::RingkvExec => self.exec(session, invocation, &inner),
@@ -74,7 +76,7 @@ impl Executor {
             Err(NotRun::Failed(error)) => (error.into_reply(), 0),
             _ => return None,
         };
-        self.metrics.count_command(lookup(command.name()).map(|spec| spec.kind));
+        self.metrics.count_command(Some(outer.kind));
         Some(finished)
     }
 
@@ -90,11 +92,11 @@ impl Executor {
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(&command).map(|it| it.2)),
             _ => vec![command],
         };
-        let limits = self.limits;
+        let limits = self.limits.per_request();
         let mut may_need_more = false;
         let outcome = self.transact(
             Effects::Discarded,
-            Invocation { database, prefetch: Prefetch::NotStarted },
+            Invocation::new(database, Prefetch::NotStarted),
             &RangeSet::default(),
             None,
             |transaction, guards, scripts| {
@@ -115,8 +117,8 @@ fn touch_records(
     commands: &[Command],
     transaction: &mut Transaction<'_>,
     guards: Guards<'_>,
-    scripts: &mut ScriptRunner,
-    limits: ExecutorLimits,
+    scripts: &mut Scripts,
+    limits: Limits,
 ) -> bool {
     let mut may_need_more = false;
     for command in commands {
@@ -129,11 +131,8 @@ fn touch_records(
             break;
         }
         let n_cold_reads = transaction.cold_reads().len();
-        if spec.is_script() {
-            let _ = scripts.run(command, spec, &keys, transaction, guards, limits);
-        } else {
-            let _ = transaction.run(command, spec, &keys, limits);
-        }
+        let call = Call { command, spec, keys: &keys };
+        let _ = ShardBackend::run_call(call, transaction, guards, Reach::Shard, scripts, limits);
         // The command has stopped at its first cold record, but will need its other keys too.
         if let Some(missed) = transaction.cold_reads().get(n_cold_reads).cloned() {
             touch_other_keys(spec, &keys, &missed, transaction);

@@ -3,9 +3,10 @@
 
 use commands::CommandError;
 use ring::RangeSet;
+use runner::Scripts;
 use store::{BatchNo, RecordKey};
 
-use super::script::ScriptRunner;
+use super::reach::Reach;
 use crate::executor::keys::Guards;
 use crate::executor::transaction::{OnCold, Transaction};
 use crate::executor::{Executor, NotRun};
@@ -28,6 +29,14 @@ pub(super) struct Invocation {
     /// The session's database, or the one that RINGKV.IN names.
     pub(super) database: u8,
     pub(super) prefetch: Prefetch,
+    pub(super) reach: Reach,
+}
+
+impl Invocation {
+    /// An invocation that may use any keys of the shard.
+    pub(super) const fn new(database: u8, prefetch: Prefetch) -> Self {
+        Self { database, prefetch, reach: Reach::Shard }
+    }
 }
 
 /// What happens to the writes and the published messages of a transaction.
@@ -58,10 +67,10 @@ impl Executor {
     pub(super) fn transact<'keys, T>(
         &mut self,
         effects: Effects,
-        Invocation { database, prefetch }: Invocation,
+        Invocation { database, prefetch, .. }: Invocation,
         blocked_ranges: &RangeSet,
         traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
-        body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut ScriptRunner) -> Result<T, NotRun>,
+        body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
     ) -> Result<Finished<T>, NotRun> {
         let on_cold = match (effects, prefetch) {
             (Effects::Discarded, _) => OnCold::Fail,

@@ -130,7 +130,7 @@ fn a_flush_is_kept_while_its_range_may_be_moving() {
 #[test]
 fn an_indexed_database_is_listed_with_its_types_and_ttls() {
     let mut fixture = shard();
-    let mut reindexing = Reindexing::new(DatabaseSet::from_iter([0]));
+    let mut reindexing = Reindexing::new(ring::DatabaseSet::from_iter([0]));
     while !reindexing.is_finished() {
         fixture.store.reindex_step(&mut reindexing).expect("a step");
     }

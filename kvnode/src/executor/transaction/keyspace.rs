@@ -4,7 +4,7 @@ use bytes::Bytes;
 use commands::{CommandError, Entry, Keyspace, Value};
 use handoff::Version;
 use planted::Bug;
-use ring::{DatabaseSet, PageRange};
+use ring::PageRange;
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
 
 use super::paged_keys::pages_of;
@@ -62,10 +62,6 @@ impl Keyspace for Transaction<'_> {
 
     fn supports_collections(&self) -> bool {
         self.data.supports_collections
-    }
-
-    fn colocated_databases(&self) -> DatabaseSet {
-        self.data.colocated
     }
 
     /// The operating system's generator would cost a system call for each element.

@@ -1,4 +1,4 @@
-//! Shell. Limits how long one command can block the other clients of its shard.
+//! Shell. Limits how long one command can block other clients.
 //!
 //! The limit is on CPU time, since a paused process or a busy machine is not the client's fault.
 
@@ -19,7 +19,8 @@ const MAX_EXTENDED_TIME: Duration = Duration::from_secs(240);
 /// would be aborted on every retry, at a size that depends on the machine's speed.
 const DELETIONS_PER_LIMIT: u32 = 25_000;
 
-pub(super) struct TimeLimit {
+/// The CPU time that a request may use on the current thread.
+pub struct TimeLimit {
     configured: Duration,
     max_time: Duration,
     state: State,
@@ -38,22 +39,24 @@ enum State {
 impl TimeLimit {
     /// Creates a limit that runs from [`Self::start`]. Without that call it is the longer limit of
     /// a single command, which runs from the first [`Self::check`].
-    pub(super) const fn new(max_time: Duration) -> Self {
+    pub const fn new(max_time: Duration) -> Self {
         Self { configured: max_time, max_time, state: State::NotStarted }
     }
 
-    pub(super) fn start(&mut self) {
+    /// Starts the limit of a script or transaction.
+    pub fn start(&mut self) {
         if matches!(self.state, State::NotStarted) {
             self.state = State::InGrace(Instant::now());
         }
     }
 
     /// The limit with its extensions so far.
-    pub(super) const fn max_time(&self) -> Duration {
+    pub const fn max_time(&self) -> Duration {
         self.max_time
     }
 
-    pub(super) fn extend_for_deletion(&mut self) {
+    /// Grants more time, because a stored key has been deleted.
+    pub fn extend_for_deletion(&mut self) {
         self.max_time = (self.max_time + self.configured / DELETIONS_PER_LIMIT).min(self.ceiling());
     }
 
@@ -61,7 +64,8 @@ impl TimeLimit {
         (self.configured * MAX_FACTOR).min(MAX_EXTENDED_TIME)
     }
 
-    pub(super) fn check(&mut self) -> Result<(), CommandError> {
+    /// Fails once the time is used up.
+    pub fn check(&mut self) -> Result<(), CommandError> {
         let since = match self.state {
             State::NotStarted => {
                 self.max_time = self.ceiling();

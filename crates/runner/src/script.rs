@@ -2,43 +2,37 @@
 
 use std::time::Duration;
 
-use commands::{CommandError, Growth, Keyspace as _};
+use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
 use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply};
-use ring::Point;
 use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
-use super::listing;
-use crate::executor::keys::{Guards, collect_keys};
-use crate::executor::{DISK_FULL, ExecutorLimits, NotRun, Transaction, messaging};
+use crate::backend::Backend;
+use crate::call::{Call, collect_keys};
+use crate::limits::Limits;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the hash tag of its \
-    first key; give all keys the same hash tag, such as {user7}:name and {user7}:mail, or \
-    colocate the database with `ringkv local --colocate-db N` or spec.colocatedDatabases";
 
 /// Runs scripts, creating the interpreter on first use.
 #[derive(Debug, Default)]
-pub(crate) struct ScriptRunner(Option<Interpreter>);
+pub struct Scripts(Option<Interpreter>);
 
 /// The state of one script invocation.
-struct Run<'a, 'data> {
-    transaction: &'a mut Transaction<'data>,
-    guards: Guards<'a>,
-    /// The script's first key, which determines the slot of all other keys.
+struct Run<'a, B> {
+    backend: &'a mut B,
     first_key: Option<&'a RecordKey>,
-    limits: ExecutorLimits,
+    limits: Limits,
     read_only: bool,
     /// Why the script was aborted, if the cause lies outside the interpreter.
-    aborted: Option<NotRun>,
+    aborted: Option<CommandError>,
 }
 
-impl ScriptRunner {
+impl Scripts {
     fn interpreter(&mut self) -> Result<&mut Interpreter, String> {
         match &mut self.0 {
             Some(interpreter) => Ok(interpreter),
@@ -47,15 +41,12 @@ impl ScriptRunner {
     }
 
     /// Runs an EVAL. If an error [aborts](CommandError::aborts), staged writes must be dropped.
-    pub(super) fn run(
+    pub fn run(
         &mut self,
-        command: &Command,
-        spec: &CommandSpec,
-        keys: &[RecordKey],
-        transaction: &mut Transaction<'_>,
-        guards: Guards<'_>,
-        limits: ExecutorLimits,
-    ) -> Result<Reply, NotRun> {
+        Call { command, spec, keys }: Call<'_>,
+        backend: &mut impl Backend,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
         if matches!(spec.id, Id::EvalSha | Id::EvalShaRo) {
             return Err(NO_SCRIPT.into());
         }
@@ -80,38 +71,40 @@ impl ScriptRunner {
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
         let max_reply_bytes = heap_bytes.min(max_working_bytes);
         let mut run = Run {
-            transaction,
-            guards,
+            backend,
             first_key: keys.first(),
-            limits: ExecutorLimits { max_reply_bytes, max_working_bytes, ..limits },
+            limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
         let interpreter = self.interpreter().map_err(CommandError::limit)?;
         interpreter.set_time_limit(limits.max_transaction_time);
         interpreter.set_memory_limit(heap_bytes);
+        if let Some(seed) = run.backend.script_seed() {
+            interpreter.seed(seed);
+        }
         match interpreter.run(&script, limits.max_reply_bytes.min(max_reply_bytes), &mut run) {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }
             Ok(reply) => Ok(reply),
-            Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text).into())),
+            Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text))),
         }
     }
 }
 
-impl Host for Run<'_, '_> {
+impl<B: Backend> Host for Run<'_, B> {
     fn time_limit(&self) -> Option<Duration> {
-        Some(self.transaction.max_time())
+        Some(self.backend.max_time())
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),
-            Err(NotRun::Failed(error)) if !error.aborts() => Ok(error.into_reply()),
+            Err(error) if !error.aborts() => Ok(error.into_reply()),
             Err(reason) => {
-                // `ScriptRunner::run` returns this reason instead of the empty error below.
+                // `Scripts::run` returns this reason instead of the empty error below.
                 self.aborted = Some(reason);
                 Err(String::new())
             }
@@ -119,43 +112,35 @@ impl Host for Run<'_, '_> {
     }
 }
 
-impl Run<'_, '_> {
-    fn try_call(&mut self, command: &Command) -> Result<Reply, NotRun> {
+impl<B: Backend> Run<'_, B> {
+    fn try_call(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         match spec.id {
-            Id::Time => return Ok(time_reply(Duration::from_millis(self.transaction.now_ms()))),
+            Id::Time => return Ok(time_reply(Duration::from_millis(self.backend.now_ms()))),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
             _ if spec.lists_keys() => {
-                self.transaction.check_limits()?;
-                return listing::run(spec.id, command, self.transaction, self.guards);
+                self.backend.check_limits()?;
+                return self.backend.list(spec.id, command);
             }
             _ => check_allowed(spec)?,
         }
-        let is_write = spec.kind == Kind::Write;
         if self.read_only && spec.has_effects() {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if spec.kind == Kind::PubSub {
-            let (broker, range_table) = (self.transaction.broker(), self.guards.range_table);
-            let reply = messaging::stage(spec.id, command, broker, range_table, self.limits);
-            self.transaction.check_limits()?;
-            return reply;
-        }
-        if is_write && !self.transaction.has_space_for(Growth::of(spec.id, command)) {
-            return Err(CommandError::limit(DISK_FULL).into());
-        }
-        let keys = self.keys_of(command, spec)?;
-        for key in &keys {
-            self.check_slot(key.point())?;
-            self.guards.check(key, is_write)?;
-        }
-        let reply = self.transaction.run(command, spec, &keys, self.limits);
-        self.transaction.check_limits()?;
-        Ok(reply?)
+        let reply = if spec.kind == Kind::PubSub {
+            self.backend.publish(spec.id, command, self.limits)
+        } else {
+            let keys = self.keys_of(command, spec)?;
+            let call = Call { command, spec, keys: &keys };
+            self.backend.admit(call, self.first_key)?;
+            self.backend.run(call, self.limits)
+        };
+        self.backend.check_limits()?;
+        reply
     }
 
     fn keys_of(
@@ -168,18 +153,9 @@ impl Run<'_, '_> {
             |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
         let mut keys = Vec::from_iter(self.first_key.filter(is_command_key).cloned());
         if keys.is_empty() {
-            collect_keys(command, spec, self.guards.hash, &mut keys)?;
+            collect_keys(command, spec, self.backend.hash(), &mut keys)?;
         }
         Ok(keys)
-    }
-
-    fn check_slot(&self, point: Point) -> Result<(), CommandError> {
-        let is_colocated = |first: &RecordKey| self.guards.hash.are_colocated(first.point(), point);
-        if self.guards.hash.is_colocated() || self.first_key.is_some_and(is_colocated) {
-            Ok(())
-        } else {
-            Err(CommandError::limit(OTHER_SLOT))
-        }
     }
 }
 

@@ -1,0 +1,91 @@
+//! Pure. A single command, and its keys.
+
+use commands::collection::Work;
+use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
+use resp::Command;
+use resp::commands::{CommandSpec, Id, Kind, check_key_length};
+use resp::redis::Reply;
+use ring::KeyHash;
+use store::RecordKey;
+
+use crate::limits::Limits;
+
+/// The error for a command that the caller should have rejected.
+pub(crate) const INVALID: &str = "ERR the command is not allowed in a transaction";
+
+/// A command that has a valid number of arguments.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    /// The command as sent.
+    pub command: &'a Command,
+    /// Its row in the command table.
+    pub spec: &'a CommandSpec,
+    /// The result of [`collect_keys`].
+    pub keys: &'a [RecordKey],
+}
+
+impl<'a> Call<'a> {
+    /// Runs a key command other than a script.
+    #[inline]
+    pub fn run(
+        self,
+        keyspace: &'a mut dyn Keyspace,
+        resolve_key: Option<ResolveKey<'a>>,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
+        let Self { command, spec, keys } = self;
+        let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
+        let mut ctx = Context {
+            command,
+            key,
+            keys,
+            resolve_key,
+            keyspace,
+            max_value_bytes: limits.max_value_bytes,
+            max_reply_bytes: limits.max_reply_bytes,
+            work: Work::within(limits.max_element_bytes()),
+        };
+        let result = commands::run(spec.id, &mut ctx);
+        match result {
+            // The store cannot name the key for every kind of damage to a collection.
+            Err(CommandError::Store(error)) if keys.len() == 1 => Err(key.name_in(error).into()),
+            _ => result,
+        }
+    }
+
+    /// The room that the command needs on the disk. As in Redis, a script that has begun by
+    /// removing something, such as a job from its queue, may go on to record that.
+    #[inline]
+    pub fn growth(self, script_has_written: bool) -> Growth {
+        if self.spec.kind != Kind::Write {
+            return Growth::None;
+        }
+        let growth = Growth::of(self.spec.id, self.command);
+        if script_has_written { growth.min(Growth::Incidental) } else { growth }
+    }
+}
+
+/// Appends a command's record keys to `keys`, in order. Fails if a key is too long, or if MOVE or
+/// COPY has invalid options.
+#[inline]
+pub fn collect_keys(
+    command: &Command,
+    spec: &CommandSpec,
+    hash: KeyHash,
+    keys: &mut Vec<RecordKey>,
+) -> Result<(), CommandError> {
+    let start = keys.len();
+    for index in spec.key_positions(command) {
+        let key = command.arg(index).unwrap_or_default();
+        check_key_length(key).map_err(CommandError::limit)?;
+        keys.push(RecordKey::of(hash, key));
+    }
+    if matches!(spec.id, Id::Move | Id::Copy)
+        && let Some((index, database)) = commands::destination(spec.id, command)?
+    {
+        keys.truncate(start + 1);
+        let key = command.arg(index).unwrap_or_default();
+        keys.push(RecordKey::of(KeyHash { database, ..hash }, key));
+    }
+    Ok(())
+}

@@ -1,0 +1,25 @@
+//! Pure. Runs the requests that consist of several steps: EXEC, scripts, and attempts at blocking
+//! commands.
+//!
+//! They work on a [`Backend`]. A shard implements it on its own records. For keys on several
+//! shards, a router runs a [`Rehearsal`], whose backend works on copies.
+
+mod attempt;
+mod backend;
+mod call;
+mod exec;
+mod limits;
+mod rehearsal;
+mod request;
+mod script;
+mod time_limit;
+
+pub use attempt::{Found, attempt};
+pub use backend::Backend;
+pub use call::{Call, collect_keys};
+pub use exec::{exec_abort_reply, run_queued};
+pub use limits::{DISK_FULL, Limits, too_many_writes};
+pub use rehearsal::{Budget, Finished, Hints, Needs, Progress, Rehearsal, Verdict};
+pub use request::{Body, Request};
+pub use script::Scripts;
+pub use time_limit::TimeLimit;

@@ -1,0 +1,93 @@
+//! Pure. What a run has needed, and has had to guess.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use resp::Command;
+use resp::commands::Id;
+use ring::PageRange;
+use store::RecordKey;
+use transactions::Extent;
+
+use super::Needs;
+
+/// The memory that a copy or a write takes in addition to its key and its value.
+pub(super) const RECORD_BYTES: usize = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct Misses {
+    /// Keys that were taken to be missing, or with [`Extent::Nothing`] were only written.
+    pub(super) keys: BTreeMap<RecordKey, Extent>,
+    /// For each page, the number of requests that have missed it.
+    pub(super) pages: BTreeMap<(PageRange, u64), usize>,
+    /// Pub/sub commands, by their frames, whose reply was taken to be 0.
+    pub(super) queries: BTreeMap<Bytes, Command>,
+    /// The memory that their copies will take, as far as it is known.
+    pub(super) n_bytes: usize,
+}
+
+impl Misses {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.pages.is_empty() && self.queries.is_empty()
+    }
+
+    /// Notes a key. `value_bytes` is `None` if it has no copy at all.
+    pub(super) fn add_key(&mut self, key: &RecordKey, extent: Extent, value_bytes: Option<usize>) {
+        if let Some(known) = self.keys.get_mut(key) {
+            *known = extent.max(*known);
+        } else {
+            self.n_bytes += value_bytes.unwrap_or_else(|| key_bytes(key));
+            self.keys.insert(key.clone(), extent);
+        }
+    }
+
+    pub(super) fn add_page(&mut self, range: PageRange, number: u64, page_bytes: usize) {
+        if self.pages.insert((range, number), 1).is_none() {
+            self.n_bytes += RECORD_BYTES + page_bytes;
+        }
+    }
+
+    pub(super) fn add_query(&mut self, query: Command) {
+        let n_bytes = RECORD_BYTES + query.raw().len();
+        if self.queries.insert(query.raw().clone(), query).is_none() {
+            self.n_bytes += n_bytes;
+        }
+    }
+
+    /// Adds the misses of another request. The size of those that both have counts twice.
+    pub(super) fn merge(&mut self, other: &Self) {
+        for (key, extent) in &other.keys {
+            self.add_key(key, *extent, Some(0));
+        }
+        for (page, n_requests) in &other.pages {
+            *self.pages.entry(*page).or_default() += n_requests;
+        }
+        self.queries.extend(other.queries.clone());
+        self.n_bytes += other.n_bytes;
+    }
+
+    pub(super) fn into_needs(self) -> Needs {
+        let pages = self.pages.into_keys().map(|(range, number)| RecordKey::page(range, number));
+        Needs {
+            keys: self.keys.into_iter().collect(),
+            watched: Vec::new(),
+            pages: pages.collect(),
+            queries: self.queries.into_values().collect(),
+            min_bytes: self.n_bytes,
+        }
+    }
+}
+
+/// The memory that a copy of, or a write to, this key takes apart from the value.
+pub(super) fn key_bytes(key: &RecordKey) -> usize {
+    RECORD_BYTES + key.key().len()
+}
+
+/// Returns a command with the same reply as a pub/sub command, but without its message.
+pub(super) fn query_of(id: Id, command: &Command) -> Command {
+    if id == Id::PubSub {
+        Command::new(&command.args().collect::<Vec<_>>())
+    } else {
+        Command::new(&[command.name(), command.arg(1).unwrap_or_default(), b""])
+    }
+}

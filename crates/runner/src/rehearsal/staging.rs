@@ -1,0 +1,175 @@
+//! Pure. The merged writes and the messages of a batch, which can be undone request by request.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use commands::{Change, Growth};
+use resp::Command;
+use ring::PageRange;
+use shell::rng::SplitMix64;
+use store::RecordKey;
+use transactions::Write;
+
+use super::misses::{RECORD_BYTES, key_bytes};
+use super::{Finished, Verdict};
+
+/// Set in the generations that routers draw. Shards use versions, which never reach this bit.
+const ROUTER_GENERATION: u64 = 1 << 63;
+
+/// The state at the start of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Mark {
+    n_undos: usize,
+    n_messages: usize,
+    n_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Staged {
+    write: Write,
+    growth: Growth,
+    /// The position in the undo log of what the writing request has replaced.
+    undo: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Staging {
+    writes: BTreeMap<RecordKey, Staged>,
+    /// What each request's first write to a key has replaced.
+    undo_log: Vec<(RecordKey, Option<Staged>)>,
+    messages: Vec<Command>,
+    /// Includes the undo log.
+    n_bytes: usize,
+    request_start: Mark,
+    random: SplitMix64,
+}
+
+impl Staging {
+    pub(super) fn new(random: SplitMix64) -> Self {
+        Self {
+            writes: BTreeMap::new(),
+            undo_log: Vec::new(),
+            messages: Vec::new(),
+            n_bytes: 0,
+            request_start: Mark::default(),
+            random,
+        }
+    }
+
+    /// Starts the next request.
+    pub(super) const fn begin(&mut self) -> Mark {
+        self.request_start = Mark {
+            n_undos: self.undo_log.len(),
+            n_messages: self.messages.len(),
+            n_bytes: self.n_bytes,
+        };
+        self.request_start
+    }
+
+    /// Undoes a request, and all later ones.
+    pub(super) fn roll_back(&mut self, start: Mark) {
+        for (key, replaced) in self.undo_log.drain(start.n_undos..).rev() {
+            match replaced {
+                Some(staged) => self.writes.insert(key, staged),
+                None => self.writes.remove(&key),
+            };
+        }
+        self.messages.truncate(start.n_messages);
+        self.n_bytes = start.n_bytes;
+        self.request_start = start;
+    }
+
+    pub(super) fn roll_back_request(&mut self) {
+        self.roll_back(self.request_start);
+    }
+
+    pub(super) const fn n_bytes(&self) -> usize {
+        self.n_bytes
+    }
+
+    pub(super) const fn request_bytes(&self) -> usize {
+        self.n_bytes - self.request_start.n_bytes
+    }
+
+    pub(super) const fn request_has_written(&self) -> bool {
+        self.undo_log.len() > self.request_start.n_undos
+    }
+
+    pub(super) fn new_generation(&mut self) -> u64 {
+        self.random.next_u64() | ROUTER_GENERATION
+    }
+
+    pub(super) fn get(&self, key: &RecordKey) -> Option<&Write> {
+        self.writes.get(key).map(|staged| &staged.write)
+    }
+
+    /// Whether WATCH sees a change to the key.
+    pub(super) fn has_changed(&self, key: &RecordKey) -> bool {
+        self.get(key).is_some_and(|write| change_of(write) == Change::Content)
+    }
+
+    /// The writes to the pages of a collection, with their numbers.
+    pub(super) fn pages(&self, range: PageRange) -> impl Iterator<Item = (u64, &Write)> {
+        let writes = self.writes.range(RecordKey::with_point(range.points().start(), &[])..);
+        writes.map_while(move |(key, staged)| {
+            let (_, number) = key.as_page().filter(|(found, _)| *found == range)?;
+            Some((number, &staged.write))
+        })
+    }
+
+    pub(super) fn write(&mut self, key: &RecordKey, write: Write, growth: Growth) {
+        let undo = self.undo_log.len();
+        match self.writes.entry(key.clone()) {
+            Entry::Vacant(entry) => {
+                self.n_bytes += write_bytes(key, &write);
+                entry.insert(Staged { write, growth, undo });
+                self.undo_log.push((key.clone(), None));
+            }
+            Entry::Occupied(entry) => {
+                let staged = entry.into_mut();
+                let write = followed_by(&staged.write, write);
+                let growth =
+                    if write == Write::Remove { growth } else { growth.max(staged.growth) };
+                self.n_bytes += write_bytes(key, &write);
+                if staged.undo < self.request_start.n_undos {
+                    let replaced = std::mem::replace(staged, Staged { write, growth, undo });
+                    self.undo_log.push((key.clone(), Some(replaced)));
+                } else {
+                    self.n_bytes -= write_bytes(key, &staged.write);
+                    *staged = Staged { write, growth, undo: staged.undo };
+                }
+            }
+        }
+    }
+
+    pub(super) fn publish(&mut self, command: &Command) {
+        self.n_bytes += RECORD_BYTES + command.raw().len();
+        self.messages.push(command.clone());
+    }
+
+    pub(super) fn finish(self, verdicts: Vec<Verdict>) -> Finished {
+        let writes = self.writes.into_iter().map(|(key, it)| (key, it.write, it.growth));
+        Finished { verdicts, writes: writes.collect(), messages: self.messages }
+    }
+}
+
+/// Returns one write with the effect of both.
+fn followed_by(earlier: &Write, later: Write) -> Write {
+    match (earlier, later) {
+        (Write::Put { value, .. }, Write::SetExpiry(expiry_ms)) => {
+            Write::Put { value: value.clone(), expiry_ms, change: Change::Content }
+        }
+        (_, Write::Put { value, expiry_ms, change }) => {
+            Write::Put { value, expiry_ms, change: change.max(change_of(earlier)) }
+        }
+        (_, later) => later,
+    }
+}
+
+const fn change_of(write: &Write) -> Change {
+    if let Write::Put { change, .. } = write { *change } else { Change::Content }
+}
+
+fn write_bytes(key: &RecordKey, write: &Write) -> usize {
+    key_bytes(key) + if let Write::Put { value, .. } = write { value.bytes.len() } else { 0 }
+}

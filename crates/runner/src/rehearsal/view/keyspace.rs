@@ -1,0 +1,226 @@
+//! Shell. A run as the commands see it.
+
+use btree::PAGE_BYTES;
+use bytes::Bytes;
+use commands::collection::{PageExtent, nominate};
+use commands::{CommandError, Entry, Growth, Keyspace, Value};
+use ring::PageRange;
+use store::{OWNER_PAGE, RecordHeader, RecordKey, StoreError};
+use transactions::{Extent, Fetched, Write};
+
+use super::{NO_VERSION, Sight, View};
+use crate::limits::too_many_writes;
+
+/// Stands for the version of a staged write, which its shard has yet to assign.
+const UNASSIGNED: u64 = u64::MAX;
+/// The time limit is checked once in this many lookups.
+const LOOKUPS_PER_TIME_CHECK: usize = 64;
+/// The most pages that a run lists for one round, because it cannot know their sizes.
+const MAX_LISTED_PAGES: usize = 16_384;
+
+impl View<'_> {
+    /// Returns a live record's header, and its value if that is known. If less than `extent` is
+    /// known, notes the miss and guesses that the key is missing.
+    fn look_up(
+        &mut self,
+        key: &RecordKey,
+        extent: Extent,
+    ) -> Result<Option<(RecordHeader, Option<&Bytes>)>, CommandError> {
+        self.count_lookup()?;
+        let new_expiry = match self.staging.get(key) {
+            _ if self.command.sight == Sight::Nothing => return Ok(None),
+            Some(Write::Remove) => return Ok(None),
+            Some(Write::Put { value: Value { kind, bytes }, expiry_ms, .. }) => {
+                let header = RecordHeader {
+                    version: UNASSIGNED,
+                    expiry_ms: *expiry_ms,
+                    kind: *kind,
+                    value_bytes: bytes.len(),
+                    is_tombstone: false,
+                };
+                return Ok(Some((header, Some(bytes))));
+            }
+            Some(Write::SetExpiry(expiry_ms)) => Some(*expiry_ms),
+            None => None,
+        };
+        let updated = |header| match new_expiry {
+            Some(expiry_ms) => RecordHeader { version: UNASSIGNED, expiry_ms, ..header },
+            None => header,
+        };
+        let value_bytes = match self.copies.records.get(key).map(|copied| &copied.record) {
+            Some(Fetched::Missing) => return Ok(None),
+            Some(Fetched::Whole(entry)) => {
+                return Ok(Some((updated(entry.header()), Some(&entry.value))));
+            }
+            Some(Fetched::Header(header)) if extent < Extent::Whole => {
+                return Ok(Some((updated(*header), None)));
+            }
+            Some(Fetched::Damaged(text)) => return Err(damaged(&mut self.command.damage, text)),
+            Some(Fetched::Header(header)) => Some(header.value_bytes),
+            Some(Fetched::Unread) => Some(0),
+            None => None,
+        };
+        self.misses.add_key(key, extent, value_bytes);
+        let fits = self.misses.n_bytes <= self.budget.max_fetched_bytes;
+        if fits { Ok(None) } else { Err(CommandError::Interrupted) }
+    }
+
+    fn count_lookup(&mut self) -> Result<(), CommandError> {
+        self.command.n_lookups += 1;
+        let is_due = self.command.n_lookups.is_multiple_of(LOOKUPS_PER_TIME_CHECK);
+        if is_due { self.time_limit.check() } else { Ok(()) }
+    }
+
+    fn stage(&mut self, key: &RecordKey, write: Write) {
+        if self.command.sight != Sight::Everything {
+            return;
+        }
+        if key.as_page().is_some() {
+            // The head has the lock, and needs the same room on the same disk.
+            return self.staging.write(key, write, Growth::None);
+        }
+        let growth = if write == Write::Remove { Growth::None } else { self.command.growth };
+        match self.copies.records.get(key) {
+            Some(copied) => self.command.is_disk_full |= growth > copied.max_growth,
+            None => self.misses.add_key(key, Extent::Nothing, None),
+        }
+        if !matches!(write, Write::SetExpiry(_)) {
+            self.nominate_replaced(key, &write);
+        }
+        self.staging.write(key, write, growth);
+    }
+
+    /// Nominates the pages of a staged head that `write` replaces. A shard does so for the heads
+    /// that it stores, but will never see this one.
+    fn nominate_replaced(&mut self, key: &RecordKey, write: &Write) {
+        let replaced = self.staging.get(key).and_then(generation_of);
+        if let Some(generation) = replaced.filter(|_| replaced != generation_of(write)) {
+            let range = PageRange::new(key.point(), generation);
+            // A collection that removes its owner page has freed the others too.
+            if self.staging.get(&RecordKey::page(range, OWNER_PAGE)) != Some(&Write::Remove) {
+                nominate(self, range);
+            }
+        }
+    }
+}
+
+impl Keyspace for View<'_> {
+    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, CommandError> {
+        Ok(self.look_up(key, Extent::Whole)?.and_then(|(header, value)| {
+            let RecordHeader { kind, expiry_ms, version, .. } = header;
+            Some(Entry { kind, value: value?.clone(), expiry_ms, version })
+        }))
+    }
+
+    fn header(&mut self, key: &RecordKey) -> Result<Option<RecordHeader>, CommandError> {
+        Ok(self.look_up(key, Extent::Header)?.map(|(header, _)| header))
+    }
+
+    fn watch(&mut self, _: &RecordKey) -> Result<i64, CommandError> {
+        Err(CommandError::limit(NO_VERSION))
+    }
+
+    fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> u64 {
+        self.stage(key, Write::Put { value, expiry_ms, change: self.command.change });
+        UNASSIGNED
+    }
+
+    fn set_expiry(
+        &mut self,
+        key: &RecordKey,
+        _: RecordHeader,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), StoreError> {
+        self.stage(key, Write::SetExpiry(expiry_ms));
+        Ok(())
+    }
+
+    fn remove(&mut self, key: &RecordKey) {
+        // A loop that deletes its own writes earns no time.
+        if self.staging.get(key).is_none() {
+            self.time_limit.extend_for_deletion();
+        }
+        self.stage(key, Write::Remove);
+    }
+
+    fn page(&mut self, key: &RecordKey) -> Result<Option<Bytes>, CommandError> {
+        self.count_lookup()?;
+        match self.staging.get(key) {
+            Some(Write::Put { value, .. }) => return Ok(Some(value.bytes.clone())),
+            Some(_) => return Ok(None),
+            None => {}
+        }
+        let Some((range, number)) = key.as_page() else { return Ok(None) };
+        let Some(tree) = self.copies.trees.get_mut(&range) else { return Ok(None) };
+        tree.used.insert(number);
+        match tree.get(number) {
+            Some(Fetched::Whole(entry)) => Ok(Some(entry.value.clone())),
+            Some(Fetched::Damaged(text)) => Err(damaged(&mut self.command.damage, text)),
+            Some(_) => Ok(None),
+            None => {
+                self.misses.add_page(range, number, tree.page_bytes(number).unwrap_or(PAGE_BYTES));
+                self.command.sight = Sight::Partial;
+                Err(CommandError::Interrupted)
+            }
+        }
+    }
+
+    fn max_buffer_bytes(&self) -> usize {
+        self.max_written_bytes()
+    }
+
+    /// A router has nowhere to put pages before the commit.
+    fn spill(&mut self, _: PageRange, _: Vec<(u64, Bytes)>) -> Result<(), CommandError> {
+        Err(too_many_writes(self.max_written_bytes()))
+    }
+
+    fn forget_pages(&mut self, _: &RecordKey) {}
+
+    fn is_listing_reads(&self) -> bool {
+        self.command.sight == Sight::Partial && self.misses.pages.len() < MAX_LISTED_PAGES
+    }
+
+    fn list_read(&mut self, key: RecordKey) {
+        let _ = self.page(&key);
+    }
+
+    fn check_time(&mut self) -> Result<(), CommandError> {
+        self.time_limit.check()
+    }
+
+    fn new_generation(&mut self) -> u64 {
+        self.staging.new_generation()
+    }
+
+    fn supports_collections(&self) -> bool {
+        true
+    }
+
+    fn random(&mut self) -> u64 {
+        self.random.next_u64()
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.copies.now_ms
+    }
+
+    fn ttl_base_ms(&mut self) -> u64 {
+        self.copies.now_ms
+    }
+}
+
+/// Keeps a shard's text in `damage`, and returns an error that commands recognize as damage.
+fn damaged(damage: &mut Option<Bytes>, text: &Bytes) -> CommandError {
+    *damage = Some(text.clone());
+    StoreError::Corrupt(String::new()).into()
+}
+
+/// The generation of the collection that is written, if it has pages.
+fn generation_of(write: &Write) -> Option<u64> {
+    match write {
+        Write::Put { value, .. } if value.kind.is_tree() => {
+            Some(PageExtent::decode(&value.bytes).ok()??.generation)
+        }
+        _ => None,
+    }
+}

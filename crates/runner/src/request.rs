@@ -1,0 +1,157 @@
+//! Pure. A client's request that a router runs on copies of its keys.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use commands::CommandError;
+use resp::Command;
+use resp::commands::{CommandSpec, lookup};
+use resp::redis::{Transaction, WatchedKey, may_be_queued};
+use ring::{KeyHash, Point};
+use shard_api::router_protocol::attempt::Mode;
+use store::RecordKey;
+
+use crate::call::{Call, INVALID, collect_keys};
+use crate::limits::Limits;
+
+const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
+    pipeline has already used; it was not applied; send it again, or list all its keys in KEYS";
+
+/// What a client has sent. Its role must have been checked, and EVALSHA replaced with EVAL.
+#[derive(Clone, Debug)]
+pub enum Body {
+    /// A command or a script.
+    Command(Command),
+    /// Watched keys and queued commands.
+    Exec(Transaction),
+    /// One attempt at a blocking command. It registers no waiter.
+    Attempt(Mode, Command),
+}
+
+impl Body {
+    fn commands(&self) -> &[Command] {
+        match self {
+            Self::Command(command) | Self::Attempt(_, command) => std::slice::from_ref(command),
+            Self::Exec(transaction) => &transaction.commands,
+        }
+    }
+
+    fn watched(&self) -> &[WatchedKey] {
+        if let Self::Exec(transaction) = self { &transaction.watched } else { &[] }
+    }
+}
+
+/// A request that has been parsed and hashed, once for all its attempts.
+#[derive(Clone, Debug)]
+pub struct Request {
+    hash: KeyHash,
+    body: Body,
+    pub(crate) limits: Limits,
+    /// The watched keys, followed by those of each command.
+    keys: Vec<RecordKey>,
+    /// For each command, where its keys are.
+    specs: Vec<(&'static CommandSpec, Range<usize>)>,
+    /// The reply to an invalid request.
+    pub(crate) error: Option<Cow<'static, str>>,
+    avoided_slots: Vec<Point>,
+}
+
+impl Request {
+    /// Parses a request for the database of `hash`. An invalid one has no keys, and gets its error
+    /// as its reply.
+    pub fn new(hash: KeyHash, body: Body, limits: Limits) -> Self {
+        let mut request = Self {
+            hash,
+            limits,
+            keys: body.watched().iter().map(|it| RecordKey::of(hash, &it.key)).collect(),
+            specs: Vec::with_capacity(body.commands().len()),
+            body,
+            error: None,
+            avoided_slots: Vec::new(),
+        };
+        if let Err(error) = request.parse_commands() {
+            request.keys.clear();
+            request.specs.clear();
+            request.error = Some(error.into_text());
+        }
+        request
+    }
+
+    fn parse_commands(&mut self) -> Result<(), CommandError> {
+        for command in self.body.commands() {
+            let spec = lookup(command.name()).filter(|spec| may_be_queued(spec)).ok_or(INVALID)?;
+            if !spec.accepts_arg_count(command.len()) {
+                return Err(spec.arity_error().into());
+            }
+            let start = self.keys.len();
+            collect_keys(command, spec, self.hash, &mut self.keys)?;
+            self.specs.push((spec, start..self.keys.len()));
+        }
+        Ok(())
+    }
+
+    /// Makes the request fail with TRYAGAIN, and without effect, if it uses a key in one of these
+    /// slots. They are named by their first points.
+    #[must_use]
+    pub fn avoiding(self, mut slots: Vec<Point>) -> Self {
+        slots.sort_unstable();
+        Self { avoided_slots: slots, ..self }
+    }
+
+    /// The hash function of the request's database.
+    pub const fn hash(&self) -> KeyHash {
+        self.hash
+    }
+
+    /// What the client has sent.
+    pub const fn body(&self) -> &Body {
+        &self.body
+    }
+
+    /// The watched and the declared keys. They may repeat.
+    pub fn keys(&self) -> &[RecordKey] {
+        &self.keys
+    }
+
+    /// Whether the request certainly neither writes nor publishes.
+    pub fn is_read_only(&self) -> bool {
+        let is_read_only = |Call { command, spec, .. }| {
+            !spec.has_effects()
+                || spec.is_script() && command.arg(1).is_some_and(scripting::is_read_only)
+        };
+        matches!(self.body, Body::Attempt(Mode::Peek, _)) || self.calls().all(is_read_only)
+    }
+
+    /// Whether the request is or contains a script.
+    pub fn has_script(&self) -> bool {
+        self.specs.iter().any(|(spec, _)| spec.is_script())
+    }
+
+    /// The size of the commands and the watched keys, in bytes.
+    pub fn n_bytes(&self) -> usize {
+        let watched = self.body.watched().iter().map(|watched| watched.key.len());
+        self.body.commands().iter().map(|command| command.raw().len()).chain(watched).sum()
+    }
+
+    pub(crate) fn calls(&self) -> impl ExactSizeIterator<Item = Call<'_>> {
+        let commands = self.body.commands().iter().zip(&self.specs);
+        commands.map(|(command, (spec, keys))| Call {
+            command,
+            spec,
+            keys: &self.keys[keys.clone()],
+        })
+    }
+
+    /// The watched keys, with the versions that WATCH has seen.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = (&RecordKey, i64)> {
+        self.keys.iter().zip(self.body.watched().iter().map(|watched| watched.version))
+    }
+
+    /// See [`Self::avoiding`].
+    pub(crate) fn check_slot(&self, key: &RecordKey) -> Result<(), CommandError> {
+        match self.avoided_slots.binary_search(&key.point().slot().start()) {
+            Ok(_) => Err(CommandError::limit(OVERTAKEN)),
+            Err(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Shell. A transaction as scripts, EXEC and blocking attempts see it.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use commands::{CommandError, Keyspace as _};
+use resp::Command;
+use resp::commands::{Id, Kind};
+use resp::redis::Reply;
+use ring::KeyHash;
+use runner::{Backend, Call, DISK_FULL, Limits, Scripts};
+use store::RecordKey;
+
+use super::listing;
+use super::reach::Reach;
+use crate::executor::keys::Guards;
+use crate::executor::{NotRun, Transaction, messaging};
+
+pub(super) struct ShardBackend<'a, 'data> {
+    transaction: &'a mut Transaction<'data>,
+    guards: Guards<'a>,
+    reach: Reach,
+    interruption: Interruption,
+}
+
+/// The reason behind a [`CommandError::Interrupted`].
+#[derive(Default)]
+struct Interruption(Cell<Option<NotRun>>);
+
+impl Interruption {
+    #[cold]
+    fn raise(&self, reason: NotRun) -> CommandError {
+        if let NotRun::Failed(error) = reason {
+            return error;
+        }
+        self.0.set(Some(reason));
+        CommandError::Interrupted
+    }
+}
+
+impl<'a, 'data> ShardBackend<'a, 'data> {
+    /// Runs `body` on a transaction whose declared keys have passed all checks.
+    pub(super) fn with<T>(
+        transaction: &'a mut Transaction<'data>,
+        guards: Guards<'a>,
+        reach: Reach,
+        body: impl FnOnce(&mut Self) -> Result<T, CommandError>,
+    ) -> Result<T, NotRun> {
+        let interruption = Interruption::default();
+        let mut backend = Self { transaction, guards, reach, interruption };
+        let result = body(&mut backend);
+        match (backend.interruption.0.into_inner(), result) {
+            (Some(reason), _) => Err(reason),
+            // The router may be able to run it in parts.
+            (None, Err(CommandError::TooLarge(_))) if reach == Reach::Shard => Err(NotRun::Escaped),
+            (None, result) => Ok(result?),
+        }
+    }
+
+    /// Runs a key command or a script.
+    #[inline]
+    pub(super) fn run_call(
+        call: Call<'_>,
+        transaction: &'a mut Transaction<'data>,
+        guards: Guards<'a>,
+        reach: Reach,
+        scripts: &mut Scripts,
+        limits: Limits,
+    ) -> Result<Reply, NotRun> {
+        if call.spec.is_script() {
+            Self::with(transaction, guards, reach, |backend| scripts.run(call, backend, limits))
+        } else if reach == Reach::Shard || matches!(call.spec.id, Id::Sort | Id::SortRo) {
+            Self::with(transaction, guards, reach, |backend| backend.run(call, limits))
+        } else {
+            // Nothing can interrupt the other commands.
+            Ok(transaction.run(call, None, limits)?)
+        }
+    }
+
+    fn check_call(&self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), NotRun> {
+        if !self.transaction.has_space_for(call) {
+            return Err(CommandError::limit(DISK_FULL).into());
+        }
+        self.reach.check_declared(call.spec, self.guards.hash, call.keys)?;
+        for key in call.keys {
+            self.reach.check_undeclared(self.guards.hash, first_key, key)?;
+            self.guards.check(key, call.spec.kind == Kind::Write)?;
+        }
+        Ok(())
+    }
+}
+
+impl Backend for ShardBackend<'_, '_> {
+    fn hash(&self) -> KeyHash {
+        self.guards.hash
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.transaction.now_ms()
+    }
+
+    fn max_time(&self) -> Duration {
+        self.transaction.max_time()
+    }
+
+    fn check_limits(&mut self) -> Result<(), CommandError> {
+        self.transaction.check_limits()
+    }
+
+    fn admit(&mut self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), CommandError> {
+        self.check_call(call, first_key).map_err(|reason| self.interruption.raise(reason))
+    }
+
+    fn run(&mut self, call: Call<'_>, limits: Limits) -> Result<Reply, CommandError> {
+        let Self { transaction, guards, reach, interruption } = self;
+        let resolve_key = |name: &[u8]| {
+            let key = RecordKey::of(guards.hash, name);
+            reach
+                .check_undeclared(guards.hash, call.keys.first(), &key)
+                .and_then(|()| guards.check(&key, false))
+                .map_err(|reason| interruption.raise(reason))?;
+            Ok(key)
+        };
+        let allows_patterns = *reach != Reach::Slot || guards.hash.is_colocated();
+        transaction.run(call, if allows_patterns { Some(&resolve_key) } else { None }, limits)
+    }
+
+    fn inspect(&mut self, call: Call<'_>, limits: Limits) -> Result<Reply, CommandError> {
+        // A rehearsal does not make these lookups, so no prefetch would read their records.
+        self.transaction.wait_for_disk();
+        call.run(self.transaction, None, limits)
+    }
+
+    fn publish(
+        &mut self,
+        id: Id,
+        command: &Command,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
+        messaging::stage(id, command, self.transaction.broker(), self.guards.range_table, limits)
+            .map_err(|reason| self.interruption.raise(reason))
+    }
+
+    fn list(&mut self, id: Id, command: &Command) -> Result<Reply, CommandError> {
+        listing::run(id, command, self.transaction, self.guards)
+            .map_err(|reason| self.interruption.raise(reason))
+    }
+
+    fn roll_back(&mut self) {
+        self.transaction.roll_back();
+    }
+}
