@@ -26,3 +26,6 @@ pub use message::{
 pub use participant::{Effects, Limits, Participant, StepError, Usage, Wait};
 pub use records::{ABANDONED_AFTER, Abandoned, Stored};
 pub use wire::write_bytes;
+
+#[cfg(test)]
+mod tests;

@@ -12,13 +12,14 @@ mod rdb_input;
 mod renames;
 mod replication;
 mod scripts;
+mod transaction_steps;
 mod users;
 
 /// The name of a fuzz target, which also names its corpus directory, and its entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 29] = [
+pub const TARGETS: [Target; 30] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
@@ -46,6 +47,7 @@ pub const TARGETS: [Target; 29] = [
     ("router_table", router::fuzzing::table),
     ("script_data", scripts::data),
     ("transaction", scripts::transaction),
+    ("transaction_steps", transaction_steps::round_trip),
     ("users_file", users::file),
     ("value_roundtrip", codec::value_roundtrip),
 ];

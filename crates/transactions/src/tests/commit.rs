@@ -1,0 +1,115 @@
+//! The rounds that a router sends, and its verdicts.
+
+use commands::Growth;
+use resp::Command;
+
+use super::{point, puts};
+use crate::*;
+
+type Reply = Result<Response, Failure<&'static str>>;
+type TestCommit = Commit<u16, &'static str>;
+
+const DONE: Reply = Ok(Response::Done);
+const LOST: Reply = Err(Failure::Unknown("lost"));
+
+fn part(shard: u16, keys: &[u16]) -> Part<u16> {
+    Part { shard, ticket: Ticket(1), writes: puts(keys), growth: Growth::Data }
+}
+
+/// Checks the steps and shards of the next round, and answers it. Shard 1 owns slots 10 to 19.
+#[track_caller]
+fn round(commit: &mut TestCommit, expected: &str, replies: &[Reply]) {
+    let requests = commit.requests(|slot| (slot.0 / point(10).0) as u16);
+    let steps = requests.iter().map(|(shard, request)| {
+        let step = match request {
+            Request::Lock(_) => "lock",
+            Request::Prepare { .. } => "prepare",
+            Request::Commit { .. } => "commit",
+            Request::Finish { outcome: Outcome::Committed, .. } => "apply",
+            Request::Finish { outcome: Outcome::Aborted, .. } => "abort",
+            Request::Forget { .. } => "forget",
+            Request::Resolve { .. } => "resolve",
+        };
+        format!("{step} {shard}")
+    });
+    assert_eq!(steps.collect::<Vec<_>>().join(", "), expected);
+    commit.advance(replies.to_vec());
+}
+
+fn prepared() -> TestCommit {
+    let parts = vec![part(1, &[10, 11]), part(2, &[20]), part(3, &[30])];
+    let mut commit = Commit::new(parts, Vec::new());
+    round(&mut commit, "prepare 2, prepare 3", &[DONE, DONE]);
+    assert_eq!(commit.take_verdict(), None);
+    commit
+}
+
+#[test]
+fn the_decision_is_forgotten_only_after_every_slot_has_finished() {
+    let mut commit = prepared();
+    round(&mut commit, "commit 1", &[DONE]);
+    assert_eq!(commit.take_verdict(), Some(Verdict::Committed));
+    round(&mut commit, "apply 2, apply 3", &[DONE, LOST]);
+    assert_eq!(commit.retries(), 1);
+    round(&mut commit, "apply 3", &[DONE]);
+    assert_eq!(commit.retries(), 0);
+    round(&mut commit, "forget 1", &[DONE]);
+    round(&mut commit, "", &[]);
+    assert_eq!(commit.take_verdict(), None);
+}
+
+#[test]
+fn reads_are_confirmed_in_one_round() {
+    for (reply, verdict) in [(DONE, Verdict::Committed), (Ok(Response::Revoked), Verdict::Conflict)]
+    {
+        let mut commit = Commit::new(vec![part(1, &[]), part(2, &[])], Vec::new());
+        round(&mut commit, "prepare 1, prepare 2", &[DONE, reply]);
+        assert_eq!(commit.take_verdict(), Some(verdict));
+        round(&mut commit, "", &[]);
+    }
+}
+
+#[test]
+fn messages_need_a_commit_even_without_writes() {
+    let mut commit = Commit::new(vec![part(1, &[])], vec![Command::new(&["PUBLISH", "a", "b"])]);
+    round(&mut commit, "commit 1", &[LOST]);
+    assert_eq!(commit.take_verdict(), Some(Verdict::Unknown));
+}
+
+#[test]
+fn an_unanswered_prepare_aborts() {
+    let mut commit = Commit::new(vec![part(1, &[10]), part(2, &[20])], Vec::new());
+    round(&mut commit, "prepare 1", &[LOST]);
+    assert_eq!(commit.take_verdict(), Some(Verdict::Failed("lost")));
+    round(&mut commit, "abort 1, abort 2", &[DONE, LOST]);
+    round(&mut commit, "", &[]);
+}
+
+#[test]
+fn a_decision_proves_that_an_unanswered_commit_succeeded() {
+    let mut commit = prepared();
+    round(&mut commit, "commit 1", &[LOST]);
+    round(&mut commit, "resolve 1", &[LOST]);
+    round(&mut commit, "resolve 1", &[Ok(Response::Decided(vec![point(20), point(30)]))]);
+    assert_eq!(commit.take_verdict(), Some(Verdict::Committed));
+}
+
+#[test]
+fn only_a_remaining_intent_proves_that_an_unanswered_commit_failed() {
+    for (reply, verdict) in [(DONE, Verdict::Unknown), (Ok(Response::Discarded), Verdict::Conflict)]
+    {
+        let mut commit = prepared();
+        round(&mut commit, "commit 1", &[LOST]);
+        round(&mut commit, "resolve 1", &[Ok(Response::Undecided)]);
+        round(&mut commit, "abort 2, abort 3", &[DONE, reply]);
+        assert_eq!(commit.take_verdict(), Some(verdict));
+    }
+}
+
+#[test]
+fn recovery_applies_all_slots_of_the_decision() {
+    let mut commit = Commit::recover(point(10), vec![point(20)]);
+    round(&mut commit, "resolve 1", &[Ok(Response::Decided(vec![point(20), point(30)]))]);
+    round(&mut commit, "apply 2, apply 3", &[DONE, DONE]);
+    round(&mut commit, "forget 1", &[DONE]);
+}
