@@ -1,6 +1,7 @@
 //! Shell. A model checker for the ownership protocol. A few shards, clients and coordinators run
 //! the real rules of `handoff` and the real planner of `rebalance`, under crashes and network
-//! faults. The model itself is pure, and the search visits every reachable state.
+//! faults. The model itself is pure, and the search visits every reachable state. Only the
+//! model of transactions is sampled.
 
 mod action;
 mod clients;
@@ -21,6 +22,7 @@ mod snapshot;
 mod source;
 mod step;
 mod target;
+mod transaction;
 mod world;
 
 #[cfg(test)]
@@ -36,14 +38,17 @@ use exhaustive::{Exploration, SearchResult, search};
 
 /// The maximum number of counterexample steps to print.
 const MAX_PRINTED: usize = 200;
+/// With `--large`, a sampled scenario has this many times as many runs.
+const LARGE_SAMPLE_FACTOR: u64 = 50;
 
-/// Exhaustively checks small scenarios of the ownership, rename and snapshot protocols.
+/// Exhaustively checks small scenarios of the ownership, rename and snapshot protocols, and
+/// samples schedules of transactions.
 #[derive(Parser)]
 struct Arguments {
     /// Also check the large scenarios.
     #[arg(long)]
     large: bool,
-    /// Give up on a scenario after this many seconds.
+    /// Give up on an exhaustive search after this many seconds.
     #[arg(long)]
     seconds: Option<u64>,
     /// Check only these scenarios.
@@ -56,11 +61,11 @@ fn scenario_names() -> PossibleValuesParser {
     let renames = rename::scenarios().into_iter().map(|scenario| scenario.name);
     let snapshots = snapshot::scenarios().into_iter().map(|scenario| scenario.name);
     let names = ownership.map(|scenario| scenario.name).chain(renames).chain(snapshots);
-    PossibleValuesParser::new(names)
+    PossibleValuesParser::new(names.chain(transaction::SCENARIOS.map(|scenario| scenario.name)))
 }
 
 /// Reports each scenario in the format of `cargo test`. Exits with 0 if every scenario was searched
-/// exhaustively without a violation.
+/// exhaustively, or sampled, without a violation.
 fn main() -> ExitCode {
     ::shell::panic::abort_on_panic();
     let Arguments { large, seconds, scenarios: names } = Arguments::parse();
@@ -82,6 +87,16 @@ fn main() -> ExitCode {
     for scenario in snapshot::scenarios().into_iter().filter(|scenario| is_chosen(scenario.name)) {
         println!("{}: {}", scenario.name, scenario.description);
         results.push(report(scenario.name, &search(scenario, limit)));
+    }
+    for scenario in transaction::SCENARIOS.iter().filter(|scenario| is_chosen(scenario.name)) {
+        let n_runs = scenario.n_runs * if large { LARGE_SAMPLE_FACTOR } else { 1 };
+        println!("{}: {}", scenario.name, scenario.description);
+        let result = scenario.sample(n_runs);
+        match &result {
+            Ok(()) => println!("test {} ... ok\n  {n_runs} runs", scenario.name),
+            Err(violation) => println!("test {} ... FAILED\n  {violation}", scenario.name),
+        }
+        results.push(result.is_ok());
     }
     if results.contains(&false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

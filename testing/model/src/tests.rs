@@ -67,3 +67,10 @@ fn the_smallest_scenario_passes_an_exhaustive_search() {
     assert!(found.is_exhausted, "{:?}", found.counterexample);
     assert!(found.n_unique > 1_000, "{}", found.n_unique);
 }
+
+#[test]
+fn sampled_transactions_violate_no_invariant() {
+    for scenario in crate::transaction::SCENARIOS {
+        assert_eq!(scenario.sample(100), Ok(()), "{}", scenario.name);
+    }
+}

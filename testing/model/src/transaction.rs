@@ -1,0 +1,94 @@
+//! Pure. A model of transactions across shards, which runs the real `Participant` and `Commit`.
+//!
+//! It has far too many states to visit them all, so it samples schedules from fixed seeds. Leases
+//! are perfect, and a handoff or a snapshot is one step: the other models check those protocols.
+
+mod history;
+mod router;
+mod shard;
+mod world;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use shell::rng::SplitMix64;
+
+use world::{Event, World};
+
+/// The number of random events in a run, before the faults stop.
+const EVENTS_PER_RUN: usize = 400;
+
+/// A mix of events.
+pub(crate) struct Scenario {
+    pub(crate) name: &'static str,
+    pub(crate) description: &'static str,
+    /// The number of runs without `--large`.
+    pub(crate) n_runs: u64,
+    faults: &'static [Event],
+    /// How soon after the last fault everything must have finished.
+    settles_within: Duration,
+    /// What some run must reach. This guards against a vacuous pass.
+    required: &'static [&'static str],
+}
+
+#[rustfmt::skip]
+pub(crate) const SCENARIOS: [Scenario; 2] = [
+    Scenario {
+        name: "transaction-contention",
+        description: "conflicting transactions and commands finish by wake-ups alone",
+        n_runs: 1_000,
+        faults: &[],
+        settles_within: transactions::POLL_INTERVAL,
+        required: &["a commit", "a conflict", "a queued attempt", "a refused command"],
+    },
+    Scenario {
+        name: "transaction-faults",
+        description: "transactions under lost and late messages, dead routers, failovers, \
+                      handoffs, expiry, flushes, full disks and backups",
+        n_runs: 6_000,
+        faults: &[
+            Event::Lose, Event::Delay, Event::KillRouter, Event::Failover, Event::Handoff,
+            Event::Tick, Event::Stall, Event::Sweep, Event::Flush, Event::FillDisk, Event::Pause,
+            Event::Recover,
+        ],
+        settles_within: Duration::from_secs(5),
+        required: &["a commit", "a failed step", "an unknown outcome", "a snapshot with intents"],
+    },
+];
+
+impl Scenario {
+    /// Runs the first `n_runs` seeds, and describes the first violation.
+    pub(crate) fn sample(&self, n_runs: u64) -> Result<(), String> {
+        let mut reached = BTreeSet::new();
+        for seed in 0..n_runs {
+            let world = self.run(seed).map_err(|violation| format!("seed {seed}: {violation}"))?;
+            reached.extend(world.history.reached);
+        }
+        let missing = self.required.iter().find(|required| !reached.contains(*required));
+        missing.map_or(Ok(()), |missing| Err(format!("no run had {missing}")))
+    }
+
+    /// Each run has its own weights, because frequent faults of one kind hide the others.
+    fn run(&self, seed: u64) -> Result<World, String> {
+        let mut rng = SplitMix64::new(seed);
+        let workload = [
+            (Event::Deliver, [100; 4]),
+            (Event::Arrive, [2, 2, 6, 6]),
+            (Event::Sync, [10, 10, 50, 50]),
+            (Event::Transaction, [12; 4]),
+            (Event::Command, [0, 2, 8, 24]),
+            (Event::Snapshot, [2; 4]),
+        ];
+        let faults = self.faults.iter().map(|fault| (*fault, [0, 0, 1, 5]));
+        let mut events = Vec::new();
+        for (event, weights) in workload.into_iter().chain(faults) {
+            events.extend(std::iter::repeat_n(event, weights[rng.below(4) as usize]));
+        }
+        let mut world = World::new(rng.next_u64());
+        for _ in 0..EVENTS_PER_RUN {
+            world.apply(events[rng.below(events.len() as u64) as usize])?;
+        }
+        world.settle(self.settles_within)?;
+        Ok(world)
+    }
+}

@@ -1,0 +1,78 @@
+//! Pure. What clients have done and seen, and the check that it is strictly serializable.
+//!
+//! A command is recorded when it executes, and an attempt when it holds all its locks. That is
+//! between the request and the reply, so it suffices that a serial replay in this order explains
+//! every read and the stored values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) const N_KEYS: usize = 5;
+
+/// A value, which names its writer and is therefore unique for its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cell {
+    pub(super) writer: u64,
+    pub(super) expiry_ms: Option<u64>,
+}
+
+/// The values of some keys, by their numbers.
+pub(super) type Cells = BTreeMap<usize, Option<Cell>>;
+
+pub(super) fn live(cell: Option<Cell>, now_ms: u64) -> Option<Cell> {
+    cell.filter(|cell| cell.expiry_ms.is_none_or(|expiry_ms| now_ms < expiry_ms))
+}
+
+/// A plain command, a flush, an expiry or an attempt.
+#[derive(Debug)]
+pub(super) struct Operation {
+    pub(super) id: u64,
+    pub(super) at_ms: u64,
+    pub(super) reads: Cells,
+    pub(super) writes: Cells,
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) operations: Vec<Operation>,
+    pub(super) acknowledged: BTreeSet<u64>,
+    /// The attempts that were repeated.
+    pub(super) aborted: BTreeSet<u64>,
+    /// The notable situations that have occurred.
+    pub(super) reached: BTreeSet<&'static str>,
+}
+
+impl History {
+    /// Checks the values of a snapshot, given the operations that the shards have committed.
+    pub(super) fn check(
+        &self,
+        values: [Option<Cell>; N_KEYS],
+        is_committed: impl Fn(u64) -> bool,
+        now_ms: u64,
+    ) -> Result<(), String> {
+        let mut replayed = [None; N_KEYS];
+        for operation in &self.operations {
+            let is_committed = is_committed(operation.id);
+            if is_committed && self.aborted.contains(&operation.id) {
+                return Err(format!("{operation:?} has committed, but was repeated"));
+            }
+            if !is_committed && !self.acknowledged.contains(&operation.id) {
+                continue;
+            }
+            if !is_committed && !operation.writes.is_empty() {
+                return Err(format!("{operation:?} was acknowledged, but is lost"));
+            }
+            for (&key, &read) in &operation.reads {
+                // A locked key may outlast its expiry time, but not once it was seen to be gone.
+                if read != replayed[key] && read != live(replayed[key], operation.at_ms) {
+                    return Err(format!("{operation:?} should have read from {replayed:?}"));
+                }
+                replayed[key] = read;
+            }
+            operation.writes.iter().for_each(|(key, cell)| replayed[*key] = *cell);
+        }
+        if values.map(|cell| live(cell, now_ms)) != replayed.map(|cell| live(cell, now_ms)) {
+            return Err(format!("the shards have {values:?} instead of {replayed:?}"));
+        }
+        Ok(())
+    }
+}

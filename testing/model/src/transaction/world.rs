@@ -1,0 +1,393 @@
+//! Pure. The shards, the routers and the network between them, and what can happen to each.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use commands::Growth;
+use planted::Bug;
+use shell::rng::SplitMix64;
+use transactions::{
+    ABANDONED_AFTER, Abandoned, Commit, Failure, LockMode, Priority, Request, Ticket,
+    TransactionId, Usage, Wake,
+};
+
+use super::history::{Cell, Cells, History, N_KEYS, Operation, live};
+use super::router::{Owners, Reply, Task, Transaction};
+use super::shard::{Disk, N_SLOTS, Shard, millis, point, slot_number};
+
+const N_SHARDS: usize = 3;
+const MAX_CLIENTS: u64 = 5;
+/// Longer than a reservation. Some keys expire after one or two ticks.
+const TICK: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Event {
+    Transaction,
+    /// A plain read or write of one key.
+    Command,
+    Deliver,
+    /// A shard's log becomes durable.
+    Sync,
+    /// A backup, if all shards allow it.
+    Snapshot,
+    /// A router gives up on a request, which may still arrive.
+    Lose,
+    Delay,
+    /// The delay of a message ends.
+    Arrive,
+    KillRouter,
+    Failover,
+    Handoff,
+    Tick,
+    /// Enough time passes for some tickets to expire.
+    Stall,
+    /// A shard deletes an expired key.
+    Sweep,
+    Flush,
+    /// A disk fills up, or gets room again.
+    FillDisk,
+    /// A shard lets its decisions drain for a backup.
+    Pause,
+    /// Recovery starts, although the routers may be alive.
+    Recover,
+}
+
+/// A task, and the position of a request in its round. `None` if nobody awaits the reply.
+type Caller = Option<(u64, usize)>;
+
+enum Message {
+    Request {
+        caller: Caller,
+        shard: usize,
+        id: TransactionId,
+        request: Request,
+    },
+    Reply(Caller, Reply),
+    /// The reply to a plain command.
+    Acknowledgement(u64),
+    Wake(u64, Wake),
+}
+
+pub(super) struct World {
+    pub(super) history: History,
+    rng: SplitMix64,
+    now: Duration,
+    last_id: u64,
+    n_clients: usize,
+    owners: Owners,
+    shards: [Shard; N_SHARDS],
+    /// The replies that wait for each shard's log.
+    unsent: [Vec<Message>; N_SHARDS],
+    network: Vec<Message>,
+    delayed: Vec<Message>,
+    tasks: BTreeMap<u64, Task>,
+    /// The key of each plain command that waits for a wake-up.
+    refused: BTreeMap<u64, usize>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut rng = SplitMix64::new(seed);
+        Self {
+            history: History::default(),
+            n_clients: 1 + rng.below(MAX_CLIENTS) as usize,
+            rng,
+            now: Duration::ZERO,
+            last_id: 0,
+            owners: std::array::from_fn(|slot| slot % N_SHARDS),
+            shards: std::array::from_fn(|_| Shard::new(Disk::default(), Duration::ZERO)),
+            unsent: Default::default(),
+            network: Vec::new(),
+            delayed: Vec::new(),
+            tasks: BTreeMap::new(),
+            refused: BTreeMap::new(),
+        }
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.rng.below(bound as u64) as usize
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    pub(super) fn apply(&mut self, event: Event) -> Result<(), String> {
+        let shard = self.below(N_SHARDS);
+        let key = self.below(N_KEYS);
+        let id = self.next_id();
+        match event {
+            Event::Transaction => self.start_transaction(id),
+            Event::Command => self.command(id, key),
+            Event::Deliver => self.deliver()?,
+            Event::Sync => self.sync(shard),
+            Event::Snapshot => self.check_snapshot()?,
+            Event::Lose => self.lose(),
+            Event::Delay => self.delayed.extend(take_any(&mut self.network, &mut self.rng)),
+            Event::Arrive => self.network.extend(take_any(&mut self.delayed, &mut self.rng)),
+            Event::KillRouter => self.tasks.retain(|_, _| self.rng.below(3) != 0),
+            Event::Failover => self.fail_over(shard),
+            Event::Handoff => self.hand_off(key % N_SLOTS, shard),
+            Event::Tick => self.now += TICK,
+            Event::Stall => self.now += transactions::TICKET_LIFETIME / 2,
+            Event::Sweep => self.sweep(id, key),
+            Event::Flush => self.flush(id, shard),
+            Event::FillDisk => self.shards[shard].is_full ^= true,
+            Event::Pause => self.shards[shard].participant.pause(self.now + TICK),
+            Event::Recover => self.recover(shard, self.now + ABANDONED_AFTER),
+        }
+        self.poll();
+        Ok(())
+    }
+
+    /// Lets the shards and the routers act on what has happened.
+    fn poll(&mut self) {
+        for Shard { participant, .. } in &mut self.shards {
+            let is_due = participant.next_deadline().is_some_and(|deadline| deadline <= self.now);
+            if is_due || participant.needs_poll() {
+                let wakes = participant.poll(self.now).into_iter();
+                self.network.extend(wakes.map(|(waiter, wake)| Message::Wake(waiter, wake)));
+            }
+        }
+        let mut retries = Vec::new();
+        self.tasks.retain(|number, task| {
+            let Some(round) = task.poll(self.owners, &mut self.history, self.now) else {
+                return true;
+            };
+            retries.extend(task.retry.take());
+            for (shard, request) in round {
+                let caller = Some((*number, task.replies.len()));
+                let id = TransactionId(task.id);
+                self.network.push(Message::Request { caller, shard, id, request });
+                task.replies.push(None);
+            }
+            // A task that ends without a verdict stays, and so counts as a lack of progress.
+            !task.replies.is_empty() || task.transaction.is_some()
+        });
+        for retry in retries {
+            let id = self.next_id();
+            let transaction = Transaction { mode: LockMode::Exclusive, ..retry };
+            self.tasks.insert(id, Task::attempt(id, transaction));
+        }
+    }
+
+    fn start_transaction(&mut self, id: u64) {
+        if self.tasks.values().filter(|task| task.transaction.is_some()).count() >= self.n_clients {
+            return;
+        }
+        let n_keys = 2 + self.below(2);
+        let mut unused = (0..N_KEYS).collect();
+        let keys: Vec<usize> =
+            (0..n_keys).filter_map(|_| take_any(&mut unused, &mut self.rng)).collect();
+        let written = keys[self.below(n_keys + 1)..].to_vec();
+        let transaction = Transaction {
+            // The routers' clocks differ.
+            priority: Priority { started_micros: id + self.rng.below(50), nonce: id },
+            mode: if written.is_empty() { LockMode::Soft } else { LockMode::Exclusive },
+            keys,
+            n_declared: 1 + self.below(n_keys),
+            written,
+            expiry_ms: self.random_expiry_ms(),
+        };
+        self.tasks.insert(id, Task::attempt(id, transaction));
+    }
+
+    fn random_expiry_ms(&mut self) -> Option<u64> {
+        [None, None, Some(TICK), Some(2 * TICK)][self.below(4)].map(|ttl| millis(self.now + ttl))
+    }
+
+    fn command(&mut self, id: u64, key: usize) {
+        let is_write = self.below(2) == 0;
+        let cell = Cell { writer: id, expiry_ms: self.random_expiry_ms() };
+        let owner = self.owners[key % N_SLOTS];
+        let shard = &mut self.shards[owner];
+        let bug = if is_write { Bug::WritesPassLocks } else { Bug::ReadsPassIntents };
+        if shard.participant.is_locked(point(key)) && !planted::is(bug) {
+            shard.participant.note_refused(point(key), id);
+            self.refused.insert(id, key);
+            self.history.reached.insert("a refused command");
+            return;
+        }
+        shard.participant.note_served(point(key), id);
+        let reads = Cells::from([(key, live(shard.disk.values[key], millis(self.now)))]);
+        let mut writes = Cells::new();
+        if is_write {
+            writes.insert(key, Some(cell));
+            shard.write(&writes, Some(id));
+        }
+        let batch = shard.written_in[key];
+        self.record(id, reads, writes);
+        self.send_after(owner, batch, Message::Acknowledgement(id));
+    }
+
+    fn sweep(&mut self, id: u64, key: usize) {
+        let shard = &mut self.shards[self.owners[key % N_SLOTS]];
+        let cell = shard.disk.values[key];
+        let is_locked =
+            shard.participant.is_locked(point(key)) && !planted::is(Bug::ExpiryIgnoresLocks);
+        if cell != live(cell, millis(self.now)) && !is_locked {
+            let removal = Cells::from([(key, None)]);
+            shard.write(&removal, Some(id));
+            self.record(id, Cells::new(), removal);
+        }
+    }
+
+    fn flush(&mut self, id: u64, shard: usize) {
+        let keys = (0..N_KEYS).filter(|key| self.owners[key % N_SLOTS] == shard);
+        let removals = keys.map(|key| (key, None)).collect();
+        self.shards[shard].flush(id, &removals);
+        self.record(id, Cells::new(), removals);
+        self.send_after(shard, self.shards[shard].last_batch, Message::Acknowledgement(id));
+    }
+
+    fn record(&mut self, id: u64, reads: Cells, writes: Cells) {
+        self.history.operations.push(Operation { id, at_ms: millis(self.now), reads, writes });
+    }
+
+    fn send_after(&mut self, shard: usize, batch: u64, reply: Message) {
+        if self.shards[shard].is_durable(batch) {
+            self.network.push(reply);
+        } else {
+            self.unsent[shard].push(reply);
+        }
+    }
+
+    fn deliver(&mut self) -> Result<(), String> {
+        match take_any(&mut self.network, &mut self.rng) {
+            Some(Message::Request { caller, shard, id, request }) => {
+                let is_owner = request.points().all(|it| self.owners[slot_number(it)] == shard);
+                if !is_owner || self.shards[shard].is_full && request.growth() != Growth::None {
+                    self.network.push(Message::Reply(caller, Err(Failure::Refused(()))));
+                    return Ok(());
+                }
+                let fresh = Ticket(self.next_id());
+                let served = self.shards[shard].serve(id, request, fresh, self.now);
+                let (response, batch) = served.map_err(|error| error.to_string())?;
+                self.send_after(shard, batch, Message::Reply(caller, Ok(response)));
+            }
+            Some(Message::Reply(Some((task, index)), reply)) => {
+                self.tasks.entry(task).and_modify(|task| task.replies[index] = Some(reply));
+            }
+            Some(Message::Acknowledgement(id)) => self.history.acknowledged.extend([id]),
+            Some(Message::Wake(task, Wake::Attempt(_))) => {
+                self.tasks.entry(task).and_modify(|task| task.poll_at = Duration::ZERO);
+            }
+            Some(Message::Wake(id, Wake::Key(_))) => {
+                if let Some(key) = self.refused.remove(&id) {
+                    self.command(id, key);
+                }
+            }
+            Some(Message::Reply(None, _)) | None => {}
+        }
+        Ok(())
+    }
+
+    fn lose(&mut self) {
+        if let Some(mut message) = take_any(&mut self.network, &mut self.rng) {
+            self.time_out(&mut message);
+            if self.below(2) == 0 {
+                self.delayed.push(message);
+            }
+        }
+    }
+
+    /// Has the receiver of a reply or a wake-up stop waiting for it.
+    fn time_out(&mut self, message: &mut Message) {
+        match message {
+            Message::Request { caller, .. } | Message::Reply(caller, _) => {
+                let timeout = Message::Reply(caller.take(), Err(Failure::Unknown(())));
+                let is_late = self.below(2) == 0;
+                if is_late { &mut self.delayed } else { &mut self.network }.push(timeout);
+            }
+            Message::Wake(id, _) | Message::Acknowledgement(id) => {
+                self.refused.remove(id);
+            }
+        }
+    }
+
+    fn sync(&mut self, shard: usize) {
+        self.shards[shard].sync();
+        self.network.append(&mut self.unsent[shard]);
+    }
+
+    fn fail_over(&mut self, shard: usize) {
+        let n_kept = self.below(3);
+        self.shards[shard].fail_over(n_kept, self.now);
+        self.refused.retain(|_, key| self.owners[*key % N_SLOTS] != shard);
+        for mut reply in mem::take(&mut self.unsent[shard]) {
+            self.time_out(&mut reply);
+        }
+    }
+
+    fn hand_off(&mut self, slot: usize, target: usize) {
+        let source = mem::replace(&mut self.owners[slot], target);
+        self.sync(source);
+        self.sync(target);
+        if let Ok([source, target]) = self.shards.get_disjoint_mut([source, target]) {
+            source.hand_off(slot, target, self.now);
+        }
+    }
+
+    fn recover(&mut self, shard: usize, now: Duration) {
+        for Abandoned { id, home, slots } in self.shards[shard].participant.abandoned(now) {
+            let number = self.next_id();
+            self.tasks.insert(number, Task::recovery(id, Commit::recover(home, slots)));
+        }
+    }
+
+    fn check_snapshot(&mut self) -> Result<(), String> {
+        if !self.shards.iter().all(|shard| shard.participant.allows_snapshot()) {
+            return Ok(());
+        }
+        if self.shards.iter().any(|shard| !shard.disk.records.is_empty()) {
+            self.history.reached.insert("a snapshot with intents");
+        }
+        let values =
+            std::array::from_fn(|key| self.shards[self.owners[key % N_SLOTS]].disk.values[key]);
+        let is_committed = |id| self.shards.iter().any(|shard| shard.disk.committed.contains(&id));
+        self.history.check(values, is_committed, millis(self.now))
+    }
+
+    /// Stops the faults and the clients. Within `limit`, every request must finish and leave
+    /// nothing behind.
+    pub(super) fn settle(&mut self, limit: Duration) -> Result<(), String> {
+        let deadline = self.now + limit;
+        self.network.append(&mut self.delayed);
+        self.shards.iter_mut().for_each(|shard| shard.is_full = false);
+        let mut next_report = self.now;
+        while self.now < deadline {
+            self.poll();
+            if next_report <= self.now {
+                (0..N_SHARDS).for_each(|shard| self.recover(shard, self.now));
+                next_report = self.now + 10 * TICK;
+            }
+            for _ in 0..self.network.len() {
+                self.apply(Event::Deliver)?;
+            }
+            (0..N_SHARDS).for_each(|shard| self.sync(shard));
+            if self.is_settled() {
+                return self.check_snapshot();
+            }
+            self.now += if self.network.is_empty() { TICK } else { Duration::from_millis(1) };
+        }
+        Err(format!("requests, locks or records remain {limit:?} after the last fault"))
+    }
+
+    fn is_settled(&self) -> bool {
+        let is_clean = |Shard { participant, disk, .. }: &Shard| {
+            participant.is_idle()
+                && participant.usage() == Usage::default()
+                && disk.records.is_empty()
+        };
+        self.network.is_empty()
+            && self.tasks.is_empty()
+            && self.refused.is_empty()
+            && self.shards.iter().all(is_clean)
+    }
+}
+
+fn take_any<T>(items: &mut Vec<T>, rng: &mut SplitMix64) -> Option<T> {
+    (!items.is_empty()).then(|| items.swap_remove(rng.below(items.len() as u64) as usize))
+}
