@@ -12,6 +12,7 @@ mod handoff;
 mod large_values;
 mod pages;
 mod range;
+mod reach;
 mod rename;
 mod replies;
 mod script;

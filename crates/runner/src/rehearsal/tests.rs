@@ -1,1 +1,188 @@
+mod batches;
+mod collections;
+mod limits;
+mod scripts;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Bytes, BytesMut};
+use commands::Entry;
+use resp::Protocol;
+use resp::redis::{Transaction, WatchedKey};
+use ring::{DatabaseSet, HashTags, KeyHash};
+use transactions::{Fetched, LockMode, Priority, Ticket};
+
+use super::*;
+use crate::Limits;
+
+const HASH: KeyHash =
+    KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
+const LIMITS: Limits = Limits {
+    max_value_bytes: 1 << 20,
+    max_reply_bytes: 1 << 20,
+    max_working_bytes: 64 << 20,
+    max_atomic_bytes: 8 << 20,
+    max_transaction_time: Duration::from_secs(200),
+};
+/// The version of every stored record.
+const VERSION: u64 = 7;
+
+/// Records in memory, from which rehearsals get their grants.
+struct Fixture {
+    records: BTreeMap<RecordKey, Entry>,
+    damaged: Option<RecordKey>,
+    max_growth: Growth,
+    /// The most bytes of values in a grant, unless the rehearsal asks for more.
+    grant_bytes: usize,
+    budget: Budget,
+    hints: Hints,
+    scripts: Scripts,
+    seed: u64,
+    /// The rounds, the writes and the messages of the last batch.
+    rounds: Vec<Lock>,
+    writes: Vec<(RecordKey, Write, Growth)>,
+    messages: Vec<Command>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        Self {
+            records: BTreeMap::new(),
+            damaged: None,
+            max_growth: Growth::Data,
+            grant_bytes: 1 << 20,
+            budget: Budget { max_fetched_bytes: 16 << 20, max_written_bytes: 8 << 20 },
+            hints: Hints::default(),
+            scripts: Scripts::default(),
+            seed: 0,
+            rounds: Vec::new(),
+            writes: Vec::new(),
+            messages: Vec::new(),
+        }
+    }
+
+    /// Starts a rehearsal, and grants its first round.
+    fn start(&mut self, requests: impl IntoIterator<Item = Request>) -> Rehearsal {
+        self.seed += 1;
+        self.rounds.clear();
+        let requests = requests.into_iter().map(Arc::new).collect();
+        let (mut rehearsal, needs) =
+            Rehearsal::start(requests, self.budget, self.seed, &self.hints);
+        self.grant(&mut rehearsal, needs);
+        rehearsal
+    }
+
+    fn grant(&mut self, rehearsal: &mut Rehearsal, needs: Needs) {
+        let Needs { keys, watched, pages, queries, min_bytes } = needs;
+        let max_bytes = self.grant_bytes.max(min_bytes);
+        let mut room = max_bytes;
+        let mut fetch = |key: &RecordKey, extent| match (self.records.get(key), extent) {
+            (_, Extent::Nothing) => Fetched::Unread,
+            _ if self.damaged.as_ref() == Some(key) => Fetched::Damaged("ERR damaged".into()),
+            (None, _) => Fetched::Missing,
+            (Some(entry), Extent::Whole) if entry.value.len() <= room => {
+                room -= entry.value.len();
+                Fetched::Whole(entry.clone())
+            }
+            (Some(entry), _) => Fetched::Header(entry.header()),
+        };
+        let grant = Grant {
+            ticket: Ticket(1),
+            now_ms: 1_000 * (1 + self.rounds.len() as u64),
+            max_growth: self.max_growth,
+            records: keys.iter().map(|(key, extent)| fetch(key, *extent)).collect(),
+            versions: vec![VERSION.cast_signed(); watched.len()],
+            pages: pages.iter().map(|key| fetch(key, Extent::Whole)).collect(),
+            answers: vec![Bytes::from(":2\r\n"); queries.len()],
+        };
+        let priority = Priority { started_micros: 0, nonce: 0 };
+        let mode = LockMode::Exclusive;
+        let lock = Lock { ticket: None, priority, mode, keys, watched, pages, queries, max_bytes };
+        rehearsal.absorb(&lock, grant);
+        self.rounds.push(lock);
+    }
+
+    /// Runs a rehearsal to its end, applies its writes, and formats its verdicts.
+    fn complete(&mut self, mut rehearsal: Rehearsal) -> Vec<String> {
+        while let Progress::Needs(needs) = rehearsal.run(&mut self.scripts) {
+            self.grant(&mut rehearsal, needs);
+        }
+        let Finished { verdicts, writes, messages } = rehearsal.finish(&mut self.hints);
+        let locked = self.rounds.iter().flat_map(|lock| &lock.keys);
+        let locked: BTreeSet<_> = locked.map(|(key, _)| key).collect();
+        for (key, write, _) in writes.clone() {
+            assert!(key.as_page().is_some() || locked.contains(&key), "{key:?} is not locked");
+            match write {
+                Write::Put { value: commands::Value { kind, bytes }, expiry_ms, .. } => {
+                    let entry = Entry { kind, value: bytes, expiry_ms, version: VERSION };
+                    self.records.insert(key, entry);
+                }
+                Write::SetExpiry(at) => self.records.get_mut(&key).unwrap().expiry_ms = at,
+                Write::Remove => drop(self.records.remove(&key)),
+            }
+        }
+        self.writes = writes;
+        self.messages = messages;
+        verdicts.iter().map(show).collect()
+    }
+
+    fn batch(&mut self, requests: impl IntoIterator<Item = Request>) -> Vec<String> {
+        let rehearsal = self.start(requests);
+        self.complete(rehearsal)
+    }
+
+    fn one(&mut self, request: Request) -> String {
+        self.batch([request]).remove(0)
+    }
+
+    fn call(&mut self, line: &str) -> String {
+        self.one(plain(line))
+    }
+}
+
+/// Formats a verdict as the words of its reply, without the lengths of strings and arrays.
+fn show(verdict: &Verdict) -> String {
+    let (prefix, reply) = match verdict {
+        Verdict::Reply(reply) => ("", reply),
+        Verdict::TooLarge(reply) => ("too large ", reply),
+        Verdict::Deferred => return "deferred".to_owned(),
+    };
+    let mut out = BytesMut::new();
+    reply.encode(&mut out, Protocol::Resp3);
+    let text = String::from_utf8_lossy(&out);
+    let words: Vec<_> = text.lines().filter(|line| !line.starts_with(['$', '*', '~'])).collect();
+    format!("{prefix}{}", words.join(" "))
+}
+
+fn key(name: &str) -> RecordKey {
+    RecordKey::of(HASH, name.as_bytes())
+}
+
+fn command(line: &str) -> Command {
+    Command::new(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn plain(line: &str) -> Request {
+    Request::new(HASH, Body::Command(command(line)), LIMITS)
+}
+
+/// A script without declared keys, in which `call` stands for `redis.call`.
+fn script(text: &str) -> Request {
+    let text = format!("local call = redis.call {text}");
+    Request::new(HASH, Body::Command(Command::new(&["EVAL", &text, "0"])), LIMITS)
+}
+
+fn exec(watched: &[(&'static str, u64)], lines: &[&str]) -> Request {
+    let watch = |&(key, version): &(&'static str, u64)| WatchedKey {
+        key: key.into(),
+        version: version.cast_signed(),
+    };
+    let commands = lines.iter().copied().map(command).collect();
+    let transaction = Transaction::new(watched.iter().map(watch).collect(), commands);
+    Request::new(HASH, Body::Exec(transaction), LIMITS)
+}
+
+/// Numbers of 100 digits, so that ten of them fill a page.
+fn elements(numbers: impl IntoIterator<Item = usize>) -> String {
+    numbers.into_iter().map(|number| format!("{number:0100}")).collect::<Vec<_>>().join(" ")
+}

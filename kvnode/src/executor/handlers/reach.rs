@@ -48,7 +48,10 @@ impl Reach {
         hash: KeyHash,
         keys: &[RecordKey],
     ) -> Result<(), NotRun> {
-        let (Spread::Together, [first, others @ ..]) = (spec.spread, keys) else { return Ok(()) };
+        let are_together = spec.spread == Spread::Together || spec.id == Id::Move;
+        let Some((first, others)) = keys.split_first().filter(|_| are_together) else {
+            return Ok(());
+        };
         let is_apart = |key: &&RecordKey| !hash.are_colocated(first.point(), key.point());
         let Some(other) = others.iter().find(is_apart) else { return Ok(()) };
         let is_colocated =

@@ -1,0 +1,69 @@
+use super::*;
+
+/// Stores the keys a to d, of which a transaction may read three and write two.
+fn tight() -> Fixture {
+    let mut data = Fixture::new();
+    data.batch(["a", "b", "c", "d"].map(|key| plain(&format!("SETRANGE {key} 9999 x"))));
+    data.budget = Budget { max_fetched_bytes: 35_000, max_written_bytes: 25_000 };
+    data.grant_bytes = 0;
+    data
+}
+
+#[test]
+fn a_request_that_reads_too_much_is_refused_before_it_fetches() {
+    let mut data = tight();
+    let replies = data.batch(["MGET a b c d", "DEL a"].map(plain));
+    assert!(replies[0].starts_with("too large") && replies[0].contains("read at most 35000"));
+    assert_eq!((replies[1].as_str(), data.rounds.len(), data.writes.len()), ("deferred", 1, 0));
+    assert_eq!(data.batch(["SET e 1", "MGET a b c d"].map(plain)), ["+OK", "deferred"]);
+}
+
+#[test]
+fn values_of_other_requests_do_not_count_against_the_first() {
+    let mut data = Fixture { grant_bytes: 20_000, ..tight() };
+    let first = script("return call('EXISTS', 'a', 'b') > 0 and #call('MGET', 'a', 'b')[2]");
+    let replies = data.batch([first, plain("MGET c d")]);
+    assert_eq!(replies, [":10000", "deferred"]);
+}
+
+#[test]
+fn writes_beyond_the_budget_are_deferred_or_refused() {
+    let mut data = tight();
+    let lines = ["COPY a x", "COPY a y", "COPY a z", "DEL a"];
+    assert!(data.one(exec(&[], &lines)).starts_with("too large -EXECABORT"));
+    assert_eq!(data.writes, []);
+    assert_eq!(data.batch(lines.map(plain)), [":1", ":1", "deferred", "deferred"]);
+    assert_eq!(data.writes.len(), 2);
+}
+
+#[test]
+fn large_replies_end_a_batch() {
+    let replies = tight().batch(["GET a"; 3].map(plain));
+    assert_eq!((replies[1].len(), replies[2].as_str()), (10_000, "deferred"));
+}
+
+#[test]
+fn a_chain_of_keys_leaves_its_batch_and_is_limited() {
+    let mut data = Fixture::new();
+    data.one(script("for i = 1, 20 do call('SET', i, i + 1) end"));
+    let chain = || script("local at = 1 while at do at = call('GET', at) end return 1");
+    assert_eq!(data.batch([plain("INCR n"), chain()]), [":1", "deferred"]);
+    assert_eq!(data.batch([chain(), plain("INCR n")]), [":1", "deferred"]);
+    assert_eq!(data.writes, []);
+    let max_time = LIMITS.max_transaction_time * MAX_TIME_FACTOR;
+    for (n_rounds, cpu_time) in [(MAX_ROUNDS - 5, Duration::ZERO), (0, 2 * max_time)] {
+        let rehearsal = Rehearsal { n_rounds, cpu_time, ..data.start([chain()]) };
+        assert!(data.complete(rehearsal)[0].contains("too long a chain"));
+    }
+}
+
+#[test]
+fn a_brief_run_leaves_a_long_script_to_another_thread() {
+    let mut data = Fixture::new();
+    let mut endless = script("call('INCR', 'n') while true do end");
+    endless.limits.max_transaction_time = Duration::from_millis(20);
+    let mut rehearsal = data.start([plain("INCR n"), endless]);
+    assert!(rehearsal.run_briefly(&mut data.scripts).is_none());
+    assert!(data.complete(rehearsal)[1].contains("ran for too long"));
+    assert_eq!(data.call("GET n"), "1");
+}

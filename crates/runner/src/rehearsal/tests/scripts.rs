@@ -1,0 +1,77 @@
+use super::*;
+use crate::rehearsal::view::MIN_GUESSED_CALLS;
+
+#[test]
+fn a_wrong_guess_leaves_no_trace() {
+    let mut data = Fixture::new();
+    data.call("SET pointer right");
+    let text = "local to = call('GET', 'pointer') or 'wrong' call('SET', to, 1) \
+                return call('PUBLISH', to, 'm')";
+    assert_eq!(data.batch([script(text), plain("MGET right wrong")]), [":2", "1 _"]);
+    assert_eq!(data.messages, [command("PUBLISH right m")]);
+}
+
+#[test]
+fn runs_that_have_guessed_right_are_not_repeated() {
+    let mut data = Fixture::new();
+    let add = || script("return call('HSET', 'job' .. call('INCR', 'id'), 'f', 1)");
+    let mut rehearsal = data.start([plain("SET id 0"), add(), add()]);
+    let Progress::Needs(needs) = rehearsal.run(&mut data.scripts) else { panic!("no misses") };
+    assert_eq!(rehearsal.n_settled, 1);
+    assert_eq!(rehearsal.needing(|point| point == key("job2").point()), [2]);
+    data.grant(&mut rehearsal, needs);
+    rehearsal.settle();
+    assert_eq!(rehearsal.n_settled, 3);
+}
+
+#[test]
+fn a_wrong_guess_cannot_loop_for_long() {
+    let mut data = Fixture::new();
+    data.call("SET 1 x");
+    for text in [
+        "while not call('GET', 1) do end",
+        "local i = 1 while not call('GET', i) do i = i + 1 end",
+        "if not call('GET', 1) then while true do end end",
+    ] {
+        assert_eq!(data.one(script(text)), "_");
+        assert_eq!(data.rounds.len(), 2);
+        assert!(data.rounds[1].keys.len() < 2 * MIN_GUESSED_CALLS as usize);
+    }
+}
+
+#[test]
+fn deleting_the_keys_on_a_list_takes_few_rounds() {
+    let mut data = Fixture::new();
+    data.call(&format!("RPUSH l {}", elements(0..2_000)));
+    data.call(&format!("MSET {}", elements(0..2_000)));
+    let text = "local n = 0 for _, key in ipairs(call('LRANGE', 'l', 0, -1)) do \
+                n = n + call('DEL', key) end return n";
+    assert_eq!(data.one(script(text)), ":1000");
+    assert!(data.rounds.len() <= 10, "{}", data.rounds.len());
+}
+
+#[test]
+fn time_and_random_numbers_are_the_same_in_each_run() {
+    let mut data = Fixture::new();
+    data.call("SET a 1");
+    let text = "call('GET', 'a') call('GET', math.random(1e9)) return call('TIME')";
+    assert_eq!(data.one(script(text)), "1 0");
+    assert_eq!(data.rounds.len(), 2);
+}
+
+#[test]
+fn a_read_only_script_cannot_write() {
+    let request = plain("EVAL_RO redis.call('SET','a',1) 0");
+    assert!(request.is_read_only());
+    assert!(Fixture::new().one(request).contains("not allowed from read-only scripts"));
+}
+
+#[test]
+fn a_script_fails_only_if_it_really_uses_an_avoided_slot() {
+    let mut data = Fixture::new();
+    let request = script("call('INCR', 'n') return call('GET', 'a') or call('GET', 'b')");
+    let request = request.avoiding(vec![key("b").point().slot().start()]);
+    assert!(data.one(request.clone()).starts_with("-TRYAGAIN") && data.writes.is_empty());
+    data.call("SET a 1");
+    assert_eq!(data.one(request), "1");
+}
