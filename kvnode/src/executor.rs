@@ -3,6 +3,7 @@
 //!
 //! [`handlers`] runs the commands of clients, and [`control`] the requests of the control thread.
 //! Both reach the records through a [`transaction`]. [`messaging`] sends events to the routers.
+//! [`locks`] keeps both away from the keys of transactions across shards.
 
 mod capture;
 mod check;
@@ -11,6 +12,7 @@ mod control;
 mod handlers;
 mod keys;
 mod limits;
+mod locks;
 mod messaging;
 mod outcome;
 mod range_table;
@@ -42,6 +44,7 @@ pub(crate) use handlers::rehearsal::Rehearsal;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
 pub(crate) use handlers::transact::Prefetch;
 pub(crate) use limits::ExecutorLimits;
+pub(crate) use locks::LockWaiter;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use outcome::{CommandOutcome, Hold};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
@@ -51,6 +54,7 @@ use crate::Access;
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use clock_step::ProvisionalTtls;
+use locks::Locks;
 use messaging::broker::Broker;
 use messaging::waiters::Waiters;
 use outcome::NotRun;
@@ -82,6 +86,7 @@ pub(crate) struct Executor {
     gate: Gate<Claims>,
     captures: Vec<Capture>,
     renames: Renames,
+    locks: Locks,
     view: watch::Sender<PublishedView>,
     /// The ranges of `range_table`, for counting their keys.
     owned: watch::Sender<RangeSet>,
@@ -110,6 +115,7 @@ impl Executor {
         let stats = Stats::default();
         let view = range_table.view(&identity.shard, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
+        let memory = ShardMemory::default();
         Self {
             data: ShardData {
                 writer,
@@ -122,13 +128,15 @@ impl Executor {
                 stats,
                 broker: Broker::default(),
                 waiters: Waiters::default(),
+                written_points: None,
                 supports_collections: false,
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,
             access: Access::default(),
             limits,
-            memory: ShardMemory::default(),
+            locks: Locks::new(&memory.shared),
+            memory,
             range_table,
             gate: Gate::default(),
             captures: Vec::new(),
@@ -148,7 +156,7 @@ impl Executor {
     /// Makes commands wait while `memory` has no room for their replies.
     pub(crate) fn with_memory(mut self, memory: ShardMemory) -> Self {
         self.data.broker.limit_backlog(memory.budget_bytes() / 20);
-        Self { memory, ..self }
+        Self { locks: Locks::new(&memory.shared), memory, ..self }
     }
 
     /// Starts a transaction for the shard's internal work at the given time. It writes directly and
@@ -195,16 +203,18 @@ impl Executor {
         self.data.writer.seal(blocking_limit)
     }
 
-    /// Requests an fsync of all writes so far, and returns a watch of the newest durable batch.
-    /// Returns `None` if every reply already waits for an fsync.
-    pub(crate) fn request_sync(&mut self) -> Option<watch::Receiver<BatchNo>> {
-        if self.data.writer.store().durability() == Durability::Always {
-            return None;
+    /// Requests an fsync of all writes so far, unless every commit includes one.
+    pub(crate) fn request_sync(&mut self) {
+        if self.data.writer.store().durability() != Durability::Always {
+            self.seal(BlockingLimit::None);
+            self.data.writer.store().request_sync();
         }
-        self.seal(BlockingLimit::None);
+    }
+
+    /// Watches the newest durable batch. Returns `None` if every reply already waits for an fsync.
+    pub(crate) fn durable_watch(&self) -> Option<watch::Receiver<BatchNo>> {
         let store = self.data.writer.store();
-        store.request_sync();
-        Some(store.durable_watch())
+        (store.durability() != Durability::Always).then(|| store.durable_watch())
     }
 
     /// The newest batch whose replies may be sent.

@@ -24,7 +24,7 @@ const SWEEP_RECORDS: usize = 256;
 const SWEEP_IDLE_DELAY: Duration = Duration::from_millis(500);
 /// Delay between sweeps when there is a backlog, so that clients are served in between.
 const SWEEP_BUSY_DELAY: Duration = Duration::from_millis(2);
-const RENAMES_INTERVAL: Duration = Duration::from_millis(500);
+const ABANDONED_INTERVAL: Duration = Duration::from_millis(500);
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub(crate) fn start(
     };
     shell::task::spawn(counting.run(drain.token()));
     shell::task::spawn(prune_when_stale(store.clone(), counted, drain.token()));
-    shell::task::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
+    shell::task::spawn(report_abandoned(store.clone(), requests.clone(), drain.token()));
     for source in [Source::GarbageLists, Source::AllCollections] {
         let collector = Collector {
             source,
@@ -175,12 +175,13 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
     }
 }
 
-/// Triggers reports of abandoned renames to routers, and prunes index entries of finished ones.
-async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken) {
+/// Triggers reports of abandoned renames and transactions to routers, and prunes the index entries
+/// of finished renames.
+async fn report_abandoned(store: Store, requests: ControlSender, drain: DrainToken) {
     let mut had_finished = false;
-    while sleep_unless_draining(&drain, RENAMES_INTERVAL).await {
+    while sleep_unless_draining(&drain, ABANDONED_INTERVAL).await {
         let (reported, reply) = oneshot::channel();
-        let _ = requests.send(ControlRequest::ReportRenames { reported });
+        let _ = requests.send(ControlRequest::ReportAbandoned { reported });
         let Ok(has_finished) = reply.await else { return };
         // Prune one round later, so that the removal of the intent records has been committed.
         if std::mem::replace(&mut had_finished, has_finished) {

@@ -31,11 +31,56 @@ pub(crate) struct Metrics {
     pub(crate) batches: Counter,
     pub(crate) commit_seconds: Histogram,
     pub(crate) hottest_key_share: Gauge<f64, AtomicU64>,
+    pub(crate) transactions: TransactionGauges,
     hits: Counter,
     misses: Counter,
     expired: Counter,
     keys: Gauge,
     bytes: Gauge,
+}
+
+/// What a shard keeps for transactions across shards.
+#[derive(Debug)]
+pub(crate) struct TransactionGauges {
+    tickets: Gauge,
+    intents: Gauge,
+    decisions: Gauge,
+    damaged_records: Gauge,
+}
+
+impl TransactionGauges {
+    fn register(registry: &mut Registry) -> Self {
+        Self {
+            tickets: register(
+                registry,
+                "transaction_tickets",
+                "Transactions across shards that hold or await locks",
+            ),
+            intents: register(
+                registry,
+                "transaction_intents",
+                "Prepared writes to a slot that await the outcome of their transaction",
+            ),
+            decisions: register(
+                registry,
+                "transaction_decisions",
+                "Committed transactions that other shards may not have applied yet",
+            ),
+            damaged_records: register(
+                registry,
+                "transaction_damaged_records",
+                "Intents and decisions that cannot be read",
+            ),
+        }
+    }
+
+    pub(crate) fn set(&self, usage: transactions::Usage) {
+        let value = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        self.tickets.set(value(usage.tickets));
+        self.intents.set(value(usage.intents));
+        self.decisions.set(value(usage.decisions));
+        self.damaged_records.set(value(usage.damaged_records));
+    }
 }
 
 impl Metrics {
@@ -94,6 +139,7 @@ impl Metrics {
                 "hottest_key_share",
                 "Fraction of recent commands that named the hottest key; 0 if no key is hot",
             ),
+            transactions: TransactionGauges::register(registry),
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),

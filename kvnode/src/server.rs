@@ -14,6 +14,7 @@ mod recent_keys;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod socket;
+mod wakeups;
 mod walk;
 
 use std::io;
@@ -98,14 +99,18 @@ impl DataServer {
         let sealing = Rc::clone(&thread);
         let sealing =
             shell::task::spawn_local(async move { sealing.run_sealer(lone_writer).await });
+        let timers = Rc::clone(&thread);
+        let timers = shell::task::spawn_local(async move { timers.run_timers().await });
         let control_task =
             shell::task::spawn_local(serve_control_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
         on_drained();
         control_task.await.map_err(io::Error::other)?;
         sealing.abort();
-        // Wait for the aborted task, so that its references to the store are dropped.
+        timers.abort();
+        // Wait for the aborted tasks, so that their references to the store are dropped.
         let _ = sealing.await;
+        let _ = timers.await;
         thread.executor.borrow_mut().seal(BlockingLimit::None);
         thread.readers.wait_until_idle().await;
         Ok(())
@@ -123,6 +128,7 @@ async fn serve_control_requests(
             thread.seal_soon();
         }
         drop(executor);
+        thread.check_locks();
         if should_retry_held {
             thread.retry_tx.send_replace(());
         }
@@ -185,8 +191,11 @@ impl<'a> Clients<'a> {
         connections.spawn_local(shell::task::inherit(async move {
             let Some(stream) = handshake(&thread, stream).await else { return };
             let drain = if stream.is_plaintext_tcp() { plaintext } else { thread.drain.clone() };
+            let id = session.client.id();
             let connection = Connection::new(Rc::clone(&thread), stream, drain, session);
             serve_connection(&thread, connection, address).await;
+            thread.mailboxes.close(id);
+            thread.executor.borrow_mut().forget_connection(id);
         }));
     }
 

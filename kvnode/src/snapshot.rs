@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barrier::Unconfirmed;
+use barrier::{Refusal, Unconfirmed};
 use bytes::Bytes;
 use handoff::Shard;
 use parking_lot::Mutex;
@@ -41,6 +41,8 @@ const MAX_LEASE_WAIT: Duration = Duration::from_secs(1);
 const PAGE_RESERVATION_BYTES: usize = 18 << 20;
 /// Maximum wait for that reservation.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
+/// Interval between checks of whether the committed transactions have finished.
+const DECISIONS_INTERVAL: Duration = Duration::from_millis(1);
 /// Interval between checks of whether an open snapshot has ended.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -82,13 +84,21 @@ impl Snapshots {
         Self { store, control, shared: Arc::new(Shared { shard, catalog, pacer, memory, metrics }) }
     }
 
-    /// Checks that a hold would succeed, so that a barrier that cannot complete pauses no client.
+    /// Checks that a hold would succeed, so that a barrier that cannot complete holds no command.
+    /// Pauses transactions across shards, and waits until the committed ones have finished.
     async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
-        self.check_request(id, request)?;
+        let max_pause = self.check_request(id, request)?;
         if !self.is_leader().await {
             return Err(unconfirmed(Unconfirmed::NotLeader));
         }
-        self.ask(BarrierRequest::Prepare).await?
+        let deadline = since_boot() + max_pause;
+        while !self.ask(|reply| BarrierRequest::Prepare(id, max_pause, reply)).await?? {
+            if since_boot() >= deadline {
+                return Err(busy(Refusal::Committing));
+            }
+            sleep(DECISIONS_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Holds commands and takes the snapshot. Commands stay held until the release or the deadline.

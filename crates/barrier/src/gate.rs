@@ -43,6 +43,12 @@ pub enum Refusal {
     /// The previous hold ended less than [`MIN_HOLD_INTERVAL`] ago.
     #[error("clients were paused for another snapshot less than a second ago")]
     TooSoon,
+    /// The shard has the decision of a transaction, which other shards may not have applied yet.
+    #[error(
+        "a transaction across shards has not finished; if this keeps happening while all shards \
+         are healthy, raise --max-pause-ms"
+    )]
+    Committing,
 }
 
 /// Why a shard cannot confirm its snapshot.

@@ -154,6 +154,11 @@ impl<W: Copy + Eq> LockTable<W> {
         self.claims(point).iter().any(Claim::excludes)
     }
 
+    pub(crate) fn exclusive_points(&self) -> impl Iterator<Item = Point> {
+        let attempts = self.attempts.values().filter(|it| it.mode == LockMode::Exclusive);
+        attempts.flat_map(|attempt| attempt.held.iter().copied())
+    }
+
     fn add(&mut self, point: Point, claim: Claim<W>) {
         self.keys.entry(point).or_insert_with(|| Vec::with_capacity(1)).push(claim);
     }

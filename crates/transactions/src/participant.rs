@@ -401,6 +401,26 @@ impl<W: Copy + Eq> Participant<W> {
         self.index.records()
     }
 
+    /// The intents and decisions that cannot be read.
+    pub fn damaged(&self) -> &[TransactionRecord] {
+        &self.index.damaged
+    }
+
+    /// Drops one record from memory, whatever the outcome of its attempt.
+    pub fn discard(&mut self, record: TransactionRecord) {
+        self.unindex(record);
+    }
+
+    /// The points that have an exclusive lock or a readable intent.
+    pub fn locked_points(&self) -> impl Iterator<Item = Point> {
+        self.locks.exclusive_points().chain(self.intent_keys().map(RecordKey::point))
+    }
+
+    /// The memory of the locks and records, in bytes.
+    pub fn n_bytes(&self) -> usize {
+        self.locks.n_bytes() + self.index.n_bytes
+    }
+
     /// The keys and pages that intents would write.
     pub fn intent_keys(&self) -> impl Iterator<Item = &RecordKey> {
         self.index.intent_keys()

@@ -50,9 +50,9 @@ impl Executor {
             return;
         }
         let mut ttls = std::mem::take(&mut self.data.provisional_ttls.ttls);
-        // Skip keys that are no longer served or are being renamed.
+        // Skip keys that are no longer served or are locked.
         ttls.retain(|(key, _)| step_ms != 0 && check_point(&self.range_table, key.point()).is_ok());
-        ttls.retain(|(key, _)| !self.renames.is_locked(key));
+        ttls.retain(|(key, _)| !self.renames.is_locked(key) && !self.locks.is_locked(key.point()));
         // At time 0, no record counts as expired.
         let mut transaction = self.transaction(0);
         for (key, expiry_ms) in ttls {

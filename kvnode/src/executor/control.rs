@@ -5,9 +5,11 @@ mod databases;
 pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
+mod transactions;
 
 use std::time::Duration;
 
+use planted::Bug;
 use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::RecordKey;
@@ -64,7 +66,8 @@ impl Executor {
                 keys.into_iter()
                     .for_each(|(point, pages)| self.data.paged_keys.learn(point, pages));
             }
-            ControlRequest::ReportRenames { reported } => {
+            ControlRequest::ReportAbandoned { reported } => {
+                self.report_transactions(since_boot());
                 let _ = reported.send(self.report_renames());
             }
             ControlRequest::Databases(request) => self.control_databases(request),
@@ -86,6 +89,7 @@ impl Executor {
             self.data.watched_streams.clear();
             self.load_renames();
         }
+        self.update_locks(&previous);
         self.publish_view();
     }
 
@@ -125,11 +129,12 @@ impl Executor {
         });
     }
 
-    /// Removes a record if it has expired and this shard serves it.
+    /// Removes a record if it has expired, is not locked, and this shard serves it.
     fn expire(&mut self, key: &RecordKey, now_ms: u64) {
         let point = key.point();
         let is_held = check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
-        if is_held || check_point(&self.range_table, point).is_err() {
+        let is_locked = self.locks.is_locked(point) && !planted::is(Bug::ExpiryIgnoresLocks);
+        if is_held || is_locked || check_point(&self.range_table, point).is_err() {
             return;
         }
         // Loading an expired record removes it.

@@ -12,6 +12,7 @@ pub(super) mod range;
 mod reach;
 pub(super) mod rehearsal;
 pub(super) mod rename;
+mod steps;
 pub(super) mod transact;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
+use ring::Point;
 use runner::Call;
 use shard_api::router_protocol::{RangeRefusal, alone, parse_in, routing_key};
 use store::RecordKey;
@@ -131,7 +133,9 @@ impl Executor {
         reason: NotRun,
     ) -> CommandOutcome {
         let reason = match (invocation.reach, reason) {
-            (Reach::Shard, NotRun::Refused(_) | NotRun::CaptureFull(..)) => NotRun::Escaped,
+            (Reach::Shard, NotRun::Refused(_) | NotRun::Locked(_) | NotRun::CaptureFull(..)) => {
+                NotRun::Escaped
+            }
             (Reach::SlotOrEscape, NotRun::Escaped) => {
                 let key = routing_key(command.raw()).unwrap_or_default();
                 let point = self.range_table.key_hash(invocation.database).point(&key);
@@ -208,6 +212,7 @@ impl Executor {
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
+        self.locks.note_served(session, keys);
         self.check_capacity(match database {
             _ if !is_write => Growth::None,
             // A worker that starts must be able to load its scripts.
@@ -219,7 +224,7 @@ impl Executor {
     /// Decides what happens to a command that did not run. If its range is unavailable, a router
     /// gets an immediate refusal and the range is blocked on its connection. Other clients are held
     /// if the range is only frozen.
-    fn resolve_not_run(&self, session: &mut Session, reason: NotRun) -> CommandOutcome {
+    fn resolve_not_run(&mut self, session: &mut Session, reason: NotRun) -> CommandOutcome {
         let refusal = match reason {
             NotRun::Failed(error) => return error_reply(error.into_text()),
             NotRun::Escaped => return error_reply(alone::DECLINED),
@@ -232,19 +237,34 @@ impl Executor {
                 return CommandOutcome::Hold(Hold::CaptureFull(queue));
             }
             NotRun::CaptureFull(range, _) => RangeRefusal::Frozen(range),
+            NotRun::Locked(point) => self.await_unlock(session, point),
+            NotRun::Refused(refusal @ RangeRefusal::Frozen(range)) => {
+                let blocker = self.locks.blocker(session.client.id(), range);
+                blocker.map_or(refusal, |point| self.await_unlock(session, point))
+            }
             NotRun::Refused(refusal) => refusal,
         };
         if !session.is_router {
             let text = refusal.text_for_client();
-            if matches!(refusal, RangeRefusal::Frozen(_)) {
+            if matches!(refusal, RangeRefusal::Frozen(_) | RangeRefusal::Locked(_)) {
                 return CommandOutcome::Hold(Hold::RangeTable(text));
             }
             self.metrics.refused.inc();
             return error_reply(text);
         }
-        self.metrics.refused.inc();
+        self.metrics.refused.inc_by(u64::from(!matches!(refusal, RangeRefusal::Locked(_))));
         session.block(refusal.range());
         error_reply(refusal.text_for_router())
+    }
+
+    /// Arranges a wake-up for a command that has met a lock, and returns its refusal.
+    fn await_unlock(&mut self, session: &Session, point: Point) -> RangeRefusal {
+        // An older router would not understand the wake-up.
+        if session.is_router && !session.runs_transactions {
+            return RangeRefusal::Frozen(point.slot());
+        }
+        self.locks.note_refused(session, point);
+        RangeRefusal::Locked(point.slot())
     }
 }
 

@@ -10,6 +10,7 @@ use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::check::{check_point, check_unblocked};
+use super::locks::Locks;
 use super::rename_index::Renames;
 use super::transaction::Capture;
 use super::{Admission, Executor, NotRun, RangeTable};
@@ -22,16 +23,28 @@ pub(super) struct Guards<'a> {
     pub(super) range_table: &'a RangeTable,
     pub(super) captures: &'a [Capture],
     pub(super) renames: &'a Renames,
+    pub(super) locks: &'a Locks,
     /// The ranges blocked on the command's connection, or `None` if it may overtake other commands.
     pub(super) blocked_ranges: Option<&'a RangeSet>,
 }
 
 impl Guards<'_> {
-    /// Checks that the key is served and not locked by a rename.
+    /// Checks that the key is served and not locked by a transaction or a rename.
     #[inline]
     pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
         self.check_served(key, is_write)?;
+        self.check_unlocked(key, is_write)?;
         if self.renames.is_locked(key) { Err(self.lock_refusal(key.point())) } else { Ok(()) }
+    }
+
+    /// Checks only that no transaction across shards has locked the key.
+    #[inline]
+    pub(super) fn check_unlocked(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
+        let bug = if is_write { Bug::WritesPassLocks } else { Bug::ReadsPassIntents };
+        if self.locks.is_locked(key.point()) && !planted::is(bug) {
+            return Err(self.locks.refusal(key.point()));
+        }
+        Ok(())
     }
 
     /// Checks only that the key is served. The steps of a rename use this to access locked keys.
@@ -94,12 +107,13 @@ pub(super) fn check_captures(
 
 impl Executor {
     pub(super) fn guards<'a>(&'a self, session: &'a Session, database: u8) -> Guards<'a> {
-        let Self { range_table, captures, renames, .. } = self;
+        let Self { range_table, captures, renames, locks, .. } = self;
         Guards {
             hash: range_table.key_hash(database),
             range_table,
             captures,
             renames,
+            locks,
             blocked_ranges: Some(session.blocked_ranges()),
         }
     }

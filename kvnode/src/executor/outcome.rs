@@ -8,7 +8,7 @@ use commands::CommandError;
 use engine::Lease;
 use resp::commands::Id;
 use resp::redis::Reply;
-use ring::RingRange;
+use ring::{Point, RingRange};
 use shard_api::router_protocol::RangeRefusal;
 use store::BatchNo;
 
@@ -25,6 +25,9 @@ pub(crate) enum CommandOutcome {
     Reply(Reply, BatchNo),
     /// Like [`Self::Reply`], but the batch must be durable first, in any durability mode.
     ReplyWhenDurable(Reply, BatchNo),
+    /// Like [`Self::ReplyWhenDurable`], but no client waits for any write, so the open batch may
+    /// stay open for a moment.
+    ReplyLazily(Reply, BatchNo),
     /// Send the reply, then close the connection.
     Close(Reply),
     /// The command cannot run yet and must be retried. Nothing was applied.
@@ -40,7 +43,7 @@ pub(crate) enum CommandOutcome {
 /// What a held command waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum Hold {
-    /// A new range table. The text is the error to send on timeout.
+    /// A new range table, or the release of a lock. The text is the error to send on timeout.
     RangeTable(Cow<'static, str>),
     /// Room in the queue of writes that a handoff has yet to send to its target.
     CaptureFull(Arc<CaptureQueue>),
@@ -82,6 +85,8 @@ pub(super) enum NotRun {
     Refused(RangeRefusal),
     /// The request needs more than it may use here, so its router must run it in another way.
     Escaped,
+    /// A transaction across shards has locked the key at this point.
+    Locked(Point),
     /// A handoff that captures writes to this range has a full queue.
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.

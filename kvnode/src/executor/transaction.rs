@@ -10,6 +10,7 @@ mod keyspace;
 pub(super) mod missing_keys;
 pub(super) mod paged_keys;
 pub(super) mod reads;
+pub(super) mod remote;
 pub(super) mod spill;
 pub(super) mod watched_streams;
 
@@ -23,12 +24,12 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::Kind;
 use resp::redis::Reply;
-use ring::RangeSet;
+use ring::{Point, RangeSet};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, GARBAGE_EXPIRY_MS, HybridClock, Op, Record, RecordKey, Writer,
+    BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
 use super::clock_step::ProvisionalTtls;
@@ -67,6 +68,8 @@ pub(super) struct ShardData {
     pub(super) stats: Stats,
     pub(super) broker: Broker,
     pub(super) waiters: Waiters,
+    /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
+    pub(super) written_points: Option<Vec<Point>>,
     /// Follows the range table.
     pub(super) supports_collections: bool,
     /// The generator behind commands such as SPOP.
@@ -310,7 +313,7 @@ impl<'a> Transaction<'a> {
     #[inline]
     fn track_ttl(&mut self, key: &RecordKey, expiry_ms: Option<u64>) {
         if let Some(expiry_ms) = expiry_ms.filter(|_| self.sets_relative_ttl)
-            && expiry_ms < GARBAGE_EXPIRY_MS
+            && expiry_ms < TRANSACTION_EXPIRY_MS
         {
             self.data.provisional_ttls.record(key, expiry_ms, &self.data.clock);
         }
@@ -352,6 +355,9 @@ impl<'a> Transaction<'a> {
             }
         }
         self.data.missing.written(key.point());
+        if let Some(written) = &mut self.data.written_points {
+            written.push(key.point());
+        }
         if change == Change::Content {
             self.data.watched_streams.changed(key);
         }

@@ -30,6 +30,7 @@ use super::lookahead::Lookahead;
 use super::memory::{ConnectionMemory, Eviction, StallTimer};
 use super::output::Output;
 use super::socket::{write, write_or_read};
+use super::wakeups::Mailbox;
 use crate::encryption::TLS_REQUIRED;
 use crate::executor::PublishedView;
 use pressure::Allowance;
@@ -50,6 +51,7 @@ pub(super) struct Connection {
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     read_ahead: ReadAhead,
     output: Output,
+    mailbox: Rc<Mailbox>,
     memory: ConnectionMemory,
     /// Total bytes received so far.
     n_read: u64,
@@ -102,6 +104,7 @@ impl Connection {
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),
             output: Output::default(),
+            mailbox: thread.mailboxes.open(session.client.id()),
             memory: ConnectionMemory::new(&thread.config.memory),
             n_read: 0,
             stalled: StallTimer::default(),
@@ -130,6 +133,7 @@ impl Connection {
         loop {
             self.follow_drain(&mut input_deadline);
             let turn = self.run_commands().await;
+            self.push_wakeups();
             self.write_ready().await?;
             let turn = if self.look_ahead() { Turn::Yield } else { turn };
             self.memory.charge_replies(self.output.held_bytes());
@@ -146,11 +150,7 @@ impl Connection {
                 return self.close().await;
             }
             if self.is_draining && self.is_idle() {
-                // Serve input that has already arrived. Yield so that the runtime polls for it.
-                tokio::task::yield_now().await;
-                let before = self.input.len();
-                self.read().await?;
-                if !self.is_closing && self.input.len() == before {
+                if !self.read_last_input().await? {
                     return self.close().await;
                 }
                 continue;
@@ -183,6 +183,7 @@ impl Connection {
                 }
                 () = wait_held(&self.thread, self.held.as_mut(), &mut self.retry_rx),
                     if is_held => self.retry_held().await,
+                () = self.mailbox.filled.notified(), if self.session.is_router => {}
                 () = &mut draining, if !self.is_draining => {}
                 () = self.memory.wait(check_at), if watches_memory => {}
                 () = async { sleep_until(input_deadline).await },
@@ -190,6 +191,23 @@ impl Connection {
                     self.is_closing = true;
                 }
             }
+        }
+    }
+
+    /// Reads what has arrived before a drain. Returns whether there was input, or its end.
+    async fn read_last_input(&mut self) -> io::Result<bool> {
+        // Yield so that the runtime polls for it.
+        tokio::task::yield_now().await;
+        let before = self.input.len();
+        self.read().await?;
+        Ok(self.is_closing || self.input.len() != before)
+    }
+
+    /// Passes on the wake-ups that this connection's commands have caused, and queues its own.
+    fn push_wakeups(&mut self) {
+        self.thread.check_locks();
+        while let Some(wakeup) = self.mailbox.wakeups.borrow_mut().pop_first() {
+            self.output.push(0, 0, |out| wakeup.encode(out));
         }
     }
 

@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use resp::redis::ServerInfo;
 use shell::clock::since_boot;
@@ -16,10 +17,14 @@ use tokio::time::Instant;
 use super::lone_writer::InlineFsyncPolicy;
 use super::readers::Readers;
 use super::recent_keys::RecentKeys;
+use super::wakeups::{Alarm, Mailboxes};
 use crate::config::Config;
-use crate::executor::{Executor, Hold};
+use crate::executor::{Executor, Hold, LockWaiter};
 use crate::memory::UNCOUNTED_BYTES;
 use crate::metrics::Metrics;
+
+/// How long a write for which no client waits may stay uncommitted, to join the commit of another.
+const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 /// The state shared by all connections of a shard.
 pub(super) struct DataThread {
@@ -35,6 +40,9 @@ pub(super) struct DataThread {
     pub(super) retry_tx: watch::Sender<()>,
     pub(super) readers: Readers,
     pub(super) recent_keys: RefCell<RecentKeys>,
+    pub(super) mailboxes: Mailboxes,
+    lock_alarm: Alarm,
+    commit_alarm: Alarm,
     seal_requested: Notify,
     is_seal_scheduled: Cell<bool>,
     started: Instant,
@@ -58,6 +66,9 @@ impl DataThread {
             drain,
             released,
             retry_tx: watch::Sender::new(()),
+            mailboxes: Mailboxes::default(),
+            lock_alarm: Alarm::default(),
+            commit_alarm: Alarm::default(),
             seal_requested: Notify::new(),
             is_seal_scheduled: Cell::new(false),
             started: Instant::now(),
@@ -69,6 +80,48 @@ impl DataThread {
     pub(super) fn seal_soon(&self) {
         if !self.is_seal_scheduled.replace(true) {
             self.seal_requested.notify_one();
+        }
+    }
+
+    /// Makes all writes so far durable after [`LAZY_COMMIT_DELAY`] at the latest.
+    pub(super) fn commit_lazily(&self) {
+        self.commit_alarm.ring_by(since_boot() + LAZY_COMMIT_DELAY);
+    }
+
+    /// Sends the wake-ups for the locks that have been released. Call it after running commands.
+    pub(super) fn check_locks(&self) {
+        let due = self.executor.borrow_mut().next_lock_poll();
+        match due {
+            None => {}
+            Some(Duration::ZERO) => self.poll_locks(),
+            Some(deadline) => self.lock_alarm.ring_by(deadline),
+        }
+    }
+
+    fn poll_locks(&self) {
+        let mut executor = self.executor.borrow_mut();
+        for (waiter, wakeup) in executor.poll_locks(since_boot()) {
+            match waiter {
+                LockWaiter::Router(connection) => self.mailboxes.send(connection, wakeup),
+                LockWaiter::Clients => self.retry_tx.send_replace(()),
+            }
+        }
+        if let Some(deadline) = executor.next_lock_poll() {
+            self.lock_alarm.ring_by(deadline);
+        }
+    }
+
+    /// Expires locks and starts lazy commits, until it is dropped.
+    pub(super) async fn run_timers(&self) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.commit_alarm.wait() => {
+                    self.executor.borrow_mut().request_sync();
+                    self.seal_soon();
+                }
+                () = self.lock_alarm.wait() => self.poll_locks(),
+            }
         }
     }
 

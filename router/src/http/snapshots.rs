@@ -61,12 +61,7 @@ async fn create(
         }
     };
     let shards = participants(&table, request);
-    // Preparing also opens the connections, so that the pause does not include connecting.
-    let prepared = shards.iter().map(async |shard| {
-        let prepared = client.prepare_snapshot(shard.address, id, shard.request).await;
-        prepared.map_err(|error| problem_of(shard.name, error))
-    });
-    all_or_worst(join_all(prepared).await)?;
+    prepare(client, id, &shards).await?;
     let created_at_ms = SystemClock::new().unix_ms();
     let confirmations = run_barrier(client, id, &shards).await?;
     let pause_us = confirmations.iter().map(|it| it.pause_us).max().unwrap_or(0);
@@ -111,6 +106,28 @@ fn participants(table: &Table, snapshot: SnapshotRequest) -> Vec<Participant<'_>
         Some((shard, Participant { name, address, request }))
     });
     participants.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// Has all shards pause and finish their transactions, and lets them continue if one cannot. This
+/// also opens the connections, so that the hold does not include connecting.
+async fn prepare(
+    client: &ShardClient,
+    id: SnapshotId,
+    shards: &[Participant<'_>],
+) -> Result<(), Problem> {
+    let outcomes = shards.iter().map(async |shard| {
+        let prepared = client.prepare_snapshot(shard.address, id, shard.request).await;
+        prepared.map_err(|error| problem_of(shard.name, error))
+    });
+    let outcomes = join_all(outcomes).await;
+    if outcomes.iter().any(Result::is_err) {
+        let mut deletions = Vec::new();
+        for (shard, outcome) in shards.iter().zip(&outcomes) {
+            deletions.extend(outcome.is_ok().then(|| client.delete_snapshot(shard.address, id)));
+        }
+        join_all(deletions).await;
+    }
+    all_or_worst(outcomes).map(drop)
 }
 
 /// Holds and releases the shards, and returns their confirmations in order. After a failure, no

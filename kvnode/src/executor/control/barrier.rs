@@ -2,9 +2,13 @@
 //!
 //! Only clients' commands are held. Expiry removes keys that no client can see, and a handoff
 //! writes only outside the claims, or changes the claims first.
+//!
+//! A hold needs a shard without decisions. If all shards are held, no intent is committed, so
+//! snapshots that omit the intents contain only whole transactions.
 
 use std::time::Duration;
 
+use barrier::Refusal;
 use shard_api::{Problem, SnapshotId};
 use shell::clock::since_boot;
 
@@ -16,11 +20,16 @@ impl Executor {
     /// Handles one step of a barrier. Returns whether held commands should be retried.
     pub(super) fn barrier(&mut self, request: BarrierRequest) -> bool {
         match request {
-            BarrierRequest::Prepare(reply) => drop(reply.send(self.check_hold())),
+            BarrierRequest::Prepare(id, max_pause, reply) => {
+                drop(reply.send(self.prepare(id, max_pause)));
+            }
             BarrierRequest::Hold(id, max_pause, reply) => {
                 drop(reply.send(self.hold(id, max_pause)));
             }
             BarrierRequest::Release(id, reply) => {
+                if self.locks.paused_for.take_if(|paused_for| *paused_for == id).is_some() {
+                    self.locks.participant.resume();
+                }
                 drop(reply.send(self.gate.release(id.0, &self.range_table.claims(), since_boot())));
                 return true;
             }
@@ -38,11 +47,31 @@ impl Executor {
                           no longer reports the migration";
             return Err(Problem::new(409, "migrating hash tags", detail));
         }
+        if !self.locks.unlisted.is_empty() {
+            return Err(busy(Refusal::Committing));
+        }
         self.gate.check(since_boot()).map_err(busy)
+    }
+
+    fn prepare(&mut self, id: SnapshotId, max_pause: Duration) -> Result<bool, Problem> {
+        self.check_hold()?;
+        let is_ready = self.locks.participant.allows_snapshot();
+        // A decision whose router has died will not go soon enough to be worth a pause.
+        let abandoned = &self.data.stats.abandoned_transactions;
+        if !is_ready && abandoned.iter().any(|transaction| transaction.slots.is_empty()) {
+            return Err(busy(Refusal::Committing));
+        }
+        if self.locks.paused_for.replace(id) != Some(id) {
+            self.locks.participant.pause(since_boot().saturating_add(max_pause));
+        }
+        Ok(is_ready)
     }
 
     fn hold(&mut self, id: SnapshotId, max_pause: Duration) -> Result<BegunHold, Problem> {
         self.check_hold()?;
+        if !self.locks.participant.allows_snapshot() {
+            return Err(busy(Refusal::Committing));
+        }
         // Reading the time may correct TTLs, and those writes must be part of the last batch.
         let now_ms = self.now_ms();
         let (claims, last_batch) = (self.range_table.claims(), self.data.writer.last_batch());
@@ -51,6 +80,6 @@ impl Executor {
     }
 }
 
-fn busy(refusal: barrier::Refusal) -> Problem {
+fn busy(refusal: Refusal) -> Problem {
     Problem::new(503, "busy", refusal.to_string())
 }

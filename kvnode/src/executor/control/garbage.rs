@@ -106,7 +106,9 @@ impl Executor {
             check_point(&self.range_table, point).is_ok() || planted::is(Bug::CollectUnservedPages);
         let is_held = self.check_backlog().is_err()
             || check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
-        if !is_served || is_held {
+        // An intent may give the pages to another key, even if their head has been flushed since.
+        let is_locked = self.locks.is_locked(range.point(OWNER_PAGE));
+        if !is_served || is_held || is_locked {
             return Ok(Collected::Nothing);
         }
         let writer = &mut self.data.writer;

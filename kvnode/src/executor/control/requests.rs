@@ -73,8 +73,8 @@ pub(crate) enum ControlRequest {
     },
     /// Reports keys that have pages, so that these are freed at once if a key is overwritten.
     PagedKeys(Vec<(Point, PageExtent)>),
-    /// Publishes the abandoned renames to routers.
-    ReportRenames {
+    /// Publishes the abandoned renames and transactions to routers.
+    ReportAbandoned {
         /// Receives whether a rename has finished since the previous request.
         reported: oneshot::Sender<bool>,
     },
@@ -120,8 +120,9 @@ pub(crate) struct ReplicaSample {
 /// A step of a snapshot's barrier, with the channel for its result.
 #[derive(Debug)]
 pub(crate) enum BarrierRequest {
-    /// Checks that a hold could begin.
-    Prepare(oneshot::Sender<Result<(), Problem>>),
+    /// Checks that a hold could begin, and admits no new decisions of transactions for at most this
+    /// long. Receives whether the earlier ones are gone. Repeating it does not extend the time.
+    Prepare(SnapshotId, Duration, oneshot::Sender<Result<bool, Problem>>),
     /// Holds commands for at most this long.
     Hold(SnapshotId, Duration, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.

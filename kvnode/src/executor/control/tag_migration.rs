@@ -39,13 +39,19 @@ impl Executor {
         }
     }
 
-    /// Looks for live keys of `databases` in the next batch of records. An unfinished rename counts
-    /// as a key, because it may yet write one.
+    /// Looks for live keys of `databases` in the next batch of records. An unfinished rename or
+    /// transaction counts as a key, because it may yet write one.
     fn probe(&mut self, databases: DatabaseSet, from: Point) -> Result<TagResponse, StoreError> {
         let now_ms = self.now_ms();
         let rest = RingRange::new(from, Point::MAX).into_iter().collect();
         let rest = self.range_table.ranges.ranges().intersection(&rest);
-        let occupied = databases & self.renames.databases();
+        let intended = match self.locks.check_readable(RingRange::FULL) {
+            Ok(()) => {
+                self.locks.participant.intent_keys().filter_map(RecordKey::database).collect()
+            }
+            Err(_) => databases,
+        };
+        let occupied = databases & (self.renames.databases() | intended);
         let mut response = TagResponse { occupied, ..TagResponse::default() };
         let (mut n_seen, mut n_bytes) = (0, 0);
         for range in rest.iter() {

@@ -77,6 +77,7 @@ impl Executor {
             }
             queued.push((command, spec, keys));
         }
+        queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));
         self.check_capacity(growth)?;
         self.run_unless_changed(session, invocation, &versions, &queued)
     }

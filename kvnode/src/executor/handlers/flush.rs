@@ -1,6 +1,7 @@
 //! Shell. Flushes ranges in one step, by recording a version up to which their keys are gone.
 
 use commands::Session;
+use planted::Bug;
 use ring::RangeSet;
 use shard_api::router_protocol::RangeRefusal;
 use store::{BatchNo, Flushes, Scope};
@@ -25,9 +26,27 @@ impl Executor {
         }
         let slot = self.range_table.slot_of(scope).map_or_else(RangeSet::full, RangeSet::from);
         let ranges = ranges.intersection(&slot);
+        if !planted::is(Bug::FlushIgnoresLocks) {
+            self.flush_transactions(scope, &ranges)?;
+        }
         self.abort_renames(scope, &ranges);
         self.data.watched_streams.clear();
         let flush = Flushes::new(scope, &ranges, self.data.clock.next_version());
         Ok(self.data.writer.add_flushes(&flush))
+    }
+
+    /// Orders a flush after the transactions that have prepared, and before the others. It cannot
+    /// wait for them instead, because a busy shard always has some.
+    fn flush_transactions(&mut self, scope: Scope, ranges: &RangeSet) -> Result<(), NotRun> {
+        ranges.iter().try_for_each(|range| self.locks.check_readable(range))?;
+        self.locks.participant.revoke(|point| ranges.contains(point));
+        let changed = self.locks.participant.flush_intents(|key| {
+            ranges.contains(key.point())
+                && key.database().is_some_and(|database| scope.includes(database, key.key()))
+        });
+        for (record, value) in changed {
+            self.transaction(0).store_record(record, Some(value));
+        }
+        Ok(())
     }
 }

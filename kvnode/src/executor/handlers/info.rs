@@ -29,7 +29,14 @@ impl Executor {
         server_info.evicted_clients = self.metrics.disconnected.get();
         server_info.process_usage = Some(shard_api::process_usage);
         server_info.is_loading = self.range_table.admission != Admission::Admitted;
-        let stats = vec![("total_error_replies", self.metrics.errors.get().to_string())];
+        let usage = self.locks.usage();
+        let stats = vec![
+            ("total_error_replies", self.metrics.errors.get().to_string()),
+            ("transaction_tickets", usage.tickets.to_string()),
+            ("transaction_intents", usage.intents.to_string()),
+            ("transaction_decisions", usage.decisions.to_string()),
+            ("transaction_damaged_records", usage.damaged_records.to_string()),
+        ];
         server_info.extra_fields = vec![("server", server), ("stats", stats), ("cluster", cluster)];
         server_info
     }

@@ -28,9 +28,12 @@ impl Executor {
             Id::RingkvHello => immediate_reply(self.hello(session, command)),
             Id::RingkvRename => self.rename(session, invocation.database, command),
             Id::RingkvResume => {
-                session.resume(parse_range(command)?);
+                let range = parse_range(command)?;
+                session.resume(range);
+                self.locks.unblock(session.client.id(), range);
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
+            Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),
             Id::RingkvWatch => Ok(CommandOutcome::WatchView(
                 parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
             )),

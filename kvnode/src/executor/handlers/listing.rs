@@ -44,6 +44,7 @@ pub(super) fn run(
     let slot = hash.database_slot().ok_or_else(|| CommandError::limit(LISTING_NEEDS_COLOCATION))?;
     // Any key stands for the whole slot.
     guards.check_served(&RecordKey::of(hash, b""), false)?;
+    guards.locks.check_range(slot)?;
     let mut listing = Listing {
         transaction,
         database: hash.database,

@@ -85,10 +85,7 @@ impl Executor {
         // A colocated database has no keys outside its slot.
         let slot = self.range_table.slot_of(scope);
         let mut done = match range.intersection(&slot.unwrap_or(range)) {
-            Some(range) => {
-                let now_ms = self.now_ms();
-                scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?
-            }
+            Some(range) => self.scan_until_intent(database, range, chunk)?,
             None => ChunkResult::default(),
         };
         if done.next.is_some() {
@@ -99,6 +96,29 @@ impl Executor {
             done.next = more.iter().next().map(|range| range.start());
         }
         Ok(done)
+    }
+
+    /// Stops before the first key that has an intent, whose client may have its reply already.
+    fn scan_until_intent(
+        &mut self,
+        database: u8,
+        mut range: RingRange,
+        chunk: &Chunk,
+    ) -> Result<ChunkResult, NotRun> {
+        self.locks.check_readable(range)?;
+        let keys = self.locks.participant.intent_keys();
+        let keys =
+            keys.filter(|key| range.contains(key.point()) && key.database() == Some(database));
+        let mut stop = None;
+        if let Some(point) = keys.map(RecordKey::point).min() {
+            stop = Some(Point(point.0 >> 64 << 64));
+            let before =
+                stop.and_then(Point::previous).and_then(|last| RingRange::new(range.start(), last));
+            range = before.ok_or(NotRun::Locked(point))?;
+        }
+        let now_ms = self.now_ms();
+        let done = scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?;
+        Ok(ChunkResult { next: done.next.or(stop), ..done })
     }
 }
 

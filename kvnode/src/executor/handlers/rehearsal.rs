@@ -89,6 +89,9 @@ impl Executor {
                 let watched = transaction.watched.iter().map(|watched| watch(&watched.key));
                 watched.chain(transaction.commands).collect()
             }),
+            Some(Id::RingkvTxn) => {
+                return Rehearsal { cold_reads: self.rehearse_step(&command), may_need_more: true };
+            }
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(&command).map(|it| it.2)),
             _ => vec![command],
         };

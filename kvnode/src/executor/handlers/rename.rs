@@ -52,6 +52,9 @@ impl Executor {
         let guards = Guards { blocked_ranges: None, ..self.guards(session, database) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
+        guards.check_unlocked(&key, true)?;
+        // A reader that still saw this key could otherwise find the value under both names.
+        self.locks.participant.note_written(key.point());
         self.check_capacity(if request.step.adds_data() {
             Growth::Incidental
         } else {

@@ -78,10 +78,16 @@ impl Executor {
             (_, Prefetch::Ahead | Prefetch::AfterMiss) => OnCold::Wait,
         };
         let now_ms = self.now_ms();
-        let Self { data, range_table, captures, renames, scripts, limits, .. } = self;
+        let Self { data, range_table, captures, renames, locks, scripts, limits, .. } = self;
         let hash = range_table.key_hash(database);
-        let guards =
-            Guards { hash, range_table, captures, renames, blocked_ranges: Some(blocked_ranges) };
+        let guards = Guards {
+            hash,
+            range_table,
+            captures,
+            renames,
+            locks,
+            blocked_ranges: Some(blocked_ranges),
+        };
         let mut transaction =
             Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
         if effects != Effects::Direct {

@@ -78,7 +78,7 @@ fn a_lock_survives_a_restart_and_moves_with_its_range() {
 fn abandoned_renames_are_reported_and_finished_ones_are_pruned() {
     let (mut fixture, _) = locked();
     let abandoned = |fixture: &mut Fixture| {
-        fixture.control(|reported| ControlRequest::ReportRenames { reported });
+        fixture.control(|reported| ControlRequest::ReportAbandoned { reported });
         let json = fixture.executor.watch_view().borrow().json.clone();
         let view: ShardView = serde_json::from_slice(&json).expect("a view");
         view.abandoned_renames.iter().map(|rename| rename.id).collect::<Vec<_>>()

@@ -117,7 +117,11 @@ impl Connection {
         let mut executor = thread.executor.borrow_mut();
         let outcome =
             executor.execute(&mut self.session, command, prefetch, || thread.server_info());
-        if executor.has_open_writes() {
+        if let CommandOutcome::ReplyLazily(_, batch) = outcome {
+            if batch > 0 || executor.has_open_writes() {
+                thread.commit_lazily();
+            }
+        } else if executor.has_open_writes() {
             thread.seal_soon();
         }
         if self.session.is_locked() != was_locked {
@@ -140,6 +144,8 @@ impl Connection {
                 // The command may have unlocked a key that others wait for.
                 self.thread.retry_tx.send_replace(());
             }
+            CommandOutcome::ReplyLazily(reply, 0) => self.push_reply(reply, 0),
+            CommandOutcome::ReplyLazily(reply, batch) => self.push_durable_reply(reply, batch),
             CommandOutcome::Close(reply) => {
                 self.push_reply(reply, 0);
                 self.is_closing = true;
@@ -191,7 +197,13 @@ impl Connection {
     }
 
     fn push_reply_when_durable(&mut self, reply: Reply, batch: BatchNo) {
-        let durable = self.thread.executor.borrow_mut().request_sync();
+        self.thread.executor.borrow_mut().request_sync();
+        self.push_durable_reply(reply, batch);
+    }
+
+    /// Queues a reply that waits for an fsync, without requesting one.
+    fn push_durable_reply(&mut self, reply: Reply, batch: BatchNo) {
+        let durable = self.thread.executor.borrow().durable_watch();
         let Some(durable) = durable else { return self.push_reply(reply, batch) };
         let (protocol, synced) = (self.session.protocol(), *durable.borrow());
         self.output.push_reply(batch, synced, reply, protocol);

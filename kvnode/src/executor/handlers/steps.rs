@@ -1,0 +1,282 @@
+//! Shell. Executes the steps of transactions across shards (ADR 43). The `transactions` crate
+//! decides what each step does.
+
+use bytes::{Bytes, BytesMut};
+use commands::{CommandError, Growth, Session};
+use planted::Bug;
+use resp::commands::{Id, lookup};
+use resp::redis::Reply;
+use resp::{Command, Protocol};
+use ring::{PAGE_DATABASE, colocated_slot};
+use shard_api::router_protocol::RangeRefusal;
+use shell::clock::since_boot;
+use store::RecordKey;
+use transactions::{
+    Admission, Grant, Lock, LockMode, Outcome, Request, Response, StepError, Ticket, TransactionId,
+    Wait,
+};
+
+use super::transact::Prefetch;
+use crate::executor::check::check_point;
+use crate::executor::keys::check_captures;
+use crate::executor::locks::{DAMAGED, LockWaiter};
+use crate::executor::transaction::remote::Copies;
+use crate::executor::transaction::{OnCold, Transaction};
+use crate::executor::{CommandOutcome, DISK_FULL, Executor, NotRun, RecordRead, messaging};
+
+const MALFORMED: &str = "ERR RINGKV.TXN takes a step from a router, or DISCARD DAMAGED";
+const NOT_UPGRADED: &str = "the ring does not allow transactions across shards yet";
+
+impl Executor {
+    /// Runs RINGKV.TXN. Steps have no order among each other, so a refusal blocks no range.
+    pub(super) fn transaction_step(
+        &mut self,
+        session: &Session,
+        prefetch: Prefetch,
+        command: &Command,
+    ) -> Result<CommandOutcome, NotRun> {
+        let outcome = self.try_step(session, prefetch, command);
+        self.locks.charge_memory();
+        let refusal = match outcome {
+            Err(NotRun::Refused(refusal)) => refusal,
+            Err(NotRun::CaptureFull(range, _)) => RangeRefusal::Frozen(range),
+            outcome => return outcome,
+        };
+        self.metrics.refused.inc();
+        Err(refusal.text_for_router().into())
+    }
+
+    fn try_step(
+        &mut self,
+        session: &Session,
+        prefetch: Prefetch,
+        command: &Command,
+    ) -> Result<CommandOutcome, NotRun> {
+        self.check_admission(session)?;
+        self.check_backlog()?;
+        if command.len() == 3 && command.arg_is(1, "DISCARD") && command.arg_is(2, "DAMAGED") {
+            let reply = Reply::count(self.discard_damaged_records());
+            return Ok(CommandOutcome::ReplyWhenDurable(reply, self.data.writer.last_batch()));
+        }
+        let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
+        self.check_step(&request)?;
+        // Reading the time may correct TTLs, and those writes revoke soft locks too.
+        let now_ms = self.now_ms();
+        self.revoke_soft_locks();
+        let (response, wait) = match request {
+            Request::Lock(lock) => {
+                (self.lock(session, prefetch, id, &lock, now_ms)?, Wait::Fetched(0))
+            }
+            request => {
+                let result = self.apply_step(id, request, now_ms);
+                self.finish_publishing(matches!(result, Ok((Response::Done, _))));
+                result?
+            }
+        };
+        let reply = Reply::Bulk(response.encode());
+        let last_batch = self.data.writer.last_batch();
+        Ok(match wait {
+            Wait::Fetched(0) => CommandOutcome::ReplyLazily(reply, 0),
+            Wait::Fetched(batch) => CommandOutcome::Reply(reply, batch),
+            Wait::Committed => CommandOutcome::Reply(reply, last_batch),
+            _ if planted::is(Bug::StepBeforeDurable) => CommandOutcome::ReplyLazily(reply, 0),
+            // Blocked clients are woken only by a commit.
+            Wait::Lazy if !self.data.waiters.has_writes() => {
+                CommandOutcome::ReplyLazily(reply, last_batch)
+            }
+            Wait::Lazy | Wait::Durable => CommandOutcome::ReplyWhenDurable(reply, last_batch),
+        })
+    }
+
+    fn check_step(&self, request: &Request) -> Result<(), NotRun> {
+        // The steps that end an attempt are never throttled. They write no more than is prepared.
+        let is_throttled = matches!(request, Request::Prepare { .. } | Request::Commit { .. });
+        for point in request.points() {
+            let served = check_point(&self.range_table, point).map_err(NotRun::Refused)?;
+            if self.locks.unlisted.contains(point) {
+                return Err(DAMAGED.into());
+            }
+            if is_throttled {
+                check_captures(&self.captures, |ranges| {
+                    ranges.range_of(point)?.intersection(&served)
+                })?;
+            }
+        }
+        if self.data.has_space_for(request.growth()) { Ok(()) } else { Err(DISK_FULL.into()) }
+    }
+
+    /// Checks that a key is not being renamed, and that the router has placed it as this shard
+    /// would. The router may not know yet that a database has been closed or colocated.
+    fn check_lockable(&self, key: &RecordKey) -> Result<(), NotRun> {
+        let database = key.database().filter(|it| *it < PAGE_DATABASE).ok_or(MALFORMED)?;
+        let hash = self.range_table.key_hash(database);
+        let slot = key.point().slot();
+        let is_placed = hash.is_colocated() == slot.contains(colocated_slot(database))
+            || hash.point(key.key()) == key.point();
+        if !is_placed || self.range_table.closed.contains(database) || self.renames.is_locked(key) {
+            return Err(NotRun::Refused(RangeRefusal::Frozen(slot)));
+        }
+        Ok(())
+    }
+
+    fn lock(
+        &mut self,
+        session: &Session,
+        prefetch: Prefetch,
+        id: TransactionId,
+        lock: &Lock,
+        now_ms: u64,
+    ) -> Result<Response, NotRun> {
+        if !self.range_table.supports_transactions {
+            return Err(NotRun::Refused(RangeRefusal::Loading(NOT_UPGRADED.to_owned())));
+        }
+        self.check_memory()?;
+        let keys = lock.keys.iter().map(|(key, _)| key);
+        keys.clone().chain(&lock.watched).try_for_each(|key| self.check_lockable(key))?;
+        let answers = lock.queries.iter().map(|query| self.answer(query));
+        let answers = answers.collect::<Result<_, _>>()?;
+        let fresh = Ticket(self.data.random.next_u64());
+        let admission =
+            self.locks.participant.lock(id, lock, LockWaiter::of(session), fresh, since_boot());
+        let ticket = match admission.map_err(step_error)? {
+            Admission::Granted(ticket) => ticket,
+            Admission::Queued(point) => return Ok(Response::Queued(point)),
+            Admission::Revoked => return Ok(Response::Revoked),
+        };
+        // Removing an expired key must not revoke this ticket. Those of other readers, who saw the
+        // key alive, have ended at its expiry time.
+        let written = self.data.written_points.take();
+        let copies = self.fetch(prefetch, id, lock, now_ms);
+        self.data.written_points = written.or_else(|| (lock.mode == LockMode::Soft).then(Vec::new));
+        let Copies { records, versions, pages, .. } = copies?;
+        // A batch does not tell how many commands it has, so each key counts as one.
+        keys.for_each(|key| self.traffic.record(0, std::slice::from_ref(key)));
+        let max_growth = [Growth::Data, Growth::Incidental]
+            .into_iter()
+            .find(|growth| self.data.has_space_for(*growth))
+            .unwrap_or(Growth::None);
+        Ok(Response::Granted(Grant {
+            ticket,
+            now_ms,
+            max_growth,
+            records,
+            versions,
+            pages,
+            answers,
+        }))
+    }
+
+    fn fetch(
+        &mut self,
+        prefetch: Prefetch,
+        id: TransactionId,
+        lock: &Lock,
+        now_ms: u64,
+    ) -> Result<Copies, NotRun> {
+        let on_cold = if prefetch == Prefetch::NotStarted { OnCold::Abandon } else { OnCold::Wait };
+        let max_bytes = self.max_fetched_bytes();
+        let max_time = self.limits.max_transaction_time;
+        let participant = &mut self.locks.participant;
+        let mut transaction =
+            Transaction::new(&mut self.data, &self.captures, now_ms, max_time, on_cold);
+        let copies = transaction
+            .fetch(lock, max_bytes, |point| participant.fetched_at_ms(id, point, now_ms));
+        if !transaction.cold_reads().is_empty() {
+            return Err(NotRun::Cold(transaction.abandon()));
+        }
+        let copies = copies?;
+        participant.note_fetched(id, transaction.depends_on(), copies.first_expiry_ms);
+        Ok(copies)
+    }
+
+    /// Encoding the response copies the values, so they get half of the memory for a reply. The
+    /// router asks again for the rest.
+    const fn max_fetched_bytes(&self) -> usize {
+        self.limits.max_reply_bytes / 2
+    }
+
+    /// Lists the records that a RINGKV.TXN would have to read from disk. This changes nothing.
+    pub(super) fn rehearse_step(&mut self, command: &Command) -> Vec<RecordRead> {
+        let Some((_, Request::Lock(lock))) = decode(command) else { return Vec::new() };
+        let max_bytes = self.max_fetched_bytes();
+        let max_time = self.limits.max_transaction_time;
+        let mut transaction =
+            Transaction::new(&mut self.data, &self.captures, 0, max_time, OnCold::Fail);
+        // At time 0, no record counts as expired.
+        let _ = transaction.fetch(&lock, max_bytes, |_| 0);
+        let mut reads = transaction.abandon();
+        reads.sort_unstable();
+        reads.dedup();
+        reads
+    }
+
+    /// Returns the encoded reply to a pub/sub command, without publishing anything.
+    fn answer(&mut self, query: &Command) -> Result<Bytes, NotRun> {
+        let result = self.stage_message(query);
+        self.data.broker.discard();
+        let reply = match result {
+            Err(NotRun::Failed(error)) => error.into_reply(),
+            result => result?,
+        };
+        let mut encoded = BytesMut::new();
+        reply.encode(&mut encoded, Protocol::Resp2);
+        Ok(encoded.freeze())
+    }
+
+    fn stage_message(&mut self, command: &Command) -> Result<Reply, NotRun> {
+        let id = lookup(command.name()).map(|spec| spec.id);
+        let id = id
+            .filter(|id| matches!(id, Id::Publish | Id::SPublish | Id::PubSub))
+            .ok_or(MALFORMED)?;
+        messaging::stage(
+            id,
+            command,
+            &mut self.data.broker,
+            &self.range_table,
+            self.limits.per_request(),
+        )
+    }
+
+    /// Runs any step but LOCK, and leaves its messages staged. Everything that can fail comes
+    /// before the participant's decision, and all writes go into the open batch.
+    fn apply_step(
+        &mut self,
+        id: TransactionId,
+        request: Request,
+        now_ms: u64,
+    ) -> Result<(Response, Wait), NotRun> {
+        if let Request::Commit { messages, .. } = &request {
+            for message in messages {
+                self.stage_message(message)?;
+            }
+        }
+        let max_time = self.limits.max_transaction_time;
+        let participant = &mut self.locks.participant;
+        // LOCK has decided which keys are live, and has brought them into memory.
+        let mut transaction =
+            Transaction::new(&mut self.data, &self.captures, 0, max_time, OnCold::Wait);
+        match &request {
+            Request::Commit { writes, .. } => transaction.stage_expiries(writes)?,
+            Request::Finish { outcome: Outcome::Committed, slots } => {
+                for slot in slots {
+                    transaction.stage_expiries(&participant.intent_writes(id, *slot))?;
+                }
+            }
+            _ => {}
+        }
+        let effects = participant.step(id, request, since_boot(), now_ms).map_err(step_error)?;
+        transaction.apply_writes(effects.writes);
+        for (record, value) in effects.records {
+            transaction.store_record(record, value);
+        }
+        Ok((effects.response, effects.wait))
+    }
+}
+
+fn decode(command: &Command) -> Option<(TransactionId, Request)> {
+    Request::decode(&command.arg_bytes(1).filter(|_| command.len() == 2)?)
+}
+
+fn step_error(error: StepError) -> CommandError {
+    CommandError::limit(error.to_string())
+}

@@ -1,0 +1,135 @@
+//! Shell. The locks and intents of transactions across shards, as other commands see them.
+
+use std::collections::BTreeMap;
+
+use commands::{CommandError, Session};
+use ring::{Point, RangeSet, RingRange};
+use shard_api::SnapshotId;
+use shell::memory::{MemoryBudget, Reservation};
+use store::{RecordKey, TransactionRecordKind};
+use transactions::{Limits, Participant, Usage};
+
+use super::NotRun;
+use crate::memory::UNCOUNTED_BYTES;
+
+const MAX_LOCK_BYTES: usize = 64 << 20;
+const MAX_INTENT_BYTES: usize = 32 << 20;
+/// Locks and intents may each use the shared memory budget divided by this.
+const BUDGET_DIVISOR: usize = 8;
+
+pub(super) const DAMAGED: &str = "ERR the record of an unfinished transaction cannot be read, so \
+    its keys are unavailable; see the shard's log";
+
+/// Whom to wake when a key is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum LockWaiter {
+    /// The router on the connection with this ID.
+    Router(u64),
+    /// All direct clients that have a held command.
+    Clients,
+}
+
+impl LockWaiter {
+    pub(super) const fn of(session: &Session) -> Self {
+        if session.is_router { Self::Router(session.client.id()) } else { Self::Clients }
+    }
+}
+
+pub(super) struct Locks {
+    pub(super) participant: Participant<LockWaiter>,
+    /// The owned ranges whose intents and decisions could not be listed. They are closed.
+    pub(super) unlisted: RangeSet,
+    /// The snapshot for which the participant was last paused.
+    pub(super) paused_for: Option<SnapshotId>,
+    /// For each connection and slot that is blocked because of a lock, the point of that lock.
+    blocked: BTreeMap<(u64, Point), Point>,
+    memory: Reservation,
+}
+
+impl Locks {
+    pub(super) fn new(budget: &MemoryBudget) -> Self {
+        let share = budget.capacity() / BUDGET_DIVISOR;
+        Self {
+            participant: Participant::new(Limits {
+                lock_bytes: share.min(MAX_LOCK_BYTES),
+                intent_bytes: share.min(MAX_INTENT_BYTES),
+            }),
+            unlisted: RangeSet::default(),
+            paused_for: None,
+            blocked: BTreeMap::new(),
+            memory: budget.charge(0),
+        }
+    }
+
+    /// Whether only a transaction may touch the record at `point`.
+    #[inline]
+    pub(super) fn is_locked(&self, point: Point) -> bool {
+        self.participant.is_locked(point)
+            || !self.unlisted.is_empty() && self.unlisted.contains(point)
+    }
+
+    /// Why a command cannot use a [locked](Self::is_locked) key.
+    #[cold]
+    pub(super) fn refusal(&self, point: Point) -> NotRun {
+        self.check_readable(point.slot()).err().unwrap_or(NotRun::Locked(point))
+    }
+
+    /// Checks that all intents in `range` are known.
+    pub(super) fn check_readable(&self, range: RingRange) -> Result<(), NotRun> {
+        let damaged = self.participant.damaged().iter();
+        let intents = damaged.filter(|record| record.kind == TransactionRecordKind::Intent);
+        let mut closed = intents.map(|record| record.slot.slot()).chain(self.unlisted.iter());
+        if closed.any(|closed| closed.intersection(&range).is_some()) {
+            return Err(CommandError::limit(DAMAGED).into());
+        }
+        Ok(())
+    }
+
+    /// Checks that no key in `range` is locked.
+    pub(super) fn check_range(&self, range: RingRange) -> Result<(), NotRun> {
+        self.check_readable(range)?;
+        let locked = self.participant.locked_points().find(|point| range.contains(*point));
+        locked.map_or(Ok(()), |point| Err(NotRun::Locked(point)))
+    }
+
+    /// Arranges a wake-up for a command that has met the lock at `point`.
+    pub(super) fn note_refused(&mut self, session: &Session, point: Point) {
+        self.participant.note_refused(point, LockWaiter::of(session));
+        if session.is_router {
+            self.blocked.insert((session.client.id(), point.slot().start()), point);
+        }
+    }
+
+    /// Lets transactions have the keys again that were kept free for a refused command.
+    #[inline]
+    pub(super) fn note_served(&mut self, session: &Session, keys: &[RecordKey]) {
+        if !self.participant.is_idle() {
+            let waiter = LockWaiter::of(session);
+            keys.iter().for_each(|key| self.participant.note_served(key.point(), waiter));
+        }
+    }
+
+    /// If `range` is blocked on a connection because of a lock, returns the point of that lock.
+    pub(super) fn blocker(&self, connection: u64, range: RingRange) -> Option<Point> {
+        self.blocked.get(&(connection, range.start())).copied().filter(|it| it.slot() == range)
+    }
+
+    /// Forgets why `range` was blocked on a connection.
+    pub(super) fn unblock(&mut self, connection: u64, range: RingRange) {
+        let slots = (connection, range.start())..=(connection, range.last());
+        while let Some((&slot, _)) = self.blocked.range(slots.clone()).next() {
+            self.blocked.remove(&slot);
+        }
+    }
+
+    /// Counts the tickets and records. An unlisted range counts as one damaged record.
+    pub(super) fn usage(&self) -> Usage {
+        let usage = self.participant.usage();
+        Usage { damaged_records: usage.damaged_records + self.unlisted.len(), ..usage }
+    }
+
+    /// Counts the current locks and intents against the memory budget.
+    pub(super) fn charge_memory(&mut self) {
+        self.memory.resize(self.participant.n_bytes().saturating_sub(UNCOUNTED_BYTES));
+    }
+}
