@@ -19,6 +19,7 @@ mod script;
 mod semantics;
 mod spilling;
 mod tag_migration;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,9 +195,9 @@ fn command(line: &str) -> Command {
 
 fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
     match outcome {
-        CommandOutcome::Reply(reply, batch) | CommandOutcome::ReplyWhenDurable(reply, batch) => {
-            (reply, batch)
-        }
+        CommandOutcome::Reply(reply, batch)
+        | CommandOutcome::ReplyWhenDurable(reply, batch)
+        | CommandOutcome::ReplyLazily(reply, batch) => (reply, batch),
         other => panic!("not a reply: {other:?}"),
     }
 }

@@ -6,6 +6,7 @@ mod output;
 mod pressure;
 mod shutdown;
 mod sockets;
+mod transactions;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

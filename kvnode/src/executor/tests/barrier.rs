@@ -4,15 +4,15 @@ use shard_api::{Problem, SnapshotId};
 
 use super::*;
 
-const ID: SnapshotId = SnapshotId(1);
+pub(super) const ID: SnapshotId = SnapshotId(1);
 
 impl Fixture {
-    fn hold(&mut self, max_pause: Duration) -> Result<BegunHold, Problem> {
+    pub(super) fn hold(&mut self, max_pause: Duration) -> Result<BegunHold, Problem> {
         self.control(|reply| ControlRequest::Barrier(BarrierRequest::Hold(ID, max_pause, reply)))
     }
 
     /// Returns the confirmed ranges.
-    fn release(&mut self) -> Result<RangeSet, Unconfirmed> {
+    pub(super) fn release(&mut self) -> Result<RangeSet, Unconfirmed> {
         let released = self.control(|it| ControlRequest::Barrier(BarrierRequest::Release(ID, it)));
         Ok(released?.confirm(true)?.0.ranges.ranges())
     }

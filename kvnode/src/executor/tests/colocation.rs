@@ -22,7 +22,7 @@ fn fixture() -> Fixture {
 
 impl Fixture {
     /// Probes the whole ring. Returns the occupied databases and the number of steps.
-    fn probe(&mut self, databases: &[u8]) -> (DatabaseSet, usize) {
+    pub(super) fn probe(&mut self, databases: &[u8]) -> (DatabaseSet, usize) {
         let (mut occupied, mut n_steps, mut next) = (set(&[]), 0, Some(Point::MIN));
         while let Some(from) = next {
             let step = TagStep::Probe { databases: set(databases), from };

@@ -11,13 +11,13 @@ use crate::executor::control::garbage::MAX_BATCH_PAGES;
 const ELEMENT_BYTES: usize = 1_000;
 
 impl Fixture {
-    fn fill(&mut self, key: &str, n_elements: usize) {
+    pub(super) fn fill(&mut self, key: &str, n_elements: usize) {
         let elements = vec!["x".repeat(ELEMENT_BYTES); n_elements].join(" ");
         assert_eq!(self.reply(&format!("RPUSH {key} {elements}")), Reply::count(n_elements));
         self.sync();
     }
 
-    fn page_ranges(&mut self) -> Vec<PageRange> {
+    pub(super) fn page_ranges(&mut self) -> Vec<PageRange> {
         self.sync();
         self.store.page_ranges(None).map(Result::unwrap).collect()
     }
