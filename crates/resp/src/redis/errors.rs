@@ -79,6 +79,7 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("ERR value of ", ErrorKind::InvalidArgument),
     ("ERR command of ", ErrorKind::InvalidArgument),
     ("ERR command is over the limit", ErrorKind::InvalidArgument),
+    ("ERR transaction is over the limit", ErrorKind::InvalidArgument),
     ("WRONGTYPE", ErrorKind::WrongType),
     ("BUSYKEY", ErrorKind::KeyExists),
     (NO_SUCH_KEY, ErrorKind::NotFound),
