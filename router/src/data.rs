@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use net::{Acceptor, StdListener, TcpListener};
 use resp::Command;
 use shell::drain::DrainToken;
@@ -35,6 +35,7 @@ mod rename;
 mod script_store;
 mod stall_clock;
 pub(crate) mod thread;
+mod transactions;
 mod upstream;
 mod worker;
 
@@ -63,13 +64,15 @@ impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
         let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
-        let worker = Worker::new(thread, rename::spawn);
+        let worker = Worker::new(thread, rename::spawn, dispatch::deliver);
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let table_task = spawn_local(follow_tables(tables, Rc::clone(&worker)));
         let background_task = new_scripts.map(|new| {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
-            spawn_local(join(scripts, rename::recover_all(Rc::clone(&worker))))
+            let transactions = Rc::clone(&worker.transactions).recover_all();
+            spawn_local(join3(scripts, rename::recover_all(Rc::clone(&worker)), transactions))
         });
+        let batching_task = spawn_local(Rc::clone(&worker.transactions).run());
         spawn_local(tick(Rc::clone(&worker)));
         if busy_polls {
             let thread = Rc::clone(&worker.thread);
@@ -103,12 +106,14 @@ impl DataThread {
             let _ = requests.await;
             admission.finish().await;
             worker.wait_for_clients().await;
+            worker.transactions.drain().await;
         };
         if tokio::time::timeout_at(deadline, served).await.is_err() {
             tracing::warn!("the drain timed out with commands still pending");
         }
         // The thread may be shared and outlive the router, so stop our tasks explicitly.
         table_task.abort();
+        batching_task.abort();
         background_task.inspect(|background_task| background_task.abort());
         worker.close_upstreams();
         Ok(())

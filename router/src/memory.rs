@@ -7,6 +7,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 mod ledger;
@@ -19,12 +20,16 @@ const MIN_ALLOWANCE_BYTES: usize = 4 << 10;
 pub(crate) const MAX_ALLOWANCE_BYTES: usize = 64 << 10;
 /// The rate of sending or reading below which a client lags: 4 MB/s.
 const MIN_BYTES_PER_MICROSECOND: u64 = 4;
+/// How many long transactions may run at once, each on a thread of its own.
+const MAX_LONG_REHEARSALS: usize = 2;
 
 /// The memory for all requests and replies of a router.
 #[derive(Debug)]
 pub(crate) struct Budget {
     capacity: usize,
     ledger: Mutex<Ledger>,
+    /// Bounds the working memory of long transactions, such as Lua heaps, which is not counted.
+    pub(crate) long_rehearsals: Semaphore,
 }
 
 /// The work must end, because it holds up other work or has waited too long itself.
@@ -34,7 +39,11 @@ pub(crate) struct Evicted;
 impl Budget {
     /// Creates a budget of `capacity` bytes, whose holders may lag by `grace` while work waits.
     pub(crate) fn new(capacity: usize, grace: Duration) -> Arc<Self> {
-        Arc::new(Self { capacity, ledger: Mutex::new(Ledger::new(capacity, grace)) })
+        Arc::new(Self {
+            capacity,
+            ledger: Mutex::new(Ledger::new(capacity, grace)),
+            long_rehearsals: Semaphore::new(MAX_LONG_REHEARSALS),
+        })
     }
 
     pub(crate) fn account(self: &Arc<Self>) -> Account {

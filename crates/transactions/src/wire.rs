@@ -21,14 +21,7 @@ const FRAME_BYTES: usize = 48;
 impl Request {
     /// Returns the frame of the command `RINGKV.TXN <payload>`.
     pub fn encode(&self, id: TransactionId) -> Bytes {
-        let n_bytes = encoded_bytes(&id) + encoded_bytes(self);
-        let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
-        // Writing to memory cannot fail.
-        let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
-        id.write(&mut frame);
-        self.write(&mut frame);
-        frame.append(b"\r\n");
-        frame.freeze()
+        frame(&id, self)
     }
 
     /// Decodes the argument of `RINGKV.TXN`, or returns `None` if it is malformed. Keys and values
@@ -36,6 +29,25 @@ impl Request {
     pub fn decode(payload: &Bytes) -> Option<(TransactionId, Self)> {
         codec::decode(payload)
     }
+}
+
+impl Lock {
+    /// Like [`Request::encode`], for a caller that needs the request to interpret its [`Grant`].
+    pub fn encode(&self, id: TransactionId) -> Bytes {
+        const LOCK_TAG: u8 = 0;
+        frame(&(id, LOCK_TAG), self)
+    }
+}
+
+fn frame(head: &impl Codec, body: &impl Codec) -> Bytes {
+    let n_bytes = encoded_bytes(head) + encoded_bytes(body);
+    let mut frame = BytesMut::with_capacity(FRAME_BYTES + n_bytes);
+    // Writing to memory cannot fail.
+    let _ = write!(frame, "*2\r\n$10\r\nRINGKV.TXN\r\n${n_bytes}\r\n");
+    head.write(&mut frame);
+    body.write(&mut frame);
+    frame.append(b"\r\n");
+    frame.freeze()
 }
 
 impl Response {

@@ -67,6 +67,7 @@ impl Relay {
         let worker = Worker::new(
             Thread::new(0, config, metrics, clock, scripts),
             crate::data::rename::spawn,
+            crate::data::dispatch::deliver,
         );
         let tasks = LocalSet::new();
         let inside = tasks.enter();

@@ -39,7 +39,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// replica may become leader at the same address, which leaves the routing table unchanged.
 const MAX_DELAY_AFTER_REFUSAL: Duration = Duration::from_millis(100);
 /// Timeout for replies from a shard's old address after the shard has moved.
-const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
+pub(crate) const MOVED_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often a reply that waits for memory tries again.
 const MEMORY_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Maximum rounds of reading and writing before the task yields.

@@ -17,9 +17,10 @@ use crate::console::statistics;
 use crate::data::client::Client;
 use crate::data::messaging::Messaging;
 use crate::data::thread::Thread;
+use crate::data::transactions::{Deliver, Transactions};
 use crate::data::upstream::{Destination, Upstream};
 use crate::error_replies::tls_cause;
-use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
+use crate::routing::table::{Owner, ShardIndex, Table};
 use crate::routing::wait_reason::WaitReason;
 
 pub(crate) struct ResolvedOwner {
@@ -39,6 +40,7 @@ pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     pub(crate) spawn_rename: SpawnRename,
     pub(crate) messaging: Rc<Messaging>,
+    pub(crate) transactions: Rc<Transactions>,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
     /// Connections to shards that have moved or left, kept until their pending requests finish.
@@ -51,10 +53,11 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename) -> Rc<Self> {
+    pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename, deliver: Deliver) -> Rc<Self> {
         let thread = Rc::new(thread);
         Rc::new(Self {
             messaging: Messaging::new(Rc::clone(&thread)),
+            transactions: Transactions::new(Rc::clone(&thread), deliver),
             thread,
             spawn_rename,
             table: RefCell::default(),
@@ -122,6 +125,7 @@ impl Worker {
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
         self.messaging.install(&table);
+        self.transactions.install(&table);
         if self.table.borrow().has_same_routes(&table) {
             self.table.replace(table);
             return;
@@ -152,16 +156,14 @@ impl Worker {
     /// Closes each shard connection once it has no pending requests.
     pub(crate) fn close_upstreams(&self) {
         self.messaging.stop();
+        self.transactions.stop();
         self.retire(self.upstreams.take());
     }
 
     fn retire(&self, upstreams: Vec<Rc<Upstream>>) {
         let table = self.table.borrow();
         for upstream in &upstreams {
-            let ShardInfo { name, incarnation, .. } = upstream.shard();
-            let has_moved =
-                |shard: &ShardInfo| (&shard.name, &shard.incarnation) == (name, incarnation);
-            upstream.retire(!self.thread.is_draining.get() && table.shards.iter().any(has_moved));
+            upstream.retire(!self.thread.is_draining.get() && table.lists(upstream.shard()));
         }
         drop(table);
         self.retired.borrow_mut().extend(upstreams);
@@ -200,6 +202,7 @@ impl Worker {
             }
         }
         self.messaging.tick(now);
+        self.transactions.tick(now);
         self.thread.update_allowance();
         let Thread { metrics, clock, .. } = &*self.thread;
         let commands = metrics.sum(|of| &of.commands);

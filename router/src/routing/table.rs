@@ -13,7 +13,7 @@ use renaming::Rename;
 use ring::{
     DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
 };
-use shard_api::router_protocol::Replication;
+use shard_api::router_protocol::{AbandonedTransaction, Replication};
 use shard_api::{RingMembership, ShardView};
 use tokio::time::Instant;
 
@@ -77,6 +77,8 @@ pub(crate) struct Table {
     pub(crate) replication: Replication,
     /// The abandoned renames that shards need a router to finish.
     pub(crate) abandoned_renames: Vec<Rename>,
+    /// Likewise for transactions.
+    pub(crate) abandoned_transactions: Vec<AbandonedTransaction>,
     /// When each shard last said that it was working on a long command, by RESP address.
     pub(crate) busy_at: BTreeMap<Arc<str>, Instant>,
 }
@@ -141,6 +143,10 @@ impl Table {
             one_database: views.values().any(|view| !view.supports_databases),
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
             busy_at: BTreeMap::new(),
+            abandoned_transactions: views
+                .values()
+                .flat_map(|view| view.abandoned_transactions.clone())
+                .collect(),
             abandoned_renames: views
                 .values()
                 .flat_map(|view| view.abandoned_renames.clone())
@@ -165,6 +171,11 @@ impl Table {
             None => self.shards.iter().any(|shard| *shard.name == *name),
         };
         is_expected && !document.is_dead(name, &incarnation.to_string())
+    }
+
+    /// Whether the table has this shard, at any address.
+    pub(crate) fn lists(&self, shard: &ShardInfo) -> bool {
+        self.shards.iter().any(|it| it.name == shard.name && it.incarnation == shard.incarnation)
     }
 
     /// Whether a long command explains the silence of a shard, which must then not time out.

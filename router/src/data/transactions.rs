@@ -1,0 +1,254 @@
+//! Shell. A worker's service for transactions across shards (ADR 44).
+//!
+//! The [`scheduler`] divides the submitted requests into batches. Each [`batch`] gets one
+//! [`attempt`], which locks its keys and runs it on copies, and then a [`commit`]. Requests that do
+//! not finish return to the scheduler. If a key is unavailable, they wait there for a [`probe`].
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use resp::redis::Reply;
+use ring::Point;
+use runner::{Hints, Limits, Request, Scripts};
+use shell::rng::{OsRng, Rng as _, SplitMix64};
+use store::RecordKey;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
+use transactions::Priority;
+
+use crate::data::thread::Thread;
+use crate::data::upstream::Destination;
+use crate::routing::table::Table;
+
+mod attempt;
+mod batch;
+mod cause;
+mod commit;
+mod link;
+mod memory;
+mod probe;
+mod routes;
+mod scheduler;
+
+use cause::Cause;
+use link::Link;
+use routes::{Peer, Routes};
+use scheduler::{Entry, PATIENCE, Scheduler, Sharing};
+
+/// A request that needs a transaction.
+pub(crate) struct Submission {
+    pub(crate) client_id: u64,
+    pub(crate) request: Arc<Request>,
+    pub(crate) to: Destination,
+}
+
+/// What has become of a request.
+pub(crate) enum Completion {
+    /// Its reads are confirmed, and its writes committed.
+    Ran(Reply),
+    /// An error reply. The request had no effect, unless it says that the outcome is unknown.
+    Failed(Bytes),
+    /// It exceeds a limit, and had no effect. Holds the error reply, in case it cannot be split.
+    TooLarge(Bytes),
+    /// It has not run, and must be planned again. So must the client's later requests.
+    Returned,
+}
+
+/// Passes a completion to its client, and returns whether that client must be flushed.
+pub(crate) type Deliver = fn(&Destination, Completion) -> bool;
+
+/// A request, and what it keeps from one attempt to the next.
+struct Job {
+    request: Arc<Request>,
+    to: Destination,
+    /// Set by the first attempt.
+    priority: Option<Priority>,
+    n_failures: u32,
+    /// How long a round of locking may take.
+    patience: Duration,
+    /// The memory to reserve before any key is locked.
+    reserved_bytes: usize,
+}
+
+/// The transactions of one worker. The methods for clients touch no client.
+pub(crate) struct Transactions {
+    thread: Rc<Thread>,
+    deliver: Deliver,
+    scheduler: RefCell<Scheduler<Job>>,
+    may_start: Notify,
+    n_batches: Cell<usize>,
+    /// The tasks that may hold locks or intents.
+    tasks: TaskTracker,
+    routes: RefCell<Rc<Routes>>,
+    /// Links to shards that have moved or left, kept until their steps have finished.
+    retired: RefCell<Vec<Rc<Link>>>,
+    scripts: RefCell<Scripts>,
+    hints: RefCell<Hints>,
+    random: RefCell<SplitMix64>,
+}
+
+impl Transactions {
+    pub(crate) fn new(thread: Rc<Thread>, deliver: Deliver) -> Rc<Self> {
+        Rc::new(Self {
+            thread,
+            deliver,
+            scheduler: RefCell::new(Scheduler::new()),
+            may_start: Notify::new(),
+            n_batches: Cell::new(0),
+            tasks: TaskTracker::new(),
+            routes: RefCell::default(),
+            retired: RefCell::default(),
+            scripts: RefCell::default(),
+            hints: RefCell::default(),
+            random: RefCell::new(SplitMix64::new(OsRng.next_u64())),
+        })
+    }
+
+    /// The limits of one request.
+    pub(crate) fn limits(&self) -> Limits {
+        memory::limits(&self.thread.config)
+    }
+
+    /// Queues a request. Those of one client take effect in the order of their submission.
+    pub(crate) fn submit(&self, submission: Submission) {
+        let Submission { client_id, request, to } = submission;
+        let routes = self.routes.borrow();
+        let mut scheduler = self.scheduler.borrow_mut();
+        let is_contended = |key: &&RecordKey| scheduler.is_contended(key.point(), client_id);
+        if let Some(key) = request.keys().iter().find(is_contended) {
+            self.record_conflict([key]);
+        }
+        let points: Vec<Point> = request.keys().iter().map(RecordKey::point).collect();
+        let owners = points.iter().filter_map(|point| routes.index(*point));
+        scheduler.push(Entry {
+            client: client_id,
+            shards: owners.fold(0, |shards, index| shards | 1_u128.rotate_left(index)),
+            points,
+            n_bytes: request.n_bytes(),
+            is_exclusive: !request.is_read_only(),
+            sharing: Sharing::SameShards,
+            delayed_since: None,
+            job: Job {
+                request,
+                to,
+                priority: None,
+                n_failures: 0,
+                patience: PATIENCE,
+                reserved_bytes: 0,
+            },
+        });
+        self.may_start.notify_one();
+    }
+
+    /// Drops a client's requests that are not running, without a completion. Returns their number.
+    pub(crate) fn cancel(&self, client_id: u64) -> usize {
+        self.scheduler.borrow_mut().cancel(client_id).len()
+    }
+
+    /// Whether a batch is writing this key, so that a plain command does best to join the next one.
+    #[inline]
+    pub(crate) fn is_queued(&self, point: Point) -> bool {
+        self.n_batches.get() > 0 && self.scheduler.borrow().attracts(point)
+    }
+
+    /// Starts batches, until dropped. It runs after the other ready tasks, so the requests that
+    /// arrive together can share a batch.
+    pub(crate) async fn run(self: Rc<Self>) {
+        loop {
+            self.may_start.notified().await;
+            let batches = self.scheduler.borrow_mut().start(self.thread.now());
+            for (id, batch) in batches {
+                self.n_batches.update(|n| n + 1);
+                self.tasks.spawn_local(batch::run(Rc::clone(&self), id, batch));
+            }
+        }
+    }
+
+    /// Follows a new table.
+    pub(crate) fn install(&self, table: &Arc<Table>) {
+        let new = Rc::new(self.routes().updated(Arc::clone(table), &self.thread));
+        let old = self.routes.replace(Rc::clone(&new));
+        let gone = old.peers.iter().filter(|peer| !new.peers.contains(peer));
+        for link in gone.flat_map(Peer::links) {
+            link.retire(table.lists(link.shard()));
+            self.retired.borrow_mut().push(Rc::clone(link));
+        }
+    }
+
+    /// Enforces the timeouts of the links and of the waiting requests.
+    pub(crate) fn tick(&self, now: Instant) {
+        let routes = self.routes();
+        self.retired.borrow_mut().retain(|link| !link.is_idle());
+        for link in routes.peers.iter().flat_map(Peer::links).chain(self.retired.borrow().iter()) {
+            link.tick(now, routes.table.is_busy(link.shard()));
+        }
+        let expired = self.scheduler.borrow_mut().expire(now, |cause| self.timeout(cause));
+        self.complete(expired.into_iter().map(|(entry, cause)| {
+            let error = cause.error(now - entry.delayed_since.unwrap_or(now));
+            (entry.job.to, Completion::Failed(error))
+        }));
+        self.start_waiting();
+    }
+
+    /// Waits until the transactions of the clients, which have all left, have been cleaned up.
+    pub(crate) async fn drain(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    /// Closes the links, because the router is stopping.
+    pub(crate) fn stop(&self) {
+        self.install(&Arc::default());
+    }
+
+    fn start_waiting(&self) {
+        if self.scheduler.borrow().has_waiting() {
+            self.may_start.notify_one();
+        }
+    }
+
+    fn complete(&self, completions: impl IntoIterator<Item = (Destination, Completion)>) {
+        let mut to_flush = Vec::new();
+        for (to, completion) in completions {
+            if let Completion::Failed(_) = completion {
+                self.thread.counters.transactions.failures.add(1);
+            }
+            if (self.deliver)(&to, completion) {
+                to_flush.push(to.client);
+            }
+        }
+        to_flush.iter().for_each(|client| client.flush());
+    }
+
+    /// How long a request may be delayed, which is as long as a plain command would wait.
+    fn timeout(&self, cause: &Cause) -> Duration {
+        let timeout = self.thread.retry_timeout();
+        match cause {
+            Cause::Silent(shard) if self.routes.borrow().table.is_busy(shard) => Duration::MAX,
+            Cause::Unavailable(_) => timeout.min(self.thread.config.shard_timeout),
+            _ => timeout,
+        }
+    }
+
+    /// Counts a conflict over one of these keys.
+    fn record_conflict<'a>(&self, keys: impl IntoIterator<Item = &'a RecordKey>) {
+        let names = keys.into_iter().filter_map(|key| Some((key.database()?, key.key())));
+        self.thread.counters.transactions.record_conflict(names);
+    }
+
+    fn routes(&self) -> Rc<Routes> {
+        Rc::clone(&self.routes.borrow())
+    }
+
+    fn random(&self) -> u64 {
+        self.random.borrow_mut().next_u64()
+    }
+
+    fn new_priority(&self) -> Priority {
+        Priority { started_micros: self.thread.clock.unix_micros(), nonce: self.random() }
+    }
+}

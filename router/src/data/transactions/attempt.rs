@@ -1,0 +1,374 @@
+//! Shell. One attempt at a batch, up to its commit: locks and fetches keys in rounds, and rehearses
+//! the requests after each.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use commands::Growth;
+use futures_util::future::try_join_all;
+use ring::{Point, RingRange};
+use runner::{Finished, Needs, Progress, Rehearsal, Scripts, Verdict};
+use store::RecordKey;
+use tokio::time::{sleep, timeout};
+use transactions::{
+    Extent, Failure, Fetched, Grant, Lock, LockMode, Part, Priority, RENEW_INTERVAL, Request,
+    Response, Ticket, TransactionId, write_bytes,
+};
+
+use super::cause::Cause;
+use super::commit::Commit;
+use super::link::{Answer, Fault};
+use super::memory::{self, Reservation};
+use super::routes::{Peer, Routes, empty_lock};
+use super::scheduler::{Batch, HolderId, PATIENCE};
+use super::{Job, Transactions};
+use crate::error_replies::error_reply;
+use crate::routing::table::ShardIndex;
+
+/// The size of a record in a response, apart from its value.
+const ITEM_BYTES: usize = 64;
+/// The room for a page of unknown size. Most are smaller.
+const PAGE_BYTES: usize = 1_280;
+/// The memory for a declared key in all the structures of an attempt.
+const KEY_BYTES: usize = 512;
+/// After this many failures, a batch no longer starts over unless it must.
+const MAX_YIELDS: u32 = 4;
+
+/// Why an attempt has ended without any effect.
+pub(super) enum Setback {
+    /// All requests can try again.
+    Retry(Cause),
+    /// The requests with these ascending indexes must wait for a key. Without a cause, another
+    /// batch of this worker has it.
+    Blocked { key: RecordKey, cause: Option<Cause>, requests: Vec<usize> },
+    /// The batch needs this many bytes, which are not free.
+    Memory(usize),
+    /// A request takes long, and would delay unrelated ones.
+    Slow,
+    /// A request is no longer wanted.
+    Obsolete,
+    /// Some request would always get this error reply.
+    Error(Bytes),
+}
+
+impl From<Fault> for Setback {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Transient(cause, _) => Self::Retry(cause),
+            Fault::Permanent(error) => Self::Error(error),
+        }
+    }
+}
+
+/// An attempt's standing with one shard.
+#[derive(Clone, Copy)]
+enum Standing {
+    Unasked,
+    Locking,
+    Locked(Ticket),
+}
+
+/// The requests of one round.
+type Locks = BTreeMap<ShardIndex, Lock>;
+
+pub(super) struct Attempt<'a> {
+    pub(super) id: TransactionId,
+    service: &'a Transactions,
+    holder: HolderId,
+    batch: &'a Batch<Job>,
+    priority: Priority,
+    routes: Rc<Routes>,
+    /// One for each of the routes' shards.
+    standings: Vec<Cell<Standing>>,
+    /// The sizes of the values that shards have left out of their responses.
+    withheld: RefCell<HashMap<Bytes, usize>>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        service: &'a Transactions,
+        holder: HolderId,
+        batch: &'a Batch<Job>,
+        priority: Priority,
+    ) -> Self {
+        let routes = service.routes();
+        Self {
+            id: TransactionId(service.random()),
+            service,
+            holder,
+            batch,
+            priority,
+            standings: vec![Cell::new(Standing::Unasked); routes.peers.len()],
+            routes,
+            withheld: RefCell::default(),
+        }
+    }
+
+    pub(super) fn jobs(&self) -> impl Iterator<Item = &Job> {
+        self.batch.entries.iter().map(|entry| &entry.job)
+    }
+
+    fn shards(&self) -> impl Iterator<Item = (ShardIndex, &Peer, Standing)> {
+        let shards = (0..).zip(&self.routes.peers).zip(&self.standings);
+        shards.map(|((index, peer), standing)| (index, peer, standing.get()))
+    }
+
+    fn tickets(&self) -> impl Iterator<Item = (ShardIndex, &Peer, Ticket)> {
+        self.shards().filter_map(|(index, peer, standing)| match standing {
+            Standing::Locked(ticket) => Some((index, peer, ticket)),
+            Standing::Unasked | Standing::Locking => None,
+        })
+    }
+
+    /// Whether starting over voluntarily cannot starve a request.
+    pub(super) fn may_yield(&self) -> bool {
+        self.jobs().all(|job| job.n_failures < MAX_YIELDS)
+    }
+
+    fn patience(&self) -> Duration {
+        self.jobs().map(|job| job.patience).max().unwrap_or(PATIENCE)
+    }
+
+    /// A request that only renews the shard's ticket, or asks for one.
+    fn new_lock(&self, shard: ShardIndex) -> Lock {
+        let mode = if self.batch.is_exclusive { LockMode::Exclusive } else { LockMode::Soft };
+        let ticket = self.tickets().find(|(index, ..)| *index == shard).map(|(.., it)| it);
+        Lock { ticket, ..empty_lock(self.priority, mode) }
+    }
+
+    /// Renews the tickets, until dropped. The next step finds out if one has ended.
+    pub(super) async fn renew(&self) -> Infallible {
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            for (index, peer, _) in self.tickets() {
+                drop(peer.send(self.id, &Request::Lock(self.new_lock(index))));
+            }
+        }
+    }
+
+    /// The steps that release whatever the attempt has locked or queued for.
+    pub(super) fn abort(&self) -> Commit {
+        let asked = self.shards().filter(|(.., standing)| !matches!(standing, Standing::Unasked));
+        Commit::abort(asked.map(|(_, peer, _)| Some(peer.clone())).collect())
+    }
+
+    /// Returns the requests' results, and the commit without which they do not count.
+    pub(super) async fn rehearse(
+        &self,
+        memory: &mut Reservation,
+    ) -> Result<(Vec<Verdict>, Commit), Setback> {
+        let Transactions { thread, hints, scripts, .. } = self.service;
+        let budget = memory::budget(&thread.config);
+        let requests = self.jobs().map(|job| Arc::clone(&job.request)).collect();
+        let (mut rehearsal, mut needs) =
+            Rehearsal::start(requests, budget, self.service.random(), &hints.borrow());
+        let max_keys = budget.max_fetched_bytes / KEY_BYTES;
+        if needs.keys.len() + needs.watched.len() > max_keys {
+            let text = format!("ERR transaction is over the limit of {max_keys} keys; split it");
+            return Err(Setback::Error(error_reply(&text)));
+        }
+        loop {
+            let mut locks = self.divide(needs, &rehearsal)?;
+            let spare_bytes = (memory.free_bytes / 2).min(budget.max_fetched_bytes / 8);
+            reserve(memory, rehearsal.n_bytes() + self.size(&mut locks, spare_bytes))?;
+            self.lock(locks, &mut rehearsal).await?;
+            let progress = rehearsal.run_briefly(&mut scripts.borrow_mut());
+            let progress = match progress {
+                Some(progress) => progress,
+                None => {
+                    let (returned, progress) = Box::pin(self.run_on_thread(rehearsal)).await?;
+                    rehearsal = returned;
+                    progress
+                }
+            };
+            let Progress::Needs(more) = progress else { break };
+            self.claim(&more, &rehearsal)?;
+            needs = more;
+        }
+        let rehearsal_bytes = rehearsal.n_bytes();
+        let Finished { verdicts, writes, messages } = rehearsal.finish(&mut hints.borrow_mut());
+        let mut parts = BTreeMap::from_iter(self.tickets().map(|(index, peer, ticket)| {
+            let shard = Some(peer.clone());
+            (index, Part { shard, ticket, writes: Vec::new(), growth: Growth::None })
+        }));
+        for (key, write, growth) in writes {
+            let part = self.routes.index(key.point()).and_then(|index| parts.get_mut(&index));
+            let part = part.ok_or_else(internal_error)?;
+            part.growth = part.growth.max(growth);
+            part.writes.push((key, write));
+        }
+        let frame_bytes: usize = parts.values().flat_map(|it| &it.writes).map(write_bytes).sum();
+        reserve(memory, rehearsal_bytes + frame_bytes)?;
+        Ok((verdicts, Commit::new(parts.into_values().collect(), messages)))
+    }
+
+    /// Continues a rehearsal that takes too long for a thread that serves clients.
+    async fn run_on_thread(&self, mut slow: Rehearsal) -> Result<(Rehearsal, Progress), Setback> {
+        if self.batch.is_mixed {
+            return Err(Setback::Slow);
+        }
+        let thread = &self.service.thread;
+        let turn = thread.metrics.clients_memory.long_rehearsals.acquire();
+        let turn = timeout(thread.retry_timeout(), turn).await;
+        let _permit = turn.map_err(|_| Setback::Retry(Cause::Overloaded))?;
+        let running = shell::blocking::run(move || {
+            let progress = slow.run(&mut Scripts::default());
+            (slow, progress)
+        });
+        running.await.map_err(|_| internal_error())
+    }
+
+    /// Claims the undeclared keys. If another batch has one, it is better to join its successor.
+    fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), Setback> {
+        let mut scheduler = self.service.scheduler.borrow_mut();
+        for (key, _) in needs.keys.iter().filter(|_| self.batch.is_exclusive) {
+            if !scheduler.claim(self.holder, key.point()) && self.may_yield() {
+                let requests = rehearsal.needing(|point| point == key.point());
+                return Err(Setback::Blocked { key: key.clone(), cause: None, requests });
+            }
+        }
+        Ok(())
+    }
+
+    /// Divides what a round needs among the shards.
+    fn divide(&self, needs: Needs, rehearsal: &Rehearsal) -> Result<Locks, Setback> {
+        let mut locks = Locks::new();
+        let new_lock = |shard: &ShardIndex| self.new_lock(*shard);
+        let owner = |key: &RecordKey| {
+            self.routes.index(key.point()).ok_or_else(|| Setback::Blocked {
+                key: key.clone(),
+                cause: Some(self.routes.unowned(key.point())),
+                requests: rehearsal.needing(|point| self.routes.index(point).is_none()),
+            })
+        };
+        for (key, extent) in needs.keys {
+            locks.entry(owner(&key)?).or_insert_with_key(new_lock).keys.push((key, extent));
+        }
+        for key in needs.watched {
+            locks.entry(owner(&key)?).or_insert_with_key(new_lock).watched.push(key);
+        }
+        for key in needs.pages {
+            locks.entry(owner(&key)?).or_insert_with_key(new_lock).pages.push(key);
+        }
+        let involved = locks.keys().copied().chain(self.tickets().map(|(index, ..)| index)).next();
+        let any = involved.map_or_else(|| self.random_shard(), Ok)?;
+        locks.entry(any).or_insert_with_key(new_lock).queries = needs.queries;
+        Ok(locks)
+    }
+
+    /// The shard that tells the time to a batch without keys. If it is down, a retry draws again.
+    fn random_shard(&self) -> Result<ShardIndex, Setback> {
+        let point = Point(u128::from(self.service.random()) << u64::BITS);
+        self.routes.index(point).ok_or_else(|| Setback::Retry(self.routes.unowned(point)))
+    }
+
+    /// Limits the responses to what is expected, plus `spare_bytes`. Returns their total.
+    fn size(&self, locks: &mut Locks, spare_bytes: usize) -> usize {
+        let withheld = self.withheld.borrow();
+        let known = |key: &RecordKey| withheld.get(key.as_bytes()).copied();
+        let share = spare_bytes / locks.len().max(1);
+        for lock in locks.values_mut() {
+            let whole = lock.keys.iter().filter(|(_, extent)| *extent == Extent::Whole);
+            let values = whole.filter_map(|(key, _)| known(key));
+            let pages = lock.pages.iter().map(|page| known(page).unwrap_or(PAGE_BYTES));
+            let n_items = keys_of(lock).count() + lock.queries.len();
+            lock.max_bytes = share + n_items * ITEM_BYTES + values.chain(pages).sum::<usize>();
+        }
+        locks.values().map(|lock| lock.max_bytes).sum()
+    }
+
+    /// Runs one round. It locks nothing if one of its shards is known to be unavailable.
+    async fn lock(&self, locks: Locks, rehearsal: &mut Rehearsal) -> Result<(), Setback> {
+        let patience = self.patience();
+        let now = self.service.thread.now();
+        for (shard, lock) in &locks {
+            let checked = self.routes.peers[*shard as usize].check(patience, now);
+            checked.map_err(|cause| self.blame(*shard, lock, cause.into(), rehearsal))?;
+        }
+        let asking = locks.iter().map(|(shard, lock)| self.ask(*shard, lock, rehearsal));
+        let Ok(grants) = timeout(patience, try_join_all(asking)).await else {
+            let late = self.shards().find(|(.., standing)| matches!(standing, Standing::Locking));
+            let (shard, peer, _) = late.ok_or_else(internal_error)?;
+            let (cause, range) = peer.delay_of(self.id);
+            if cause == Cause::Locked {
+                self.service.record_conflict(keys_in(&locks[&shard], range));
+            }
+            let fault = Fault::Transient(cause, range);
+            return Err(self.blame(shard, &locks[&shard], fault, rehearsal));
+        };
+        for (lock, grant) in locks.values().zip(grants?) {
+            let keys = lock.keys.iter().map(|(key, _)| key).zip(&grant.records);
+            for (key, record) in keys.chain(lock.pages.iter().zip(&grant.pages)) {
+                if let Fetched::Header(header) = record {
+                    self.withheld.borrow_mut().insert(key.as_bytes().clone(), header.value_bytes);
+                }
+            }
+            rehearsal.absorb(lock, grant);
+        }
+        Ok(())
+    }
+
+    async fn ask(
+        &self,
+        shard: ShardIndex,
+        lock: &Lock,
+        rehearsal: &Rehearsal,
+    ) -> Result<Grant, Setback> {
+        let standing = &self.standings[shard as usize];
+        standing.set(Standing::Locking);
+        let sent = self.routes.peers[shard as usize].locks.send(self.id, lock.encode(self.id));
+        let Answer { result, contended } = sent.await;
+        if let Some(point) = contended {
+            self.service.record_conflict(keys_of(lock).filter(|key| key.point() == point));
+        }
+        match result {
+            Ok(Response::Granted(grant)) => {
+                standing.set(Standing::Locked(grant.ticket));
+                Ok(grant)
+            }
+            Ok(_) => Err(Setback::Retry(Cause::Conflicts)),
+            Err(Failure::Refused(fault) | Failure::Unknown(fault)) => {
+                Err(self.blame(shard, lock, fault, rehearsal))
+            }
+        }
+    }
+
+    /// Finds the requests that a shard's fault concerns.
+    fn blame(
+        &self,
+        shard: ShardIndex,
+        lock: &Lock,
+        fault: Fault,
+        rehearsal: &Rehearsal,
+    ) -> Setback {
+        let Fault::Transient(cause, range) = fault else { return fault.into() };
+        let requests = rehearsal
+            .needing(|point| range.contains(point) && self.routes.index(point) == Some(shard));
+        match keys_in(lock, range).next().filter(|_| !requests.is_empty()) {
+            Some(key) => Setback::Blocked { key: key.clone(), cause: Some(cause), requests },
+            None => Setback::Retry(cause),
+        }
+    }
+}
+
+fn keys_of(lock: &Lock) -> impl Iterator<Item = &RecordKey> {
+    lock.keys.iter().map(|(key, _)| key).chain(&lock.watched).chain(&lock.pages)
+}
+
+fn keys_in(lock: &Lock, range: RingRange) -> impl Iterator<Item = &RecordKey> {
+    keys_of(lock).filter(move |key| range.contains(key.point()))
+}
+
+fn reserve(memory: &mut Reservation, n_bytes: usize) -> Result<(), Setback> {
+    if memory.try_grow(n_bytes) { Ok(()) } else { Err(Setback::Memory(n_bytes)) }
+}
+
+fn internal_error() -> Setback {
+    let text = "ERR the router has failed to run the transaction; nothing was applied; report this";
+    Setback::Error(error_reply(text))
+}

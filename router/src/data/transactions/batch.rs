@@ -1,0 +1,277 @@
+//! Shell. Makes one attempt at a batch, and then completes or requeues each of its requests.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use resp::Protocol;
+use resp::redis::ErrorKind;
+use ring::KeyHash;
+use runner::Verdict;
+use shell::backoff::Backoff;
+use tokio::time::{sleep, timeout};
+use transactions::Priority;
+
+use super::attempt::{Attempt, Setback};
+use super::cause::Cause;
+use super::commit::Committer;
+use super::memory::Reservation;
+use super::scheduler::{Batch, Entry, HolderId, Sharing};
+use super::{Completion, Job, Transactions, probe};
+use crate::error_replies::{outcome_unknown, reply_lost};
+
+/// The delay before further attempts, once the immediate retries have failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
+const IMMEDIATE_RETRIES: u32 = 2;
+
+/// One for each request of a batch. `None` means that it returns to the scheduler.
+type Completions = Vec<Option<Completion>>;
+
+/// How an attempt has ended.
+enum Ending {
+    Committed(Vec<Verdict>),
+    /// The batch may have committed with these results.
+    Unknown(Vec<Verdict>),
+    Aborted(Setback),
+}
+
+pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: Batch<Job>) {
+    let priority = assign_priority(&service, &mut batch.entries);
+    let Some(mut memory) = wait_to_start(&service, &batch.entries).await else {
+        let error = Cause::Memory.error(service.thread.retry_timeout());
+        let failed =
+            |job: &Job| (job.reserved_bytes > 0).then(|| Completion::Failed(error.clone()));
+        let completions = batch.entries.iter().map(|entry| failed(&entry.job)).collect();
+        return finish(&service, holder, batch.entries, completions);
+    };
+    if batch.entries.iter().any(|entry| is_obsolete(&service, &entry.job)) {
+        let returned = |job: &Job| is_obsolete(&service, job).then_some(Completion::Returned);
+        let completions = batch.entries.iter().map(|entry| returned(&entry.job)).collect();
+        return finish(&service, holder, batch.entries, completions);
+    }
+    let (ending, mut committer) = {
+        let attempt = Attempt::new(&service, holder, &batch, priority);
+        tokio::select! {
+            biased;
+            ended = execute(&service, &attempt, &mut memory) => ended,
+            never = attempt.renew() => match never {},
+        }
+    };
+    let home = committer.home.take();
+    let cleaning_up = committer.clean_up();
+    let mut entries = batch.entries;
+    let mut obstacle = None;
+    let completions = match ending {
+        Ending::Committed(verdicts) => after_commit(&service, verdicts, priority),
+        Ending::Unknown(verdicts) => {
+            in_doubt(&service, &entries, &verdicts, home.as_deref().unwrap_or_default())
+        }
+        Ending::Aborted(setback) => {
+            let completions = after_setback(&service, &mut entries, &setback);
+            if let Setback::Blocked { key, cause: Some(cause), .. } = setback {
+                obstacle = Some((key, cause));
+            }
+            completions
+        }
+    };
+    finish(&service, holder, entries, completions);
+    if let Some((key, cause)) = obstacle {
+        probe::start(&service, key, cause);
+    }
+    drop(memory);
+    cleaning_up.await;
+}
+
+/// Gives new requests their age, and returns that of the oldest.
+fn assign_priority(service: &Transactions, entries: &mut [Entry<Job>]) -> Priority {
+    let now = service.new_priority();
+    // The nonces differ, because the requests may later compete in separate batches.
+    let new = || Priority { nonce: service.random(), ..now };
+    entries.iter_mut().map(|it| *it.job.priority.get_or_insert_with(new)).min().unwrap_or(now)
+}
+
+/// Backs off, and reserves the memory that earlier attempts have lacked. Returns `None` on timeout.
+async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option<Reservation> {
+    let n_failures = entries.iter().map(|entry| entry.job.n_failures).max().unwrap_or(0);
+    if let Some(retries) = n_failures.checked_sub(IMMEDIATE_RETRIES + 1) {
+        sleep(BACKOFF.delay(retries)).await;
+    }
+    let n_clients = entries.chunk_by(|one, other| one.client == other.client).count();
+    let mut memory = Reservation::new(&service.thread, n_clients);
+    if let Some(n_bytes @ 1..) = entries.iter().map(|entry| entry.job.reserved_bytes).max() {
+        timeout(service.thread.retry_timeout(), memory.wait_for(n_bytes)).await.ok()?;
+    }
+    Some(memory)
+}
+
+/// Whether the client has gone, or the request's keys have other points by now.
+fn is_obsolete(service: &Transactions, job: &Job) -> bool {
+    let hash = job.request.hash();
+    hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
+        || job.to.client.state.borrow().connection.is_closed()
+}
+
+async fn execute<'a>(
+    service: &'a Transactions,
+    attempt: &Attempt<'_>,
+    memory: &mut Reservation,
+) -> (Ending, Committer<'a>) {
+    let committer = |commit| Committer::new(service, attempt.id, commit);
+    let (verdicts, commit) = match attempt.rehearse(memory).await {
+        Ok(rehearsed) => rehearsed,
+        Err(setback) => return (Ending::Aborted(setback), committer(attempt.abort())),
+    };
+    // A blocked client that has left during the wait for locks would lose what it pops.
+    if attempt.may_yield() && attempt.jobs().any(|job| is_obsolete(service, job)) {
+        return (Ending::Aborted(Setback::Obsolete), committer(attempt.abort()));
+    }
+    let mut committer = committer(commit);
+    let ending = match committer.decide().await {
+        transactions::Verdict::Committed => Ending::Committed(verdicts),
+        transactions::Verdict::Conflict => Ending::Aborted(Setback::Retry(Cause::Conflicts)),
+        transactions::Verdict::Failed(fault) => Ending::Aborted(fault.into()),
+        transactions::Verdict::Unknown => Ending::Unknown(verdicts),
+    };
+    (ending, committer)
+}
+
+fn after_commit(service: &Transactions, verdicts: Vec<Verdict>, priority: Priority) -> Completions {
+    let thread = &service.thread;
+    if let n_requests @ 1.. = verdicts.iter().filter(|it| matches!(it, Verdict::Reply(_))).count() {
+        let micros = thread.clock.unix_micros().saturating_sub(priority.started_micros);
+        thread.counters.transactions.record_batch(n_requests, Duration::from_micros(micros));
+    }
+    let completion = |verdict| match verdict {
+        Verdict::Reply(reply) => Some(Completion::Ran(reply)),
+        Verdict::TooLarge(error) => {
+            let mut frame = BytesMut::new();
+            error.encode(&mut frame, Protocol::Resp2);
+            Some(Completion::TooLarge(frame.freeze()))
+        }
+        Verdict::Deferred => None,
+    };
+    verdicts.into_iter().map(completion).collect()
+}
+
+/// Fails the writes of a batch that may have committed. A read is repeated, unless it could then
+/// observe a later write of its own client.
+fn in_doubt(
+    service: &Transactions,
+    entries: &[Entry<Job>],
+    verdicts: &[Verdict],
+    home: &str,
+) -> Completions {
+    let mut completions = Completions::new();
+    let mut writer = None;
+    for (entry, verdict) in entries.iter().zip(verdicts).rev() {
+        let error = if matches!(verdict, Verdict::Reply(_)) && !entry.job.request.is_read_only() {
+            writer = Some(entry.client);
+            service.thread.counters.outcomes_unknown.add(1);
+            Some(outcome_unknown(home))
+        } else {
+            (writer == Some(entry.client)).then(|| reply_lost(home))
+        };
+        completions.push(error.map(Completion::Failed));
+    }
+    completions.reverse();
+    completions
+}
+
+/// Prepares the requests for their next attempt, and fails those that get none.
+fn after_setback(
+    service: &Transactions,
+    entries: &mut [Entry<Job>],
+    setback: &Setback,
+) -> Completions {
+    if let (Setback::Error(error), [_]) = (setback, &*entries) {
+        return vec![Some(match ErrorKind::of_frame(error) {
+            Some(ErrorKind::InvalidArgument) => Completion::TooLarge(error.clone()),
+            _ => Completion::Failed(error.clone()),
+        })];
+    }
+    service.thread.counters.transactions.retries.add(1);
+    if let Setback::Retry(Cause::Conflicts) = setback {
+        service.record_conflict(entries.iter().flat_map(|entry| entry.job.request.keys()));
+    }
+    let now = service.thread.now();
+    let completion = |(index, entry): (usize, &mut Entry<Job>)| {
+        let cause = adapt(entry, index, setback)?;
+        entry.job.n_failures += 1;
+        let waited = now - *entry.delayed_since.get_or_insert(now);
+        (waited >= service.timeout(cause)).then(|| Completion::Failed(cause.error(waited)))
+    };
+    entries.iter_mut().enumerate().map(completion).collect()
+}
+
+/// Changes a request so that it avoids the same setback. Returns what delays it, if anything does.
+fn adapt<'a>(entry: &mut Entry<Job>, index: usize, setback: &'a Setback) -> Option<&'a Cause> {
+    let cause = match setback {
+        Setback::Retry(cause) => cause,
+        Setback::Blocked { key, cause, requests } => {
+            requests.binary_search(&index).ok()?;
+            entry.points.push(key.point());
+            cause.as_ref().unwrap_or(&Cause::Conflicts)
+        }
+        Setback::Memory(n_bytes) => {
+            // Later rounds are likely to need more.
+            entry.job.reserved_bytes = n_bytes.saturating_mul(2);
+            &Cause::Memory
+        }
+        Setback::Slow => {
+            entry.sharing = Sharing::Related;
+            return None;
+        }
+        Setback::Obsolete => {
+            entry.job.n_failures += 1;
+            return None;
+        }
+        Setback::Error(_) => {
+            entry.sharing = Sharing::Nobody;
+            return None;
+        }
+    };
+    match cause {
+        Cause::Conflicts => entry.is_exclusive = true,
+        // Otherwise a request on slow shards would never finish.
+        Cause::Locked | Cause::Silent(_) => {
+            entry.job.patience = entry.job.patience.saturating_mul(2);
+            entry.sharing = entry.sharing.min(Sharing::Related);
+        }
+        _ => {}
+    }
+    Some(cause)
+}
+
+/// Delivers the completions, and requeues the other requests.
+fn finish(
+    service: &Transactions,
+    holder: HolderId,
+    entries: Vec<Entry<Job>>,
+    completions: Completions,
+) {
+    let mut completed = Vec::with_capacity(entries.len());
+    let mut unfinished: Vec<Entry<Job>> = Vec::new();
+    // The clients that have a completion, and whether it makes them plan their later requests anew.
+    let mut served = Vec::new();
+    for (entry, completion) in entries.into_iter().zip(completions) {
+        // A request behind an unfinished one has had no effect, and waits for its turn to fail.
+        let is_next = unfinished.last().is_none_or(|earlier| earlier.client != entry.client);
+        let Some(completion) = completion.filter(|_| is_next) else {
+            unfinished.push(entry);
+            continue;
+        };
+        let replans = matches!(completion, Completion::TooLarge(_) | Completion::Returned);
+        served.push((entry.client, Rc::clone(&entry.job.to.client), replans));
+        completed.push((entry.job.to, completion));
+    }
+    service.scheduler.borrow_mut().finish(holder, unfinished);
+    service.n_batches.update(|n| n - 1);
+    service.complete(completed);
+    for (id, client, replans) in served {
+        if replans || client.state.borrow().has_unread_backlog() {
+            let later = service.scheduler.borrow_mut().cancel(id);
+            service.complete(later.into_iter().map(|entry| (entry.job.to, Completion::Returned)));
+        }
+    }
+    service.start_waiting();
+}

@@ -1,0 +1,140 @@
+//! Shell. Sends the steps that commit, abort or recover an attempt. The crate `transactions`
+//! decides which steps are next.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use shard_api::router_protocol::AbandonedTransaction;
+use shell::backoff::Backoff;
+use tokio::time::sleep;
+use transactions::{ABANDONED_AFTER, Failure, Request, Response, TransactionId, Verdict};
+
+use super::Transactions;
+use super::cause::Cause;
+use super::link::Fault;
+use super::routes::Peer;
+use crate::routing::wait_reason::WaitReason;
+
+/// The delay before a step is repeated.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+/// Interval between checks for abandoned transactions.
+const RECOVERY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a table may still list a transaction that has been recovered.
+const VIEW_LAG: Duration = Duration::from_millis(1_200);
+
+/// The shard is `None` for a slot without a known owner.
+pub(super) type Commit = transactions::Commit<Option<Peer>, Fault>;
+type Results = Vec<Result<Response, Failure<Fault>>>;
+
+/// The remaining steps of an attempt.
+pub(super) struct Committer<'a> {
+    service: &'a Transactions,
+    id: TransactionId,
+    commit: Commit,
+    /// The name of the shard to which COMMIT was sent.
+    pub(super) home: Option<Arc<str>>,
+}
+
+impl<'a> Committer<'a> {
+    pub(super) const fn new(service: &'a Transactions, id: TransactionId, commit: Commit) -> Self {
+        Self { service, id, commit, home: None }
+    }
+
+    /// Runs until the outcome is known, or the home shard has been unavailable for too long.
+    pub(super) async fn decide(&mut self) -> Verdict<Fault> {
+        let thread = &self.service.thread;
+        let started = thread.now();
+        loop {
+            if let Some(verdict) = self.commit.take_verdict() {
+                return verdict;
+            }
+            if self.commit.retries() > 0 && started + thread.retry_timeout() <= thread.now() {
+                return Verdict::Unknown;
+            }
+            self.back_off().await;
+            let Some(round) = self.send_round() else { return Verdict::Unknown };
+            self.commit.advance(round.await);
+        }
+    }
+
+    /// Sends the steps that free the keys at once, ahead of the next requests for them. The future
+    /// does the rest, and returns false if it has left something to recovery.
+    pub(super) fn clean_up(mut self) -> impl Future<Output = bool> {
+        let mut next = self.send_round();
+        async move {
+            let mut deadline = None;
+            while let Some(round) = next {
+                self.commit.advance(round.await);
+                if self.commit.retries() > 0 {
+                    let now = self.service.thread.now();
+                    if *deadline.get_or_insert(now + ABANDONED_AFTER) <= now {
+                        return false;
+                    }
+                }
+                self.back_off().await;
+                next = self.send_round();
+            }
+            true
+        }
+    }
+
+    async fn back_off(&self) {
+        if let Some(retries) = self.commit.retries().checked_sub(1) {
+            sleep(BACKOFF.delay(retries)).await;
+        }
+    }
+
+    /// Returns `None` if no step is left.
+    fn send_round(&mut self) -> Option<impl Future<Output = Results> + use<>> {
+        let routes = self.service.routes();
+        let requests = self.commit.requests(|slot| routes.owner(slot).ok().cloned());
+        if let (Some(peer), Request::Commit { .. }) = requests.first()? {
+            self.home = Some(Arc::clone(&peer.shard().name));
+        }
+        let send = |(peer, request): (Option<Peer>, Request)| Some(peer?.send(self.id, &request));
+        let answers: Vec<_> = requests.into_iter().map(send).collect();
+        Some(async {
+            let mut results = Vec::with_capacity(answers.len());
+            for answer in answers {
+                results.push(match OptionFuture::from(answer).await {
+                    Some(answer) => answer.result,
+                    None => Err(Failure::Refused(Cause::Routing(WaitReason::Unowned(None)).into())),
+                });
+            }
+            results
+        })
+    }
+}
+
+impl Transactions {
+    /// Finishes the transactions that shards report as abandoned, until dropped. Several routers
+    /// may safely finish the same one.
+    pub(crate) async fn recover_all(self: Rc<Self>) {
+        let in_flight = Rc::new(RefCell::new(BTreeSet::new()));
+        loop {
+            sleep(RECOVERY_INTERVAL).await;
+            for abandoned in &self.routes().table.abandoned_transactions {
+                let AbandonedTransaction { id, home, slots } = abandoned;
+                // Each shard reports only its own intents.
+                let report = (TransactionId(*id), slots.first().copied());
+                if !in_flight.borrow_mut().insert(report) {
+                    continue;
+                }
+                let commit = Commit::recover(*home, slots.clone());
+                let service = Rc::clone(&self);
+                let in_flight = Rc::clone(&in_flight);
+                tokio::task::spawn_local(async move {
+                    if Committer::new(&service, report.0, commit).clean_up().await {
+                        service.thread.counters.transactions.recoveries.add(1);
+                        sleep(VIEW_LAG).await;
+                    }
+                    in_flight.borrow_mut().remove(&report);
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,396 @@
+//! Shell. A connection that carries the steps of transactions to one shard.
+//!
+//! Unlike the commands of clients, steps need no order after a refusal, and the memory for their
+//! replies is reserved in advance. They also fail at once while the shard is unreachable, because
+//! their transaction may hold locks elsewhere.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use resp::redis::ErrorKind;
+use resp::{PIECE_BYTES, Value};
+use ring::{Point, RingRange};
+use shard_api::router_protocol::wakeup::Wakeup;
+use shard_api::router_protocol::{BYE, LEAVING, RangeRefusal};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
+use tokio::io::AsyncWrite as _;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use transactions::{Failure, Response, TransactionId};
+
+use super::cause::Cause;
+use crate::Config;
+use crate::data::output::Output;
+use crate::data::thread::Thread;
+use crate::data::upstream::MOVED_TIMEOUT;
+use crate::error_replies::unreachable;
+use crate::routing::table::ShardInfo;
+use crate::routing::wait_reason::WaitReason;
+use crate::shard_connection::{ShardConnection, is_tls_failure, reallocate, unexpected_reply};
+
+/// The delay between connection attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
+/// Maximum rounds of reading and writing before the task yields.
+const MAX_ROUNDS: usize = 8;
+const CONNECTION_LOST: Cause = Cause::Routing(WaitReason::ConnectionLost);
+
+/// Why a step has no response.
+#[derive(Clone, Debug)]
+pub(super) enum Fault {
+    /// For now, the shard does not serve its keys in this range.
+    Transient(Cause, RingRange),
+    /// The step would fail again. Holds the shard's error reply.
+    Permanent(Bytes),
+}
+
+impl From<Cause> for Fault {
+    fn from(cause: Cause) -> Self {
+        Self::Transient(cause, RingRange::FULL)
+    }
+}
+
+/// The result of a step. It is never [`Response::Queued`], because the link asks again by itself.
+pub(super) struct Answer {
+    pub(super) result: Result<Response, Failure<Fault>>,
+    /// The last key for which the step was queued.
+    pub(super) contended: Option<Point>,
+}
+
+struct Step {
+    id: TransactionId,
+    frame: Bytes,
+    sender: oneshot::Sender<Answer>,
+    contended: Option<Point>,
+}
+
+impl Step {
+    fn answer(self, result: Result<Response, Failure<Fault>>) {
+        // The attempt may have been given up.
+        let _ = self.sender.send(Answer { result, contended: self.contended });
+    }
+}
+
+/// The steps of one connection.
+#[derive(Default)]
+struct Steps {
+    output: Output,
+    /// Those that await replies, in order.
+    pending: VecDeque<Step>,
+    /// Those that await a wake-up.
+    queued: BTreeMap<TransactionId, Step>,
+    /// The total size of the pending steps after the first.
+    later_bytes: usize,
+}
+
+enum State {
+    Unused,
+    Connecting,
+    Connected,
+    /// The shard answers the pending steps, and accepts no more.
+    Leaving,
+    Down(Cause),
+}
+
+/// A connection that opens on first use, and reconnects until it is retired.
+pub(super) struct Link {
+    shard: ShardInfo,
+    cluster_id: Arc<str>,
+    thread: Rc<Thread>,
+    state: RefCell<State>,
+    steps: RefCell<Steps>,
+    waker: Cell<Option<Waker>>,
+    /// The start of the timeout for the oldest pending step.
+    progress_at: Cell<Instant>,
+    timeout: Cell<Duration>,
+    is_retired: Cell<bool>,
+}
+
+impl Link {
+    pub(super) fn new(shard: ShardInfo, cluster_id: Arc<str>, thread: Rc<Thread>) -> Rc<Self> {
+        Rc::new(Self {
+            shard,
+            cluster_id,
+            state: RefCell::new(State::Unused),
+            steps: RefCell::default(),
+            waker: Cell::default(),
+            progress_at: Cell::new(thread.now()),
+            timeout: Cell::new(thread.config.shard_timeout),
+            is_retired: Cell::new(false),
+            thread,
+        })
+    }
+
+    pub(super) fn shard(&self) -> &ShardInfo {
+        &self.shard
+    }
+
+    /// Fails if a step would be refused, or would queue behind one that has waited for `patience`.
+    pub(super) fn check(&self, patience: Duration, now: Instant) -> Result<(), Cause> {
+        self.check_open()?;
+        if self.is_silent(patience, now) { Err(self.silence()) } else { Ok(()) }
+    }
+
+    /// Describes a wait for the shard's answer.
+    pub(super) fn silence(&self) -> Cause {
+        Cause::Silent(Box::new(self.shard.clone()))
+    }
+
+    /// Fails if a step would be refused.
+    pub(super) fn check_open(&self) -> Result<(), Cause> {
+        match &*self.state.borrow() {
+            State::Down(cause) => Err(cause.clone()),
+            State::Leaving => Err(CONNECTION_LOST),
+            _ if self.is_retired.get() => Err(CONNECTION_LOST),
+            State::Unused | State::Connecting | State::Connected => Ok(()),
+        }
+    }
+
+    fn is_silent(&self, duration: Duration, now: Instant) -> bool {
+        !self.is_idle() && self.progress_at.get() + duration <= now
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.steps.borrow().pending.is_empty()
+    }
+
+    /// The key for which an attempt is queued, if any.
+    pub(super) fn contended(&self, id: TransactionId) -> Option<Point> {
+        let steps = self.steps.borrow();
+        steps.queued.get(&id).or_else(|| steps.pending.iter().rfind(|it| it.id == id))?.contended
+    }
+
+    /// Sends a step, whether or not its answer is awaited. All ready tasks share one write.
+    pub(super) fn send(
+        self: &Rc<Self>,
+        id: TransactionId,
+        frame: Bytes,
+    ) -> impl Future<Output = Answer> + use<> {
+        if matches!(*self.state.borrow(), State::Unused) {
+            self.state.replace(State::Connecting);
+            tokio::task::spawn_local(Rc::clone(self).run());
+        }
+        let (sender, answer) = oneshot::channel();
+        self.push(Step { id, frame, sender, contended: None });
+        async {
+            answer.await.unwrap_or_else(|_| Answer {
+                result: Err(Failure::Unknown(CONNECTION_LOST.into())),
+                contended: None,
+            })
+        }
+    }
+
+    fn push(&self, step: Step) {
+        if let Err(cause) = self.check_open() {
+            return step.answer(Err(Failure::Refused(cause.into())));
+        }
+        let mut steps = self.steps.borrow_mut();
+        if steps.pending.is_empty() {
+            self.progress_at.set(self.thread.now());
+        } else {
+            steps.later_bytes += step.frame.len();
+        }
+        steps.output.push(&step.frame);
+        steps.pending.push_back(step);
+        self.wake();
+    }
+
+    /// Repeats a queued LOCK, unless its attempt has been given up and would never release it.
+    fn ask_again(&self, step: Step) {
+        if !step.sender.is_closed() {
+            self.push(step);
+        }
+    }
+
+    fn wake(&self) {
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Accepts no more steps, because the shard has moved or left. Those already sent may finish.
+    pub(super) fn retire(&self, has_moved: bool) {
+        self.is_retired.set(true);
+        if has_moved {
+            self.timeout.set(MOVED_TIMEOUT);
+        }
+        if matches!(*self.state.borrow(), State::Connecting) {
+            self.fail_all(&CONNECTION_LOST, false);
+        }
+        self.tick(self.thread.now(), false);
+        self.wake();
+    }
+
+    /// Enforces the timeout unless the shard `is_busy`, and keeps the queued steps in their places.
+    pub(super) fn tick(&self, now: Instant, is_busy: bool) {
+        if is_busy {
+            // The link must still look silent to attempts.
+            let recently = now.checked_sub(self.timeout.get() / 2).unwrap_or(now);
+            self.progress_at.update(|at| at.max(recently));
+        } else if self.is_silent(self.timeout.get(), now)
+            && matches!(*self.state.borrow(), State::Connected | State::Leaving)
+        {
+            self.state.replace(State::Down(self.silence()));
+            self.wake();
+        }
+        let queued = std::mem::take(&mut self.steps.borrow_mut().queued);
+        queued.into_values().for_each(|step| self.ask_again(step));
+    }
+
+    /// The worker's other connection to the shard logs the failures.
+    async fn run(self: Rc<Self>) {
+        let Config { access, shard_timeout, .. } = &*self.thread.config;
+        let mut backoff = BACKOFF;
+        while !self.is_retired.get() {
+            let limits = self.thread.reply_limits();
+            let opening = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
+            let cause = match timeout(*shard_timeout, opening).await {
+                Ok(Ok(mut connection)) => {
+                    backoff.reset();
+                    self.state.replace(State::Connected);
+                    self.progress_at.set(self.thread.now());
+                    let end = poll_fn(|cx| self.poll(&mut connection, cx)).await;
+                    self.fail_all(&CONNECTION_LOST, end.is_err());
+                    CONNECTION_LOST
+                }
+                Ok(Err(error)) => {
+                    let tls_failure = is_tls_failure(&error).then(|| error.to_string());
+                    Cause::Unavailable(unreachable(&self.shard, tls_failure.as_deref()))
+                }
+                Err(_) => self.silence(),
+            };
+            self.fail_all(&cause, false);
+            self.state.replace(State::Down(cause));
+            sleep(backoff.next_jittered(&OsRng)).await;
+        }
+    }
+
+    /// Fails all steps. Those that were written in full may have run if the connection `is_broken`.
+    fn fail_all(&self, cause: &Cause, is_broken: bool) {
+        let Steps { output, pending, queued, .. } = self.steps.take();
+        let mut unwritten_bytes = output.len();
+        for step in pending.into_iter().rev() {
+            let may_have_run = is_broken && unwritten_bytes == 0;
+            unwritten_bytes = unwritten_bytes.saturating_sub(step.frame.len());
+            let failure = if may_have_run { Failure::Unknown } else { Failure::Refused };
+            step.answer(Err(failure(cause.clone().into())));
+        }
+        for step in queued.into_values() {
+            step.answer(Err(Failure::Refused(cause.clone().into())));
+        }
+    }
+
+    /// Returns `Ok` when the connection has ended without the shard running any pending step.
+    fn poll(&self, connection: &mut ShardConnection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.waker.set(Some(cx.waker().clone()));
+        for _ in 0..MAX_ROUNDS {
+            let ShardConnection { decoder, input, .. } = &mut *connection;
+            while let Some(frame) = decoder.decode(input).map_err(io::Error::other)? {
+                if frame == BYE {
+                    return Poll::Ready(Ok(()));
+                }
+                if frame.len() > PIECE_BYTES {
+                    // The buffer must be freed with its reply.
+                    *input = BytesMut::from(&input[..]);
+                }
+                self.on_frame(&frame)?;
+            }
+            if self.is_idle() && self.check_open().is_err() {
+                return Poll::Ready(Ok(()));
+            }
+            if matches!(*self.state.borrow(), State::Down(_)) {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            // Read before writing: the shard may have announced that it accepts no more steps.
+            if self.poll_read(connection, cx)?.is_pending() {
+                ready!(self.poll_write(connection, cx))?;
+                return Poll::Pending;
+            }
+            self.progress_at.set(self.thread.now());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_read(
+        &self,
+        connection: &mut ShardConnection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let n_bytes = connection.decoder.needed_bytes(&connection.input);
+        if n_bytes > self.thread.config.clients_bytes_max {
+            return Poll::Ready(Err(io::Error::other("a reply exceeds the memory budget")));
+        }
+        let is_long = n_bytes > PIECE_BYTES && n_bytes > connection.input.len();
+        if is_long && connection.input.capacity() < n_bytes {
+            reallocate(&mut connection.input, n_bytes);
+        }
+        connection.poll_read(is_long, cx)
+    }
+
+    fn poll_write(
+        &self,
+        connection: &mut ShardConnection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Steps { output, later_bytes, .. } = &mut *self.steps.borrow_mut();
+        while !output.is_empty() {
+            let n_bytes = ready!(output.poll_write(&mut connection.stream, cx))?;
+            // Writing later steps must not extend the timeout of the first.
+            if output.len() > *later_bytes {
+                self.progress_at.set(self.thread.now());
+            }
+            output.advance(n_bytes);
+        }
+        if connection.stream.needs_flush() {
+            ready!(Pin::new(&mut connection.stream).poll_flush(cx))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn on_frame(&self, frame: &Bytes) -> io::Result<()> {
+        if frame.starts_with(b">") {
+            if let Some(Wakeup::Transaction(id)) = Wakeup::parse(frame) {
+                let woken = self.steps.borrow_mut().queued.remove(&TransactionId(id));
+                woken.into_iter().for_each(|step| self.ask_again(step));
+            } else if frame == LEAVING {
+                self.state.replace(State::Leaving);
+            }
+            return Ok(());
+        }
+        let result = parse(frame).ok_or_else(|| unexpected_reply(frame))?;
+        let steps = &mut *self.steps.borrow_mut();
+        let step = steps.pending.pop_front().ok_or_else(|| unexpected_reply(frame))?;
+        steps.later_bytes -= steps.pending.front().map_or(0, |next| next.frame.len());
+        if let Ok(Response::Queued(contended)) = result {
+            steps.queued.insert(step.id, Step { contended, ..step });
+        } else {
+            step.answer(result);
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if the reply is malformed.
+fn parse(reply: &Bytes) -> Option<Result<Response, Failure<Fault>>> {
+    let Some(kind) = ErrorKind::of_frame(reply) else {
+        let Value::Bulk(Some(payload)) = Value::parse(reply).ok()? else { return None };
+        return Response::decode(&payload).map(Ok);
+    };
+    let error = Bytes::copy_from_slice(reply);
+    Some(Err(match (RangeRefusal::parse(reply), kind) {
+        (Some(refusal), _) => {
+            let range = refusal.range();
+            Failure::Refused(Fault::Transient(Cause::Routing(refusal.into()), range))
+        }
+        (None, ErrorKind::OutcomeUnknown) => Failure::Unknown(CONNECTION_LOST.into()),
+        (None, ErrorKind::TryAgain) => Failure::Refused(Cause::Unavailable(error).into()),
+        (None, _) => Failure::Refused(Fault::Permanent(error)),
+    }))
+}

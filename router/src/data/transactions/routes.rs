@@ -1,0 +1,124 @@
+//! Shell. A routing table together with the links to its shards.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::{Point, RingRange};
+use tokio::time::Instant;
+use transactions::{Lock, LockMode, Priority, Request, TransactionId};
+
+use super::cause::Cause;
+use super::link::{Answer, Link};
+use crate::data::thread::Thread;
+use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
+use crate::routing::wait_reason::WaitReason;
+
+/// The links to one shard at one address. Replies arrive in order, so the steps that wait for the
+/// disk have a link of their own.
+#[derive(Clone)]
+pub(super) struct Peer {
+    pub(super) locks: Rc<Link>,
+    durable: Rc<Link>,
+}
+
+impl PartialEq for Peer {
+    fn eq(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.locks, &other.locks)
+    }
+}
+
+impl Peer {
+    pub(super) fn shard(&self) -> &ShardInfo {
+        self.locks.shard()
+    }
+
+    pub(super) fn links(&self) -> [&Rc<Link>; 2] {
+        [&self.locks, &self.durable]
+    }
+
+    /// See [`Link::check`].
+    pub(super) fn check(&self, patience: Duration, now: Instant) -> Result<(), Cause> {
+        self.links().into_iter().try_for_each(|link| link.check(patience, now))
+    }
+
+    /// Why an attempt's LOCK has no answer yet, and which of its keys that concerns.
+    pub(super) fn delay_of(&self, id: TransactionId) -> (Cause, RingRange) {
+        match self.locks.contended(id).and_then(|point| RingRange::new(point, point)) {
+            Some(key) => (Cause::Locked, key),
+            None => (self.locks.silence(), RingRange::FULL),
+        }
+    }
+
+    /// See [`Link::send`].
+    pub(super) fn send(
+        &self,
+        id: TransactionId,
+        request: &Request,
+    ) -> impl Future<Output = Answer> + use<> {
+        let is_durable = match request {
+            Request::Lock(_) => false,
+            Request::Prepare { writes, .. } => !writes.is_empty(),
+            // A release follows the LOCK that it undoes, unless that one's connection has ended.
+            Request::Finish { slots, .. } => !slots.is_empty() || self.locks.check_open().is_err(),
+            Request::Commit { .. } | Request::Forget { .. } | Request::Resolve { .. } => true,
+        };
+        let link = if is_durable { &self.durable } else { &self.locks };
+        link.send(id, request.encode(id))
+    }
+}
+
+/// An attempt keeps its routes, so that each write goes to the shard that has locked its key.
+#[derive(Default)]
+pub(super) struct Routes {
+    pub(super) table: Arc<Table>,
+    /// In the order of the table's shards.
+    pub(super) peers: Vec<Peer>,
+}
+
+impl Routes {
+    /// The routes of a newer table, which keep the links to unchanged shards.
+    pub(super) fn updated(&self, table: Arc<Table>, thread: &Rc<Thread>) -> Self {
+        let is_same_cluster = self.table.cluster_id == table.cluster_id;
+        let peer = |shard: &ShardInfo| {
+            let known = self.peers.iter().find(|peer| is_same_cluster && peer.shard() == shard);
+            let link = || Link::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread));
+            known.cloned().unwrap_or_else(|| Peer { locks: link(), durable: link() })
+        };
+        Self { peers: table.shards.iter().map(peer).collect(), table }
+    }
+
+    /// The shard that claims a point.
+    pub(super) fn index(&self, point: Point) -> Option<ShardIndex> {
+        let Owner::Claimed { shard, .. } = self.table.owners.get(point)? else { return None };
+        Some(*shard)
+    }
+
+    pub(super) fn owner(&self, point: Point) -> Result<&Peer, Cause> {
+        let peer = self.index(point).and_then(|index| self.peers.get(index as usize));
+        peer.ok_or_else(|| self.unowned(point))
+    }
+
+    /// Describes the wait for a point that no shard claims.
+    pub(super) fn unowned(&self, point: Point) -> Cause {
+        let expected = match self.table.owners.get(point) {
+            Some(Owner::Expected(shard)) => self.table.shard(*shard),
+            _ => None,
+        };
+        Cause::Routing(WaitReason::Unowned(expected.map(ToString::to_string)))
+    }
+}
+
+/// A LOCK that asks for nothing but a ticket.
+pub(super) const fn empty_lock(priority: Priority, mode: LockMode) -> Lock {
+    Lock {
+        ticket: None,
+        priority,
+        mode,
+        keys: Vec::new(),
+        watched: Vec::new(),
+        pages: Vec::new(),
+        queries: Vec::new(),
+        max_bytes: 0,
+    }
+}

@@ -1,0 +1,270 @@
+//! Pure. Decides which of a worker's waiting requests start, and which share a transaction.
+//!
+//! A running batch *claims* its keys. Requests for those keys wait here instead of on the shards,
+//! and then form the next batch together. Claims only save work: the shards' locks provide the
+//! isolation. The one guarantee made here is that a client is in at most one batch at a time, with
+//! its requests adjacent and in order.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::time::Duration;
+
+use ring::Point;
+use tokio::time::Instant;
+
+use super::cause::Cause;
+
+mod grouping;
+
+use grouping::Grouping;
+
+/// A wait beyond this is not ordinary contention, and must not spread to other requests.
+pub(super) const PATIENCE: Duration = Duration::from_millis(250);
+
+/// With whom a request may share a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sharing {
+    Nobody,
+    /// Requests that are linked to it by clients or keys.
+    Related,
+    /// Also unrelated requests that depend on exactly the same shards.
+    SameShards,
+}
+
+/// A request, as far as scheduling is concerned.
+pub(super) struct Entry<T> {
+    pub(super) client: u64,
+    /// Its declared keys, and those that it has turned out to wait for.
+    pub(super) points: Vec<Point>,
+    /// One bit for each shard that owns a declared key.
+    pub(super) shards: u128,
+    pub(super) n_bytes: usize,
+    /// Whether soft locks will not do.
+    pub(super) is_exclusive: bool,
+    pub(super) sharing: Sharing,
+    /// When it first failed, or met a slow holder. Waiting for its turn does not count.
+    pub(super) delayed_since: Option<Instant>,
+    pub(super) job: T,
+}
+
+impl<T> Entry<T> {
+    fn spans_slots(&self) -> bool {
+        let mut slots = self.points.iter().map(|point| point.slot());
+        slots.next().is_some_and(|first| slots.any(|slot| slot != first))
+    }
+}
+
+/// Identifies a running batch or an obstacle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct HolderId(u64);
+
+/// Requests that run as one transaction.
+pub(super) struct Batch<T> {
+    pub(super) entries: Vec<Entry<T>>,
+    pub(super) is_exclusive: bool,
+    /// Whether some of the requests are unrelated.
+    pub(super) is_mixed: bool,
+}
+
+struct Holder {
+    clients: Vec<u64>,
+    points: Vec<Point>,
+    /// From when on it counts as slow.
+    slow_at: Instant,
+    /// What those who wait for it are told if they time out.
+    cause: Cause,
+    /// When a request was last seen waiting for it.
+    awaited_at: Instant,
+    /// Whether plain commands should queue behind it. A batch of only such commands attracts no
+    /// more, or a hot key would never return to the fast path.
+    attracts: bool,
+}
+
+/// The waiting requests and the claims of one worker. Its hash maps are never iterated over.
+pub(super) struct Scheduler<T> {
+    /// The requests that have not started, for each client that is in `turns` or in a batch.
+    queues: HashMap<u64, VecDeque<Entry<T>>>,
+    /// The clients that are in no batch, the longest waiting first.
+    turns: VecDeque<u64>,
+    holders: HashMap<HolderId, Holder>,
+    claims: HashMap<Point, HolderId>,
+    last_id: u64,
+}
+
+impl<T> Scheduler<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            queues: HashMap::new(),
+            turns: VecDeque::new(),
+            holders: HashMap::new(),
+            claims: HashMap::new(),
+            last_id: 0,
+        }
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    /// Whether a plain command on this key would be refused, and should join the next batch.
+    pub(super) fn attracts(&self, point: Point) -> bool {
+        self.holder_of(point).is_some_and(|holder| holder.attracts)
+    }
+
+    /// Whether a batch with another client's requests has claimed this key.
+    pub(super) fn is_contended(&self, point: Point, client: u64) -> bool {
+        self.holder_of(point).is_some_and(|holder| holder.clients.iter().any(|it| *it != client))
+    }
+
+    fn holder_of(&self, point: Point) -> Option<&Holder> {
+        self.holders.get(self.claims.get(&point)?)
+    }
+
+    pub(super) fn push(&mut self, entry: Entry<T>) {
+        let queue = self.queues.entry(entry.client).or_insert_with(|| {
+            self.turns.push_back(entry.client);
+            VecDeque::new()
+        });
+        queue.push_back(entry);
+    }
+
+    /// Removes a client's requests that are not running.
+    pub(super) fn cancel(&mut self, client: u64) -> VecDeque<Entry<T>> {
+        self.queues.get_mut(&client).map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Starts every request that need not wait. Each batch must be passed to [`Self::finish`].
+    pub(super) fn start(&mut self, now: Instant) -> Vec<(HolderId, Batch<T>)> {
+        let mut grouping = Grouping::new(self.turns.len());
+        // The keys of waiting requests, which those behind them could otherwise keep busy forever.
+        let mut reserved = HashSet::new();
+        let Self { queues, turns, holders, claims, .. } = self;
+        turns.retain(|client| {
+            let Some(queue) = queues.get_mut(client).filter(|queue| !queue.is_empty()) else {
+                queues.remove(client);
+                return false;
+            };
+            let is_free = |point: &Point| !claims.contains_key(point) && !reserved.contains(point);
+            if grouping.take_run(queue, |entry| entry.points.iter().all(is_free)) {
+                return false;
+            }
+            let points = queue.front().map_or(&[][..], |first| &first.points);
+            let mut awaited = points.iter().filter_map(|point| holders.get(claims.get(point)?));
+            if awaited.all(|holder| now < holder.slow_at) {
+                reserved.extend(points.iter().copied());
+            }
+            true
+        });
+        grouping.into_batches().into_iter().map(|it| (self.register(&it, now), it)).collect()
+    }
+
+    fn register(&mut self, batch: &Batch<T>, now: Instant) -> HolderId {
+        let mut clients: Vec<u64> = batch.entries.iter().map(|entry| entry.client).collect();
+        clients.dedup();
+        let claiming = batch.entries.iter().filter(|_| batch.is_exclusive);
+        self.add(Holder {
+            clients,
+            points: claiming.flat_map(|entry| &entry.points).copied().collect(),
+            slow_at: now + PATIENCE,
+            cause: Cause::Locked,
+            awaited_at: now,
+            attracts: batch.entries.iter().any(|entry| entry.is_exclusive && entry.spans_slots()),
+        })
+    }
+
+    fn add(&mut self, holder: Holder) -> HolderId {
+        self.last_id += 1;
+        let id = HolderId(self.last_id);
+        self.claims.extend(holder.points.iter().map(|point| (*point, id)));
+        self.holders.insert(id, holder);
+        id
+    }
+
+    /// Claims a key that a running batch turns out to need. Returns false if another has it.
+    pub(super) fn claim(&mut self, id: HolderId, point: Point) -> bool {
+        let Some(holder) = self.holders.get_mut(&id) else { return false };
+        let claimant = self.claims.entry(point).or_insert_with(|| {
+            holder.points.push(point);
+            holder.attracts = true;
+            id
+        });
+        *claimant == id
+    }
+
+    /// Makes the requests for a key wait until [`Self::finish`]. Returns `None` if they do already.
+    pub(super) fn obstruct(&mut self, at: Point, cause: Cause, now: Instant) -> Option<HolderId> {
+        let holder = Holder {
+            clients: Vec::new(),
+            points: vec![at],
+            slow_at: now,
+            cause,
+            awaited_at: now,
+            attracts: false,
+        };
+        (!self.claims.contains_key(&at)).then(|| self.add(holder))
+    }
+
+    pub(super) fn set_cause(&mut self, id: HolderId, cause: Cause) {
+        if let Some(holder) = self.holders.get_mut(&id) {
+            holder.cause = cause;
+        }
+    }
+
+    /// Whether [`Self::expire`] has recently found a request waiting for this holder.
+    pub(super) fn is_awaited(&self, id: HolderId, now: Instant) -> bool {
+        self.holders.get(&id).is_some_and(|holder| now < holder.awaited_at + 4 * PATIENCE)
+    }
+
+    /// Ends a batch or an obstacle. The `unfinished` requests go first, and the batch's other
+    /// clients last.
+    pub(super) fn finish(&mut self, id: HolderId, unfinished: Vec<Entry<T>>) {
+        let Some(holder) = self.holders.remove(&id) else { return };
+        for point in &holder.points {
+            self.claims.remove(point);
+        }
+        let mut unfinished = unfinished.into_iter().rev().peekable();
+        for client in holder.clients.into_iter().rev() {
+            let Some(mut queue) = self.queues.remove(&client) else { continue };
+            if unfinished.peek().is_some_and(|entry| entry.client == client) {
+                self.turns.push_front(client);
+            } else if queue.is_empty() {
+                continue;
+            } else {
+                self.turns.push_back(client);
+            }
+            while let Some(entry) = unfinished.next_if(|entry| entry.client == client) {
+                queue.push_front(entry);
+            }
+            self.queues.insert(client, queue);
+        }
+    }
+
+    /// Removes the requests that are next for their clients, and have waited for a slow holder
+    /// beyond the timeout for its cause. Must be called several times a second.
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        timeout: impl Fn(&Cause) -> Duration,
+    ) -> Vec<(Entry<T>, Cause)> {
+        let mut expired = Vec::new();
+        for client in &self.turns {
+            let Some(queue) = self.queues.get_mut(client) else { continue };
+            let mut causes = Vec::new();
+            for (position, entry) in queue.iter_mut().enumerate() {
+                for id in entry.points.iter().filter_map(|point| self.claims.get(point)) {
+                    let slow = self.holders.get_mut(id).filter(|holder| holder.slow_at <= now);
+                    let Some(holder) = slow else { continue };
+                    holder.awaited_at = now;
+                    let waited = now - *entry.delayed_since.get_or_insert(now);
+                    if position == causes.len() && waited >= timeout(&holder.cause) {
+                        causes.push(holder.cause.clone());
+                    }
+                }
+            }
+            expired.extend(queue.drain(..causes.len()).zip(causes));
+        }
+        expired
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! Pure. Divides the requests that start together into batches.
+//!
+//! Requests that have a client or a key in common would wait for each other, so they form a group.
+//! Groups that depend on the same shards then share a batch, and so its messages and commits. A
+//! shard that fails therefore takes no unrelated request with it.
+
+use std::collections::{HashMap, VecDeque};
+
+use ring::Point;
+
+use super::{Batch, Entry, Sharing};
+
+/// The limits of a batch. A single request may exceed them.
+pub(super) const MAX_BATCH_REQUESTS: usize = 256;
+pub(super) const MAX_BATCH_KEYS: usize = 4_096;
+pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
+/// The limit for unrelated requests, because a conflict on any key delays all of them.
+pub(super) const MAX_MIXED_KEYS: usize = 256;
+
+/// The totals of some requests.
+#[derive(Clone, Copy)]
+struct Summary {
+    n_requests: usize,
+    n_keys: usize,
+    n_bytes: usize,
+    shards: u128,
+    is_exclusive: bool,
+    sharing: Sharing,
+}
+
+impl Summary {
+    fn of<T>(entry: &Entry<T>) -> Self {
+        let Entry { n_bytes, shards, is_exclusive, sharing, .. } = *entry;
+        Self { n_requests: 1, n_keys: entry.points.len(), n_bytes, shards, is_exclusive, sharing }
+    }
+
+    /// Returns `None` unless both fit into one batch.
+    fn join(self, other: Self) -> Option<Self> {
+        let both = Self {
+            n_requests: self.n_requests + other.n_requests,
+            n_keys: self.n_keys + other.n_keys,
+            n_bytes: self.n_bytes + other.n_bytes,
+            shards: self.shards | other.shards,
+            is_exclusive: self.is_exclusive || other.is_exclusive,
+            sharing: self.sharing.min(other.sharing),
+        };
+        let fits = both.n_requests <= MAX_BATCH_REQUESTS
+            && both.n_keys <= MAX_BATCH_KEYS
+            && both.n_bytes <= MAX_BATCH_BYTES;
+        (fits && both.sharing != Sharing::Nobody).then_some(both)
+    }
+}
+
+/// A request in a disjoint-set forest. The root of a group is its first request.
+struct Node {
+    parent: usize,
+    /// In a root, that of the whole group.
+    summary: Summary,
+}
+
+pub(super) struct Grouping<T> {
+    entries: Vec<Entry<T>>,
+    /// One for each entry.
+    nodes: Vec<Node>,
+    /// For each key, a node that uses it.
+    users: HashMap<Point, usize>,
+}
+
+impl<T> Grouping<T> {
+    pub(super) fn new(n_clients: usize) -> Self {
+        let capacity = n_clients.min(MAX_BATCH_REQUESTS);
+        Self {
+            entries: Vec::with_capacity(capacity),
+            nodes: Vec::with_capacity(capacity),
+            users: HashMap::with_capacity(2 * capacity),
+        }
+    }
+
+    fn root(&self, mut node: usize) -> usize {
+        while self.nodes[node].parent != node {
+            node = self.nodes[node].parent;
+        }
+        node
+    }
+
+    /// Takes a client's requests as long as they may start and fit. Returns whether it took any.
+    pub(super) fn take_run(
+        &mut self,
+        queue: &mut VecDeque<Entry<T>>,
+        may_start: impl Fn(&Entry<T>) -> bool,
+    ) -> bool {
+        let mut own_group = None;
+        let mut related = Vec::new();
+        while let Some(entry) = queue.front().filter(|entry| may_start(entry)) {
+            let users = entry.points.iter().filter_map(|point| self.users.get(point));
+            related.extend(users.map(|node| self.root(*node)).chain(own_group));
+            related.sort_unstable();
+            related.dedup();
+            let mut summaries = related.iter().map(|root| self.nodes[*root].summary);
+            let Some(summary) = summaries.try_fold(Summary::of(entry), Summary::join) else {
+                break;
+            };
+            let parent = related.first().copied().unwrap_or(self.nodes.len());
+            for root in related.drain(..) {
+                self.nodes[root] = Node { parent, summary };
+            }
+            self.nodes.push(Node { parent, summary });
+            self.users.extend(entry.points.iter().map(|point| (*point, parent)));
+            self.entries.extend(queue.pop_front());
+            own_group = Some(parent);
+        }
+        own_group.is_some()
+    }
+
+    pub(super) fn into_batches(self) -> Vec<Batch<T>> {
+        let mut batches: Vec<Batch<T>> = Vec::new();
+        let mut batch_of_node: Vec<usize> = Vec::with_capacity(self.nodes.len());
+        // The batch that accepts more groups, by its shards and its kind of lock.
+        let mut open: HashMap<(u128, bool), (usize, Summary)> = HashMap::new();
+        for (entry, Node { parent, summary }) in self.entries.into_iter().zip(self.nodes) {
+            let Summary { shards, is_exclusive, sharing, .. } = summary;
+            let index = if let Some(index) = batch_of_node.get(parent) {
+                *index
+            } else if sharing == Sharing::SameShards
+                && let Some((index, total)) = open.get_mut(&(shards, is_exclusive))
+                && let Some(both) = total.join(summary).filter(|it| it.n_keys <= MAX_MIXED_KEYS)
+            {
+                *total = both;
+                batches[*index].is_mixed = true;
+                *index
+            } else {
+                if sharing == Sharing::SameShards {
+                    open.insert((shards, is_exclusive), (batches.len(), summary));
+                }
+                batches.push(Batch { entries: Vec::new(), is_exclusive, is_mixed: false });
+                batches.len() - 1
+            };
+            batch_of_node.push(index);
+            batches[index].entries.push(entry);
+        }
+        batches
+    }
+}
