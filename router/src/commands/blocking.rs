@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::Command;
-use resp::commands::{CommandSpec, Kind, Role};
+use resp::commands::{CommandSpec, Id, Kind, Role};
 use resp::redis::{ErrorKind, latest_id_arguments};
-use ring::Point;
+use ring::{KeyHash, Point};
+use shard_api::router_protocol::alone;
 use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
 use shell::backoff::Backoff;
 use tokio::time::Instant;
@@ -15,6 +16,21 @@ use crate::routing::wait_reason::WaitReason;
 
 /// The delay after an attempt that was not executed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
+/// After this many refusals for a lock, an attempt queues for it as a transaction.
+const MAX_LOCK_REFUSALS: u32 = 3;
+/// For this long, the first attempt is made even if its client has stopped sending.
+const FIRST_ATTEMPT_GRACE: Duration = Duration::from_millis(100);
+
+/// Where an attempt runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Path {
+    /// On the shard that owns all keys, which registers the waiter if it finds nothing.
+    Shard,
+    /// As a transaction. It registers no waiter, so peeks must follow if it finds nothing.
+    Transaction,
+    /// As a peek on each shard, for the keys that it owns.
+    Peeks,
+}
 
 /// A reason to send an attempt before the next poll, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +67,13 @@ enum Phase {
 pub(crate) struct BlockingCommand {
     spec: &'static CommandSpec,
     pub(crate) command: Command,
-    pub(crate) point: Point,
+    /// The point of each key.
+    pub(crate) points: Vec<Point>,
+    pub(crate) spans_slots: bool,
+    /// The path of the latest attempt.
+    pub(crate) path: Path,
+    /// Whether a shard has declined an attempt on several slots.
+    was_declined: bool,
     started_at: Instant,
     /// `None` waits forever.
     deadline: Option<Instant>,
@@ -67,20 +89,75 @@ impl BlockingCommand {
     pub(crate) fn new(
         spec: &'static CommandSpec,
         command: &Command,
-        point: Point,
+        hash: KeyHash,
         timeout: Option<Duration>,
         now: Instant,
     ) -> Self {
-        Self {
+        let mut blocking = Self {
             spec,
             command: command.detached(),
-            point,
+            points: Vec::new(),
+            spans_slots: false,
+            path: Path::Shard,
+            was_declined: false,
             started_at: now,
             deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
             phase: Phase::Attempting,
             hint: None,
             has_waited: false,
             failures: None,
+        };
+        blocking.rehash(hash);
+        blocking
+    }
+
+    /// Computes the points of the keys.
+    pub(crate) fn rehash(&mut self, hash: KeyHash) {
+        let keys = self.spec.key_positions(&self.command).filter_map(|it| self.command.arg(it));
+        self.points = keys.map(|key| hash.point(key)).collect();
+        let mut pairs = self.points.iter().zip(self.points.iter().skip(1));
+        self.spans_slots = !pairs.all(|(one, next)| hash.are_colocated(*one, *next));
+    }
+
+    /// Whether the owner of all keys would probably not execute the next attempt.
+    pub(crate) const fn avoids_shard(&self) -> bool {
+        self.was_declined
+            || matches!(self.failures, Some((WaitReason::Locked, MAX_LOCK_REFUSALS..)))
+    }
+
+    /// The points of the keys that can end the wait, which a destination cannot.
+    pub(crate) fn awaited_points(&self) -> impl Iterator<Item = Point> {
+        let has_destination = matches!(self.spec.id, Id::BLMove | Id::BRPopLPush);
+        self.points.iter().copied().take(if has_destination { 1 } else { usize::MAX })
+    }
+
+    /// Builds a command that waits for the same thing, but only on the keys with these indexes.
+    pub(crate) fn restricted_to(&self, indexes: &[usize]) -> Command {
+        let first = self.spec.key_positions(&self.command).next().unwrap_or(1);
+        let select =
+            |start: usize| indexes.iter().filter_map(move |it| self.command.arg(start + it));
+        let pop = |name: &'static [u8]| [name].into_iter().chain(select(first)).chain([&b"0"[..]]);
+        let args: Vec<&[u8]> = match self.spec.id {
+            Id::XRead | Id::XReadGroup => {
+                let options = self.command.args().take(first);
+                options.chain(select(first)).chain(select(first + self.points.len())).collect()
+            }
+            Id::BZPopMin | Id::BZPopMax | Id::BZMPop => pop(b"BZPOPMIN").collect(),
+            _ => pop(b"BLPOP").collect(),
+        };
+        Command::new(&args)
+    }
+
+    /// Whether the attempt in flight should be withdrawn if its client has stopped sending.
+    pub(crate) fn may_be_withdrawn(&self, now: Instant) -> bool {
+        self.path == Path::Transaction
+            && (!self.is_new() || self.started_at + FIRST_ATTEMPT_GRACE <= now)
+    }
+
+    /// Ends the backoff after an attempt that has met a lock.
+    pub(crate) fn on_unlocked(&mut self) {
+        if let Some((WaitReason::Locked, _)) = self.failures {
+            self.hint(Hint::Woken);
         }
     }
 
@@ -113,9 +190,22 @@ impl BlockingCommand {
         match Unfinished::parse(&reply) {
             Some(Unfinished::Waiting(ids)) => {
                 self.fix_ids(&ids);
-                (self.phase, self.has_waited, self.failures) = (Phase::FoundNothing, true, None);
+                self.has_waited = true;
+                // The peek on another shard may have failed already.
+                if let Phase::Attempting = self.phase {
+                    self.phase = Phase::FoundNothing;
+                }
+                if self.path == Path::Transaction {
+                    self.was_declined = false;
+                    self.hint(Hint::Rerouted);
+                }
             }
             Some(Unfinished::Ready) => self.hint(Hint::Woken),
+            None if alone::is_declined(&reply) && self.path == Path::Shard => {
+                self.was_declined = true;
+                self.hint(Hint::Woken);
+            }
+            None if alone::is_declined(&reply) => self.on_failure(WaitReason::Moved),
             None if ErrorKind::of_frame(&reply) == Some(ErrorKind::TryAgain) => {
                 self.on_failure(WaitReason::ConnectionLost);
             }
@@ -133,6 +223,9 @@ impl BlockingCommand {
     /// Decides the next step. It must not be called while an attempt is in flight, so a timeout
     /// never hides a pop. `retry_timeout` is how long other commands wait for their shard.
     pub(crate) fn next_step(&mut self, now: Instant, retry_timeout: Duration) -> Step {
+        if let Phase::FoundNothing = self.phase {
+            self.failures = None;
+        }
         let mut deadline = self.deadline;
         if !self.has_waited {
             // A null would claim that the keys are empty, which no shard has said yet.
@@ -161,7 +254,7 @@ impl BlockingCommand {
             _ if !self.has_waited => Mode::First,
             Some(Hint::Woken) => Mode::Retry,
             // If the shard fails during a peek, no outcome is in doubt.
-            _ if self.spec.kind == Kind::Write => Mode::Peek,
+            _ if self.spec.kind == Kind::Write || self.path != Path::Shard => Mode::Peek,
             _ => Mode::Retry,
         })
     }

@@ -33,6 +33,8 @@ enum Original {
 pub(crate) struct Gather {
     original: Original,
     writes: bool,
+    /// Whether all keys must be sent as one part.
+    is_atomic: bool,
     /// The point of each key.
     points: Vec<Point>,
     /// The keys that remain to be sent, in order.
@@ -55,6 +57,20 @@ impl Gather {
         let point = |position| hash.point(command.arg(position).unwrap_or_default());
         let points = spec.key_positions(&command).map(point).collect();
         Self::of(Original::Command(spec, command), spec.kind == Kind::Write, points)
+    }
+
+    /// Prepares a command that must not be split. Its keys have these points, and one owner.
+    pub(crate) fn atomic(spec: &'static CommandSpec, command: Command, points: Vec<Point>) -> Self {
+        let gather = Self::of(Original::Command(spec, command), spec.kind == Kind::Write, points);
+        Self { is_atomic: true, ..gather }
+    }
+
+    pub(crate) const fn is_atomic(&self) -> bool {
+        self.is_atomic
+    }
+
+    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
+        self.points.iter().copied()
     }
 
     /// Returns the client's command, or EXEC for a transaction.
@@ -112,6 +128,7 @@ impl Gather {
         Self {
             original,
             writes,
+            is_atomic: false,
             elements: vec![Value::Null; if has_elements { points.len() } else { 0 }],
             unsent: (0..).zip(&points).map(|(key, _)| key).collect(),
             points,

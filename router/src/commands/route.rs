@@ -2,9 +2,9 @@
 
 use resp::Command;
 use resp::commands::{self, CommandSpec, Id, Kind, Role, Spread};
-use resp::redis::crossslot;
-use ring::{HashTags, KeyHash, Point};
+use ring::{KeyHash, Point};
 
+use crate::commands::request::uses_other_slots;
 use crate::commands::walk::Walk;
 
 #[derive(Debug)]
@@ -18,10 +18,10 @@ pub(crate) enum Route {
         writes: bool,
         spec: &'static CommandSpec,
     },
-    /// Split the command by key across shards.
+    /// The command can be split by key across shards.
     Gather(&'static CommandSpec),
-    /// Rename a key to a name that may live on another shard.
-    Rename,
+    /// The command uses several slots, and cannot be split.
+    Spanning(&'static CommandSpec),
     /// Iterate over the whole ring.
     Walk(Id, Box<Walk>),
     /// Reply with this error.
@@ -59,7 +59,9 @@ pub(crate) fn route(
     }
 }
 
-fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route {
+/// Routes a valid command that reads or writes keys.
+#[inline]
+pub(crate) fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route {
     let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {
@@ -75,14 +77,11 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     let one = || one(point);
     let checked = |route| spec.check_keys(command).map_or_else(Route::Refuse, |()| route);
     match spec.spread {
-        Spread::One => one(),
+        _ if uses_other_slots(spec.id, command, hash) => checked(Route::Spanning(spec)),
         Spread::Together if !keys.all(|key| hash.are_colocated(point, hash.point(key))) => {
-            match spec.id {
-                Id::Rename => checked(Route::Rename),
-                _ => Route::Refuse(crossslot(hash.hash_tags == HashTags::On)),
-            }
+            checked(Route::Spanning(spec))
         }
-        Spread::Together => one(),
+        Spread::One | Spread::Together => one(),
         Spread::Elements | Spread::Ok | Spread::Sum if keys.next().is_none() => one(),
         Spread::Elements | Spread::Ok | Spread::Sum | Spread::Versions => {
             checked(Route::Gather(spec))
@@ -114,6 +113,8 @@ fn walk_of(
 
 #[cfg(test)]
 mod tests {
+    use ring::HashTags;
+
     use super::*;
 
     const HASH: KeyHash =
@@ -128,7 +129,7 @@ mod tests {
                 format!("one key {position:?} writes {writes}")
             }
             Route::Gather(spec) => format!("gather {}", spec.name),
-            Route::Rename => "rename".to_owned(),
+            Route::Spanning(spec) => format!("spanning {}", spec.name),
             Route::Walk(..) => "walk".to_owned(),
             Route::Refuse(error) => error,
             Route::Unlisted => "unlisted".to_owned(),
@@ -159,7 +160,9 @@ mod tests {
             ("MSET a 1 b 2", "gather mset"),
             ("DEL a a", "gather del"),
             ("RENAME a a", "one key Some(1) writes true"),
-            ("RENAME a b", "rename"),
+            ("RENAME a b", "spanning rename"),
+            ("MSETNX a 1 b 2", "spanning msetnx"),
+            ("SORT_RO a BY w*", "spanning sort_ro"),
             ("MSETNX a 1 a 2", "one key Some(1) writes true"),
             ("RENAME a {a}b", "one key Some(1) writes true"),
             ("RINGKV.PUT a b", "one key Some(1) writes true"),
@@ -184,12 +187,6 @@ mod tests {
         }
         for command in ["FOO a", "RINGKV.WATCH 0", "RINGKV.HELLO 1 ROUTER a b", "RINGKV.FLUSH 1"] {
             assert_eq!(check(command), "unlisted", "{command}");
-        }
-        for command in ["COPY a b", "RENAMENX a b", "MSETNX a 1 b 2"] {
-            let refused = check(command);
-            assert!(refused.starts_with("CROSSSLOT"), "{command}: {refused}");
-            assert!(refused.contains("; give the keys one hash tag"), "{command}: {refused}");
-            assert!(refused.contains("--colocate-db N` or spec.colocatedDatabases"), "{refused}");
         }
     }
 }

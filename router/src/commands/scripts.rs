@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
-use resp::redis::{CommandResult, ScriptCache, Transaction, store_script_command};
+use resp::redis::{CommandResult, ScriptCache, store_script_command};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
+
+use crate::commands::request::ClientRequest;
 
 /// Capacity of the queue of scripts waiting to be stored.
 const MAX_PENDING_STORES: usize = 256;
@@ -18,30 +20,6 @@ const MAX_PENDING_STORES: usize = 256;
 pub(crate) struct SharedScripts {
     texts: Arc<Mutex<ScriptCache>>,
     to_store: mpsc::Sender<Bytes>,
-}
-
-/// A command or transaction that may refer to scripts.
-#[derive(Debug)]
-pub(crate) enum ScriptRequest {
-    Command(Command),
-    Transaction(Transaction),
-}
-
-impl ScriptRequest {
-    /// Approximate size in bytes.
-    pub(crate) fn n_bytes(&self) -> usize {
-        match self {
-            Self::Command(command) => command.raw().len(),
-            Self::Transaction(transaction) => transaction.n_bytes(),
-        }
-    }
-
-    fn commands(&self) -> &[Command] {
-        match self {
-            Self::Command(command) => std::slice::from_ref(command),
-            Self::Transaction(transaction) => &transaction.commands,
-        }
-    }
 }
 
 impl SharedScripts {
@@ -62,7 +40,7 @@ impl SharedScripts {
     /// store those given to SCRIPT LOAD, if `role` may write.
     pub(crate) fn lookups(
         &self,
-        request: &ScriptRequest,
+        request: &ClientRequest,
         role: Role,
     ) -> Vec<(&'static CommandSpec, Command)> {
         let texts = self.texts.lock();

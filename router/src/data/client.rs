@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
+use resp::Rope;
 use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Session, SlowCommand};
-use resp::{PIECE_BYTES, Rope};
 use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
@@ -24,13 +24,13 @@ use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
 use crate::data::thread::Thread;
-use crate::error_replies::may_have_crashed;
 use crate::memory::Usage;
 use crate::routing::wait_reason::WaitReason;
 
 mod connection;
 mod in_flight;
 mod memory;
+mod outcome;
 mod pipeline;
 mod replies;
 mod retry;
@@ -45,12 +45,9 @@ use pipeline::Pipeline;
 use replies::Arrivals;
 pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
 use retry::Retry;
-pub(crate) use slot::{PipelineSlot, Timing, Work, tag_with_database};
+pub(crate) use slot::{PipelineSlot, Scope, Timing, Work, tag_with_database};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
-/// Once the first command has taken this long, the replies that wait for it are copied, so that
-/// they do not keep whole read buffers alive.
-const DETACH_AFTER_MICROS: u64 = 10_000;
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
 /// output.
 const WAKE_OUTPUT_BYTES: usize = 64 * 1024;
@@ -68,6 +65,10 @@ pub(crate) enum RequestOutcome {
     Dropped(usize),
     /// The connection of a read has ended without notice, as it does when its shard crashes.
     Crashed { shard: Arc<str>, connected_at: Instant },
+    /// The request exceeds the limits of a transaction, and had no effect. Holds the encoded error.
+    TooLarge(Bytes),
+    /// The transaction service has handed the request back without running it.
+    Returned,
 }
 
 /// A client served by one data thread.
@@ -93,6 +94,10 @@ pub(crate) struct ClientState {
     /// Whether this client may send to a range that is refused for other clients. Set for a rename
     /// step, which must not queue behind the commands that are waiting for that rename.
     pub(crate) bypasses_refusals: bool,
+    /// Whether new commands are queued without being sent, to find more for the same transaction.
+    pub(crate) is_collecting: bool,
+    /// How many of the client's latest scripts were all new to this thread.
+    pub(crate) n_unknown_scripts: u8,
     /// Set from the first attempt of a blocking command until its reply.
     pub(crate) waiter: Option<Waiter>,
     pub(crate) memory: Memory,
@@ -102,8 +107,8 @@ pub(crate) struct ClientState {
 /// Where a blocked client is registered.
 pub(crate) struct Waiter {
     pub(crate) id: WaiterId,
-    /// The shard of the latest attempt, unless that attempt ended the wait.
-    pub(crate) shard: Option<Arc<str>>,
+    /// The shards that may have registered it.
+    pub(crate) shards: Vec<Arc<str>>,
 }
 
 /// The client was disconnected because it used too much memory.
@@ -131,6 +136,8 @@ impl Client {
             generation: thread.routing_generation(),
             key_hash: thread.key_hash.get(),
             bypasses_refusals: false,
+            is_collecting: false,
+            n_unknown_scripts: 0,
             waiter: None,
             memory: Memory::new(thread.metrics.clients_memory.account(), thread.allowance.get()),
             arrivals: Arrivals::default(),
@@ -200,6 +207,16 @@ impl Client {
         }
     }
 
+    /// Lets the client resend the commands that have met a lock.
+    pub(crate) fn on_unlocked(&self) {
+        let state = &mut *self.state.borrow_mut();
+        state.retry.pause_until(None);
+        if let Some(blocking) = state.pipeline.blocking_command(0) {
+            blocking.on_unlocked();
+        }
+        self.wake();
+    }
+
     /// Applies a changed users file. If the client's user was removed, the connection closes after
     /// the replies to the commands that have started.
     pub(crate) fn apply_users(&self, users: &Users) {
@@ -259,87 +276,6 @@ impl Client {
 }
 
 impl ClientState {
-    fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
-        let position = self.pipeline.position_of(sequence);
-        match outcome {
-            RequestOutcome::Reply(reply) => self.apply_reply(position, part, reply),
-            RequestOutcome::Retry(reason) => self.requeue(position, part, reason),
-            RequestOutcome::Dropped(n_bytes) => {
-                let Some(slot) = self.pipeline.slot(position) else { return };
-                slot.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
-                self.requeue(position, part, WaitReason::Memory);
-            }
-            RequestOutcome::Crashed { shard, connected_at } => {
-                let Some(slot) = self.pipeline.slot(position) else { return };
-                let now = self.thread.now();
-                let wait = slot.record_wait(WaitReason::ConnectionLost, now);
-                // Connections that were open at the first crash may have ended for the same reason.
-                if *wait.crashed_at.get_or_insert(now) >= connected_at {
-                    self.requeue(position, part, WaitReason::ConnectionLost);
-                } else if let Work::Blocking(_) = slot.work {
-                    self.complete(position, may_have_crashed(&shard).into());
-                } else {
-                    self.apply_reply(position, part, may_have_crashed(&shard).into());
-                }
-            }
-        }
-    }
-
-    #[inline]
-    fn apply_reply(&mut self, position: usize, part: u32, mut reply: Rope) {
-        if position > 0
-            && let Some(first) = self.pipeline.slot(0)
-            && first.timing.read_at_micros + DETACH_AFTER_MICROS
-                < self.thread.stall_clock.elapsed_micros()
-            && let Rope::Whole(bytes) = &mut reply
-            && bytes.len() < PIECE_BYTES
-        {
-            *bytes = Bytes::copy_from_slice(bytes);
-        }
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        let writes = slot.writes();
-        let is_kept = matches!(slot.work, Work::Gather(_) | Work::Walk(_))
-            && reply.n_bytes() > SHORT_REPLY_BYTES;
-        let kept_bytes = if is_kept {
-            reply.pieces().iter().map(|piece| piece.len() + slot.tree_bytes(piece)).sum()
-        } else {
-            0
-        };
-        let reply = slot.on_reply(part, reply, &mut self.session);
-        if let Some(wait) = slot.take_wait_record(reply.is_some()) {
-            self.retry.reset_backoff();
-            if wait.includes_handoff && writes {
-                self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
-            }
-        }
-        if let Some(reply) = reply {
-            if let Some(waiter) = &mut self.waiter {
-                waiter.shard = None;
-            }
-            self.complete(position, reply);
-        } else {
-            self.pipeline.resize_partial(position, 0, kept_bytes);
-            self.continue_after_lookup(position);
-        }
-    }
-
-    fn requeue(&mut self, position: usize, part: u32, reason: WaitReason) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        if let Work::Blocking(blocking) = &mut slot.work {
-            return blocking.on_failure(reason);
-        }
-        let now = self.thread.now();
-        if let Some(reply) = slot.requeue(part, &mut self.session) {
-            return self.complete(position, reply);
-        }
-        slot.record_wait(reason, now);
-        // A command that runs exclusively keeps its client stalled throughout, but must still back
-        // off between retries.
-        if !self.retry.is_stalled() || slot.is_exclusive() {
-            self.retry.refused(now);
-        }
-    }
-
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, reply: Rope) {
         if let Some(slot) = self.pipeline.slot(position)
@@ -457,7 +393,7 @@ impl ClientState {
         self.connection.is_open() && (!self.is_paused() || may_read_ahead())
     }
 
-    fn has_unread_backlog(&self) -> bool {
+    pub(crate) fn has_unread_backlog(&self) -> bool {
         self.connection.output.len() >= self.thread.config.output_bytes_pause
     }
 

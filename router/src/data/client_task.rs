@@ -119,6 +119,7 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     }
     let stream = client.state.borrow_mut().connection.take_stream();
     client.state.borrow_mut().close();
+    worker.transactions.cancel(id);
     client.state.borrow_mut().unsubscribe_all(worker);
     client.state.borrow_mut().stop_waiting(worker);
     if let Some((stream, final_bytes)) = stream {

@@ -4,10 +4,11 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use planted::Bug;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
+use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{
-    Blocking, CommandResult, DATABASES, PasswordCheck, RESTORING, Reply, SCRIPT_DATABASE, Unlisted,
+    Blocking, CommandResult, DATABASES, PasswordCheck, RESTORING, Reply, Transaction, Unlisted,
     execute_acl, execute_server_command,
 };
 use resp::{Command, Decoded, encode};
@@ -16,20 +17,22 @@ use shard_api::router_protocol::MARKER_DATABASE;
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
-use self::transaction::plan;
 use crate::commands::blocking::BlockingCommand;
-use crate::commands::merge::{Gather, KEY_BYTES};
+use crate::commands::merge::KEY_BYTES;
+use crate::commands::request::ClientRequest;
 use crate::commands::route::{Route, route};
-use crate::commands::scripts::ScriptRequest;
-use crate::commands::walk::Walk;
-use crate::data::client::{Client, ClientState, PipelineSlot, Timing, Work, tag_with_database};
-use crate::data::thread::Thread;
+use crate::data::client::{Client, ClientState, Scope, Timing, Work, tag_with_database};
 use crate::data::worker::Worker;
+use crate::routing::wait_reason::WaitReason;
 
 mod blocking;
+mod plan;
 mod pubsub;
 mod send;
+mod spanning;
 mod transaction;
+
+pub(crate) use spanning::deliver;
 
 const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
 
@@ -44,6 +47,22 @@ impl ClientState {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
         self.memory.start_round();
+        if self.waiter.is_some() {
+            self.withdraw_attempt(ctx);
+        }
+        loop {
+            self.accept_input(ctx);
+            if !std::mem::take(&mut self.is_collecting) {
+                break;
+            }
+            // A stalled client sends its waiting commands first.
+            self.retry.stall();
+        }
+        self.connection.awaits_exec = self.connection.awaits_exec && self.may_hold_back_output();
+    }
+
+    #[inline]
+    fn accept_input(&mut self, ctx: &DispatchContext) {
         while !self.connection.is_closed()
             && self.retry_waiting(ctx)
             && (!self.is_full() || self.widen_pipeline())
@@ -78,7 +97,7 @@ impl ClientState {
         self.bypasses_refusals = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
-        let work = Work::One { frame, point, writes: true, multi_key: false, sent: false };
+        let work = Work::One { frame, point, writes: true, scope: Scope::Key, sent: false };
         self.enqueue(None, hash.database, 0, work, ctx);
     }
 
@@ -125,7 +144,15 @@ impl ClientState {
     /// command instead if it has waited too long, or if the cluster is being restored.
     fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
         let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
-        let is_exclusive = slot.is_exclusive();
+        if let Work::Gather(gather) = &slot.work
+            && gather.is_atomic()
+            && gather.in_flight() == 0
+            && !ctx.worker.has_one_owner(gather.points())
+        {
+            slot.widen(None);
+        }
+        let needs_transaction = slot.needs_transaction(self.key_hash);
+        let is_exclusive = needs_transaction || slot.is_exclusive();
         // An exclusive command runs alone, so it stalls later commands even after it is sent.
         let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
         if !slot.has_unsent_parts() {
@@ -149,21 +176,10 @@ impl ClientState {
             None
         };
         if let Some(error) = error {
-            let failed = slot.fail(error, &mut self.session);
-            self.retry.reset_backoff();
-            if self.connection.write_failed() && failed.is_some() {
-                // The client is gone, and each of its remaining commands could wait just as long.
-                self.connection.discard_input();
-            }
-            match failed {
-                Some(reply) => self.complete(position, reply),
-                None if self.continue_after_lookup(position) => {}
-                None => return SendResult::Sent,
-            }
-            return SendResult::Advanced;
+            return self.give_up(position, error);
         }
         let is_subscription = matches!(slot.work, Work::Subscription(..));
-        let may_publish = matches!(slot.work, Work::One { multi_key: true, .. });
+        let may_publish = matches!(slot.work, Work::One { scope, .. } if scope != Scope::Key);
         if self.in_flight.count() > 0
             && (is_exclusive
                 || slot.has_conflict(&self.in_flight)
@@ -171,7 +187,9 @@ impl ClientState {
         {
             return SendResult::Stalled;
         }
-        let sent = if is_subscription {
+        let sent = if needs_transaction {
+            self.start_run(position, ctx)
+        } else if is_subscription {
             self.change_subscriptions(position, ctx)
         } else {
             self.send(position, ctx).map(|()| once_sent)
@@ -180,11 +198,33 @@ impl ClientState {
             Ok(result) => return result,
             Err(reason) => reason,
         };
+        if reason == WaitReason::Locked {
+            self.retry.wait_for_lock(ctx.now);
+        } else {
+            self.retry.not_sent(ctx.now);
+        }
         if let Some(slot) = self.pipeline.slot(position) {
             slot.record_wait(reason, ctx.now);
         }
-        self.retry.not_sent(ctx.now);
         SendResult::Stalled
+    }
+
+    /// Fails the unsent parts of the command at this position.
+    #[cold]
+    fn give_up(&mut self, position: usize, error: String) -> SendResult {
+        let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
+        let failed = slot.fail(error, &mut self.session);
+        self.retry.reset_backoff();
+        if self.connection.write_failed() && failed.is_some() {
+            // The client is gone, and each of its remaining commands could wait just as long.
+            self.connection.discard_input();
+        }
+        match failed {
+            Some(reply) => self.complete(position, reply),
+            None if self.continue_after_lookup(position) => {}
+            None => return SendResult::Sent,
+        }
+        SendResult::Advanced
     }
 
     /// Sends a read again once there is room for its reply of `n_bytes`, which was dropped.
@@ -213,16 +253,7 @@ impl ClientState {
         self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
-                let is_pubsub =
-                    |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
-                if let Err(reply) = self.check_messaging(ctx.worker)
-                    && transaction.commands.iter().any(is_pubsub)
-                {
-                    return self.reply_with(&reply, false);
-                }
-                self.accept_script_request(Id::Exec, ScriptRequest::Transaction(transaction), ctx);
-                self.connection.awaits_exec = self.may_hold_back_output();
-                return;
+                return self.accept_exec(transaction, ctx);
             }
             if let Some(reply) = self.session.intercept(&command) {
                 return self.reply_with(&reply, false);
@@ -247,28 +278,37 @@ impl ClientState {
             }
             Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
             Route::Unlisted => return self.handle_unlisted(&command),
+            // Over HTTP, a blocking command is a single attempt, as inside MULTI.
+            Route::One { spec, .. } | Route::Spanning(spec)
+                if spec.spread == Spread::Together
+                    && let Some(blocking) = Blocking::of(spec.id, &command)
+                    && self.connection.is_stream() =>
+            {
+                let blocking =
+                    BlockingCommand::new(spec, &command, hash, blocking.timeout, ctx.now);
+                // Its latency is not recorded, because it is mostly waiting.
+                let work = Work::Blocking(Box::new(blocking));
+                return self.enqueue(None, hash.database, len, work, ctx);
+            }
             Route::One { point, writes, spec } if !spec.is_script() => {
-                let multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
-                // Over HTTP, a blocking command is a single attempt, as inside MULTI.
-                if multi_key
-                    && let Some(Blocking { timeout, .. }) = Blocking::of(spec.id, &command)
-                    && self.connection.is_stream()
-                {
-                    let blocking = BlockingCommand::new(spec, &command, point, timeout, ctx.now);
-                    // Its latency is not recorded, because it is mostly waiting.
-                    let work = Work::Blocking(Box::new(blocking));
-                    return self.enqueue(None, hash.database, len, work, ctx);
+                let is_multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
+                let scope = if is_multi_key { Scope::Slot } else { Scope::Key };
+                (
+                    spec.id,
+                    Work::One { frame: command.into_raw(), point, writes, scope, sent: false },
+                )
+            }
+            Route::Spanning(spec) if !spec.is_script() => {
+                match self.plan_spanning(ClientRequest::Command(command)) {
+                    Ok(work) => (spec.id, work),
+                    Err(error) => return self.push_reply(|out| encode::error(out, &error)),
                 }
-                let frame = command.into_raw();
-                (spec.id, Work::One { frame, point, writes, multi_key, sent: false })
             }
-            Route::Local(spec) | Route::One { spec, .. } => {
-                return self.accept_script_request(spec.id, ScriptRequest::Command(command), ctx);
+            route @ (Route::Local(spec) | Route::One { spec, .. } | Route::Spanning(spec)) => {
+                let request = ClientRequest::Command(command);
+                return self.accept_script_request(spec.id, request, Some(route), ctx);
             }
-            Route::Gather(spec) => {
-                (spec.id, Work::Gather(Box::new(Gather::new(spec, command, hash))))
-            }
-            Route::Rename => (Id::Rename, Work::Rename(Some(Box::new(command)))),
+            Route::Gather(spec) => (spec.id, self.plan_gather(spec, command, ctx.worker)),
             Route::Walk(id, mut walk) => {
                 if !self.thread.supports_databases.get() {
                     walk.restrict_to_one_database();
@@ -277,6 +317,17 @@ impl ClientState {
             }
         };
         self.enqueue(Some(id), hash.database, len, work, ctx);
+    }
+
+    fn accept_exec(&mut self, transaction: Transaction, ctx: &DispatchContext) {
+        let is_pubsub = |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
+        if let Err(reply) = self.check_messaging(ctx.worker)
+            && transaction.commands.iter().any(is_pubsub)
+        {
+            return self.reply_with(&reply, false);
+        }
+        self.accept_script_request(Id::Exec, ClientRequest::Transaction(transaction), None, ctx);
+        self.connection.awaits_exec = self.is_collecting || self.in_flight.count() > 0;
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -288,71 +339,6 @@ impl ClientState {
     /// The hash function for the keys of the next command.
     fn key_hash(&self) -> KeyHash {
         KeyHash { database: self.session.database(), ..self.key_hash }
-    }
-
-    /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
-    fn accept_script_request(&mut self, id: Id, request: ScriptRequest, ctx: &DispatchContext) {
-        let (len, hash) = (request.n_bytes(), self.key_hash());
-        let lookups = self.thread.scripts.lookups(&request, self.session.role());
-        if !lookups.is_empty() && self.thread.supports_databases.get() {
-            let hash = KeyHash { database: SCRIPT_DATABASE, ..hash };
-            let gather = Box::new(Gather::of_transaction(&lookups, hash));
-            let work = Work::Lookup { gather, then: Box::new(request) };
-            return self.enqueue(Some(id), hash.database, len, work, ctx);
-        }
-        match self.plan(request) {
-            Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
-            Err(reply) => self.reply_with(&reply, false),
-        }
-    }
-
-    /// Returns the database and the work for the shards, or `Err` with an immediate reply.
-    fn plan(&self, request: ScriptRequest) -> Result<(u8, Work), Reply> {
-        let (Thread { scripts, supports_databases, .. }, hash) = (&*self.thread, self.key_hash());
-        let role = self.session.role();
-        match request {
-            ScriptRequest::Transaction(mut transaction) => {
-                let resolved = scripts.resolve_all(&mut transaction.commands, role);
-                let work = resolved.map_err(str::to_owned).and_then(|()| plan(transaction, hash));
-                work.map(|work| (hash.database, work)).map_err(|error| Reply::Error(error.into()))
-            }
-            ScriptRequest::Command(command) => match self.route(&command) {
-                Route::One { point, writes, .. } => {
-                    let frame = scripts.resolve(command, role).into_raw();
-                    let writes = writes && role >= Role::Write;
-                    let work = Work::One { frame, point, writes, multi_key: true, sent: false };
-                    Ok((hash.database, work))
-                }
-                Route::Refuse(error) => Err(Reply::Error(error.into())),
-                _ => match scripts.execute(&command).unwrap_or_else(Reply::Error) {
-                    Reply::Ok if command.arg_is(1, "FLUSH") && supports_databases.get() => {
-                        Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
-                    }
-                    reply => Err(reply),
-                },
-            },
-        }
-    }
-
-    /// If the script lookup at this position has finished, replaces it with the original command or
-    /// that command's reply, and returns true.
-    pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
-        let lookup = self.pipeline.slot(position).and_then(PipelineSlot::take_lookup);
-        let Some((gather, then)) = lookup else { return false };
-        self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
-        let work = self.plan(then);
-        let Some(slot) = self.pipeline.slot(position) else { return true };
-        slot.wait = None;
-        match work {
-            Ok((database, mut work)) => {
-                if let Work::One { frame, .. } = &mut work {
-                    tag_with_database(frame, database);
-                }
-                (slot.database, slot.work) = (database, work);
-            }
-            Err(reply) => self.complete_with(position, &reply),
-        }
-        true
     }
 
     /// Appends work to the pipeline and tries to send it. Its latency counts for `command`.
@@ -371,15 +357,35 @@ impl ClientState {
         } else if let Work::Gather(gather) = &work {
             // The parts are copies.
             len = 2 * len + gather.unsent().len() * KEY_BYTES;
+        } else if let Work::Spanning(spanning) = &work {
+            len = spanning.memory_bytes();
+            self.is_collecting = true;
         }
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
-        if let SendResult::Stalled | SendResult::Advanced =
+        if self.is_collecting {
+            self.collect(self.pipeline.len() - 1, ctx);
+        } else if let SendResult::Stalled | SendResult::Advanced =
             self.try_send(self.pipeline.len() - 1, ctx)
         {
             self.retry.stall();
+        }
+    }
+
+    /// Leaves the command at this position unsent, behind a request that spans slots.
+    fn collect(&mut self, position: usize, ctx: &DispatchContext) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        match slot.work {
+            Work::Spanning(_) => {}
+            // The meaning of the next command may depend on its reply, as after WATCH.
+            _ if slot.is_exclusive() => {
+                self.is_collecting = false;
+                self.retry.stall();
+            }
+            _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
+            _ => {}
         }
     }
 

@@ -59,7 +59,8 @@ impl Relay {
     pub fn new(document: &RingDocument) -> Self {
         let address = ([127, 0, 0, 1], 0).into();
         let config = Config::new(address, address, Source::Coordinator(String::new()));
-        let config = Arc::new(Config { threads: 1, ..config });
+        // Transactions across shards need tasks, which never run here.
+        let config = Arc::new(Config { threads: 1, split_multi_key: true, ..config });
         let metrics =
             Metrics::new(1, Budget::new(config.clients_bytes_max, config.slow_client_grace));
         let metrics = Arc::new(metrics.expect("valid histogram bounds"));

@@ -1,7 +1,7 @@
 //! Shell. The context shared by all tasks on one data thread. Only this thread writes its counters,
 //! though other threads read them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::Config;
 use crate::accounts::Accounts;
+use crate::commands::script_history::ScriptHistory;
 use crate::commands::scripts::SharedScripts;
 use crate::data::busy_poll::BusyPoll;
 use crate::data::stall_clock::StallClock;
@@ -35,6 +36,7 @@ pub(crate) struct Thread {
     pub(crate) clock: Arc<dyn Clock>,
     /// Shared by all threads, because a client may load a script on one and run it on another.
     pub(crate) scripts: SharedScripts,
+    pub(crate) script_history: RefCell<ScriptHistory>,
     pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
     routing_generation: Cell<u64>,
@@ -42,6 +44,8 @@ pub(crate) struct Thread {
     pub(crate) key_hash: Cell<KeyHash>,
     /// Whether all shards support databases other than 0, which older releases do not.
     pub(crate) supports_databases: Cell<bool>,
+    /// Whether the cluster runs transactions across shards. Presumed until the first table arrives.
+    pub(crate) supports_transactions: Cell<bool>,
     /// Whether the newest table says that the cluster is being restored.
     pub(crate) is_restoring: Cell<bool>,
     /// The bytes that a client may use without asking the budget.
@@ -68,11 +72,13 @@ impl Thread {
             metrics,
             clock,
             scripts,
+            script_history: RefCell::default(),
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
             routing_generation: Cell::new(0),
             key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
             supports_databases: Cell::new(true),
+            supports_transactions: Cell::new(true),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),
             is_draining: Cell::new(false),

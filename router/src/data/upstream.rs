@@ -26,10 +26,12 @@ use crate::routing::wait_reason::WaitReason;
 use crate::shard_connection::{LoggedFailures, ShardConnection, is_tls_failure};
 
 mod incoming;
+mod lock_waiters;
 mod queue;
 mod replies;
 
 use incoming::Incoming;
+use lock_waiters::LockWaiters;
 pub(crate) use queue::Destination;
 use queue::{PendingRequest, Queue};
 
@@ -51,6 +53,7 @@ pub(crate) struct Upstream {
     cluster_id: Arc<str>,
     thread: Rc<Thread>,
     queue: RefCell<Queue>,
+    lock_waiters: RefCell<LockWaiters>,
     /// The reply that is arriving, if it needs memory from the budget.
     incoming: RefCell<Option<Incoming>>,
     waker: RefCell<Option<Waker>>,
@@ -86,6 +89,7 @@ impl Upstream {
             cluster_id,
             queue: RefCell::new(Queue::new(thread.now())),
             thread,
+            lock_waiters: RefCell::default(),
             incoming: RefCell::default(),
             waker: RefCell::default(),
             connected: Cell::new(false),
@@ -133,27 +137,48 @@ impl Upstream {
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
-    /// Fails if a command on this point must wait. A rename step may bypass refused ranges.
+    /// Fails if a command on this point must wait. A request that runs alone may bypass refused
+    /// ranges. If a lock is the cause, `client` is woken when it can send.
     #[inline]
-    pub(crate) fn check(&self, point: Point, bypasses_refusals: bool) -> Result<(), WaitReason> {
-        self.admit(|queue| queue.refuses_point(point) && (!bypasses_refusals || queue.is_leaving()))
-    }
-
-    /// Fails if a command on this range must wait.
-    pub(crate) fn check_range(&self, range: &RingRange) -> Result<(), WaitReason> {
-        self.admit(|queue| queue.refuses_range(range))
-    }
-
-    #[inline]
-    fn admit(&self, is_refused: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
+    pub(crate) fn check(
+        &self,
+        point: Point,
+        client: &Rc<Client>,
+        bypasses_refusals: bool,
+    ) -> Result<(), WaitReason> {
         let queue = self.queue.borrow();
-        if is_refused(&queue) {
-            return Err(if queue.is_leaving() {
-                WaitReason::ConnectionLost
-            } else {
-                WaitReason::Frozen
-            });
+        if queue.refuses_point(point) && (!bypasses_refusals || queue.is_leaving()) {
+            return Err(self.hold(point.slot(), client));
         }
+        self.check_room(&queue)
+    }
+
+    /// Like [`Self::check`], for a command on a range.
+    pub(crate) fn check_range(
+        &self,
+        range: RingRange,
+        client: &Rc<Client>,
+    ) -> Result<(), WaitReason> {
+        let queue = self.queue.borrow();
+        if queue.refuses_range(&range) {
+            return Err(self.hold(range, client));
+        }
+        self.check_room(&queue)
+    }
+
+    #[cold]
+    fn hold(&self, refused: RingRange, client: &Rc<Client>) -> WaitReason {
+        if self.queue.borrow().is_leaving() {
+            WaitReason::ConnectionLost
+        } else if self.lock_waiters.borrow_mut().hold(refused, client) {
+            WaitReason::Locked
+        } else {
+            WaitReason::Frozen
+        }
+    }
+
+    #[inline]
+    fn check_room(&self, queue: &Queue) -> Result<(), WaitReason> {
         if queue.output().len() >= self.thread.config.upstream_queue_bytes_max {
             return Err(WaitReason::Busy(self.shard.name.to_string()));
         }
@@ -339,6 +364,8 @@ impl Upstream {
                     let ShardConnection { decoder, input, .. } = connection;
                     self.process_replies(decoder, input)?;
                     self.queue.borrow_mut().resume(now);
+                    let is_refused = |slot| self.queue.borrow().refuses_point(slot);
+                    self.lock_waiters.borrow_mut().on_resume(is_refused);
                     let is_waiting =
                         self.incoming.borrow().as_ref().is_some_and(Incoming::is_waiting);
                     if is_waiting {
@@ -384,6 +411,7 @@ impl Upstream {
         if let Some(mut incoming) = self.incoming.take() {
             incoming.release();
         }
+        self.lock_waiters.take();
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let retryable = lost.retryable_reads();
         for (request, retryable) in lost.sent.into_iter().zip(retryable) {

@@ -93,6 +93,18 @@ impl Worker {
         Err(WaitReason::Unowned(expected))
     }
 
+    /// Whether the table has the same shard for all points. Stops at the first that differs.
+    pub(crate) fn has_one_owner(&self, mut points: impl Iterator<Item = Point>) -> bool {
+        let table = self.table.borrow();
+        let shard = |point| match table.owners.get(point)? {
+            Owner::Claimed { shard, .. } | Owner::Expected(shard) => Some(*shard),
+        };
+        let Some(first) = points.next() else { return true };
+        let slot = first.slot();
+        let owner = shard(first);
+        points.all(|point| table.shards.len() == 1 || slot.contains(point) || shard(point) == owner)
+    }
+
     /// The ranges that a shard claims, if all shards accept several ranges in one flush.
     pub(crate) fn flushable_ranges(&self, index: ShardIndex) -> Option<RangeSet> {
         let table = self.table.borrow();
@@ -112,6 +124,10 @@ impl Worker {
         Some(format!("{}{}", upstream.shard(), tls_cause(upstream.tls_failure().as_deref())))
     }
 
+    pub(crate) fn has_several_shards(&self) -> bool {
+        self.table.borrow().shards.len() > 1
+    }
+
     pub(crate) fn knows_shards(&self) -> bool {
         !self.table.borrow().shards.is_empty()
     }
@@ -122,6 +138,8 @@ impl Worker {
 
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
+        let document = table.document.as_ref();
+        self.thread.supports_transactions.set(document.is_none_or(|it| it.supports_transactions()));
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
         self.messaging.install(&table);

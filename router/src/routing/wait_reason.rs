@@ -9,6 +9,10 @@ use shard_api::router_protocol::RangeRefusal;
 pub(crate) enum WaitReason {
     /// The range is frozen until a handoff or a rename is decided.
     Frozen,
+    /// A transaction has locked a key in the slot.
+    Locked,
+    /// A script has used a key outside its slot, and so needs a transaction across shards.
+    Escaped,
     /// The shard no longer owns the range, and the new owner is not known yet.
     Moved,
     /// The shard is not serving yet, for the given reason.
@@ -26,9 +30,9 @@ pub(crate) enum WaitReason {
 impl From<RangeRefusal> for WaitReason {
     fn from(refusal: RangeRefusal) -> Self {
         match refusal {
-            RangeRefusal::Frozen(_) | RangeRefusal::Escaped(_) | RangeRefusal::Locked(_) => {
-                Self::Frozen
-            }
+            RangeRefusal::Frozen(_) => Self::Frozen,
+            RangeRefusal::Locked(_) => Self::Locked,
+            RangeRefusal::Escaped(_) => Self::Escaped,
             RangeRefusal::Moved { .. } => Self::Moved,
             RangeRefusal::Loading(why) => Self::Loading(why),
         }
@@ -47,6 +51,10 @@ impl WaitReason {
         let cause = match self {
             Self::Frozen => {
                 "the key's range is being handed off, or the key is being renamed".to_owned()
+            }
+            Self::Locked => "a transaction has locked the key".to_owned(),
+            Self::Escaped => {
+                "the script uses several slots, which the router's ring does not allow".to_owned()
             }
             Self::Moved => "the new owner of the key's range is not known".to_owned(),
             Self::Loading(why) => format!("the key's shard is not serving yet: {why}"),

@@ -13,7 +13,7 @@ fn command(line: &str) -> Command {
 fn started(line: &str, timeout_ms: Option<u64>) -> (BlockingCommand, Instant) {
     let (command, now) = (command(line), Instant::now());
     let (spec, timeout) = (lookup(command.name()).unwrap(), timeout_ms.map(Duration::from_millis));
-    let mut blocking = BlockingCommand::new(spec, &command, Point::MIN, timeout, now);
+    let mut blocking = BlockingCommand::new(spec, &command, KeyHash::default(), timeout, now);
     assert_eq!(blocking.next_step(now, RETRY_TIMEOUT), Step::Send(Mode::First));
     (blocking, now)
 }
@@ -70,4 +70,42 @@ fn the_first_attempt_fixes_each_dollar() {
     let (mut blocking, _) = started("XREAD BLOCK 0 STREAMS $ b c $ 5 $", None);
     blocking.on_reply("+WAITING 7-1 0-0\r\n".into());
     assert_eq!(blocking.command, command("XREAD BLOCK 0 STREAMS $ b c 7-1 5 0-0"));
+}
+
+#[test]
+fn peeks_follow_an_empty_transaction_until_every_shard_has_the_waiter() {
+    let (mut blocking, start) = started("XREAD BLOCK 0 STREAMS a b 1 2", None);
+    blocking.path = Path::Transaction;
+    blocking.on_reply(WAITING);
+    assert_eq!(blocking.next_step(start, RETRY_TIMEOUT), Step::Send(Mode::Peek));
+    blocking.path = Path::Peeks;
+    blocking.on_failure(WaitReason::Moved);
+    blocking.on_reply(WAITING);
+    let retry_at = start + BACKOFF.min();
+    assert_eq!(blocking.next_step(start, RETRY_TIMEOUT), Step::Sleep(retry_at));
+    assert_eq!(blocking.next_step(retry_at, RETRY_TIMEOUT), Step::Send(Mode::Peek));
+}
+
+#[test]
+fn a_shard_peeks_only_at_its_own_keys() {
+    for (line, indexes, expected) in [
+        ("BRPOP a b c 5", &[0, 2][..], "BLPOP a c 0"),
+        ("BLMOVE a b LEFT RIGHT 5", &[0], "BLPOP a 0"),
+        ("BZMPOP 5 2 a b MAX COUNT 3", &[1], "BZPOPMIN b 0"),
+        ("XREAD BLOCK 5 STREAMS a b c 1 2 3", &[0, 2], "XREAD BLOCK 5 STREAMS a c 1 3"),
+    ] {
+        assert_eq!(started(line, None).0.restricted_to(indexes), command(expected));
+    }
+}
+
+#[test]
+fn an_attempt_that_keeps_meeting_locks_becomes_a_transaction() {
+    let (mut blocking, start) = started("BLPOP q 0", None);
+    for _ in 0..MAX_LOCK_REFUSALS {
+        assert!(!blocking.avoids_shard());
+        blocking.on_failure(WaitReason::Locked);
+        blocking.on_unlocked();
+        assert_eq!(blocking.next_step(start, RETRY_TIMEOUT), Step::Send(Mode::First));
+    }
+    assert!(blocking.avoids_shard());
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ring::Point;
+use ring::{Point, RingRange};
 
 /// With this many keys in flight, every later command waits.
 const MAX_KEYS: usize = 4_096;
@@ -17,6 +17,8 @@ pub(crate) struct InFlight {
     count: usize,
     /// The points of the keys of multi-key requests, and whether each may be written.
     keys: BTreeMap<Point, bool>,
+    /// The slot of the scripts in flight, or the whole ring if they have several.
+    script_slot: Option<RingRange>,
     on_read_connections: bool,
     /// Whether the client has ever sent a write over a read connection.
     has_mixed_writes: bool,
@@ -38,10 +40,22 @@ impl InFlight {
         }
     }
 
-    pub(super) fn remove(&mut self) {
+    /// Records a script, until nothing is in flight.
+    pub(crate) fn add_script(&mut self, point: Point) {
+        let is_alone = self.script_slot.is_none_or(|slot| slot == point.slot());
+        self.script_slot = Some(if is_alone { point.slot() } else { RingRange::FULL });
+    }
+
+    /// Whether a command on this point could overtake a script that leaves its slot.
+    pub(super) fn may_overtake_script(&self, point: Point) -> bool {
+        self.script_slot.is_some_and(|slot| slot != point.slot())
+    }
+
+    pub(crate) fn remove(&mut self) {
         self.count -= 1;
         if self.count == 0 {
             self.keys.clear();
+            self.script_slot = None;
         }
     }
 

@@ -205,6 +205,14 @@ impl ClientState {
         self.push_reply(|out| encode::error(out, &text));
     }
 
+    /// Charges the replies that a transaction has delivered without asking the budget.
+    pub(crate) fn charge_replies(&mut self) {
+        if !self.has_room_for_reply(0) && !self.connection.is_closed() {
+            let usage = self.usage();
+            self.memory.account.set(usage);
+        }
+    }
+
     /// Whether the output may wait for a reply in flight, because nobody needs its memory.
     pub(crate) fn may_hold_back_output(&self) -> bool {
         self.in_flight.count() > 0

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use resp::commands::Id;
 use resp::{Protocol, Rope};
-use ring::KeyHash;
+use ring::{KeyHash, Point};
 
 use super::slot::{PipelineSlot, Timing, Work};
 use crate::commands::blocking::BlockingCommand;
@@ -12,6 +12,8 @@ use crate::data::output::Output;
 
 /// The memory that a command takes in this queue and in that of its shard, besides its frame.
 pub(super) const SLOT_BYTES: usize = 256;
+/// The low bits of a point that [`PipelineSlot::ran_at`] omits.
+const OMITTED_BITS: u32 = u128::BITS - u32::BITS;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
 /// never changes; its *position* is its index from the front of the queue.
@@ -74,7 +76,7 @@ impl Pipeline {
     }
 
     /// The position of a command. It is out of bounds if the command has left the queue.
-    pub(super) fn position_of(&self, sequence: u64) -> usize {
+    pub(crate) fn position_of(&self, sequence: u64) -> usize {
         usize::try_from(sequence.wrapping_sub(self.first_sequence)).unwrap_or(usize::MAX)
     }
 
@@ -108,6 +110,14 @@ impl Pipeline {
         let Some((slot, is_plain)) = publisher(position) else { return false };
         let previous = position.checked_sub(1).and_then(publisher);
         previous.is_none_or(|(other, was_plain)| other != slot || is_plain && !was_plain)
+    }
+
+    /// The commands that have finished before an earlier one: the position of each, and the first
+    /// point of its slot of the ring.
+    pub(crate) fn overtakers(&self) -> Vec<(usize, Point)> {
+        let start = |high_bits: u32| Point(u128::from(high_bits) << OMITTED_BITS).slot().start();
+        let slots = self.slots.iter().enumerate();
+        slots.filter_map(|(position, slot)| Some((position, start(slot.ran_at?)))).collect()
     }
 
     /// Keeps messages from overtaking the reply at this position.
@@ -145,6 +155,7 @@ impl Pipeline {
             partial_bytes: 0,
             work,
             timing,
+            ran_at: None,
             wait: None,
         });
     }
@@ -161,6 +172,9 @@ impl Pipeline {
             self.reply_bytes += reply.n_bytes();
             if let Some(slot) = self.slots.get_mut(position) {
                 self.reply_bytes -= std::mem::take(&mut slot.partial_bytes);
+                if let Work::One { point, .. } = slot.work {
+                    slot.ran_at = Some((point.0 >> OMITTED_BITS) as u32);
+                }
                 slot.work = Work::Done(reply);
             }
             return;
@@ -183,8 +197,7 @@ impl Pipeline {
 
 #[cfg(test)]
 mod tests {
-    use ring::Point;
-
+    use super::super::slot::Scope;
     use super::*;
 
     /// Whether the second of two commands that may publish in one slot waits for the first.
@@ -192,7 +205,7 @@ mod tests {
         let mut pipeline = Pipeline::default();
         for id in commands {
             let (frame, point) = ("publish".into(), Point(1));
-            let work = Work::One { frame, point, writes: true, multi_key: true, sent: true };
+            let work = Work::One { frame, point, writes: true, scope: Scope::Slot, sent: true };
             let timing = Timing { command: Some(id), read_at_micros: 0 };
             pipeline.push(Protocol::Resp2, 0, 0, work, timing);
         }

@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 /// The delay between retries.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
+/// How long a command that has met a lock waits if no wake-up arrives.
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Retries after which a command is sent even though the table shows its range as frozen. The
 /// table may be stale, and only the shard knows.
 const MAX_RETRIES_TRUSTING_TABLE: u32 = 4;
@@ -53,7 +55,13 @@ impl Retry {
         self.refused(now);
     }
 
-    /// Sets when a blocking command takes its next step. `None` means once nothing is in flight.
+    /// Stalls until a wake-up, because a command has met a transaction's lock.
+    pub(crate) fn wait_for_lock(&mut self, now: Instant) {
+        self.stall();
+        self.retry_at = Some(now + LOCK_RETRY_DELAY);
+    }
+
+    /// Sets when a stalled client takes its next step. `None` means once nothing is in flight.
     pub(crate) fn pause_until(&mut self, at: Option<Instant>) {
         self.retry_at = at;
     }

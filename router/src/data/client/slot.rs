@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use resp::commands::Id;
+use resp::commands::{COMMANDS, Id, Kind};
 use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{first_key, in_database, parse_in, routing_key};
+use shard_api::router_protocol::{alone, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
-use crate::commands::scripts::ScriptRequest;
+use crate::commands::request::ClientRequest;
+use crate::commands::script_history::Fingerprint;
+use crate::commands::spanning::{Spanning, Stage};
 use crate::commands::walk::Walk;
 use crate::error_replies::{UNEXPECTED_REPLY, error_reply};
 use crate::routing::wait_reason::WaitReason;
@@ -21,6 +23,10 @@ use crate::routing::wait_reason::WaitReason;
 /// Timeout for a script lookup. It can be short, because the client resends a script that is not
 /// found.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this many refusals for a lock, a command queues for it as a transaction.
+const MAX_LOCK_REFUSALS: u32 = 3;
+/// A longer command for one shard never joins a transaction.
+const MAX_JOINING_BYTES: usize = 128 << 10;
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
 pub(crate) struct PipelineSlot {
@@ -32,6 +38,8 @@ pub(crate) struct PipelineSlot {
     pub(crate) partial_bytes: usize,
     pub(crate) work: Work,
     pub(crate) timing: Timing,
+    /// The high bits of the point of a command that has finished before an earlier one.
+    pub(super) ran_at: Option<u32>,
     /// Boxed to keep slots cheap to move, since most commands never wait.
     pub(crate) wait: Option<Box<WaitRecord>>,
 }
@@ -57,25 +65,41 @@ pub(crate) struct WaitRecord {
     pub(crate) crashed_at: Option<Instant>,
     /// The size of the replies that were dropped for lack of memory, in bytes.
     pub(crate) dropped_bytes: usize,
+    /// How often a shard has refused the command because of a lock.
+    pub(super) lock_refusals: u32,
     /// The value of [`Walk::progress`] when the wait began.
     progress: u128,
 }
 
+/// The keys that a request for one shard may use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Key,
+    /// Any in its slot.
+    Slot,
+    /// Any, but its shard refuses those outside its slot.
+    Script(Fingerprint),
+    /// The same, for an unknown script. It runs alone, so that nothing overtakes it if it escapes.
+    Trial(Fingerprint),
+}
+
 pub(crate) enum Work {
     Done(Rope),
-    /// A request for one shard. With `multi_key`, it may touch other keys colocated with `point`.
+    /// A request for one shard.
     One {
         frame: Bytes,
         point: Point,
         writes: bool,
-        multi_key: bool,
+        scope: Scope,
         sent: bool,
     },
     /// A multi-key command or transaction, split into one part per shard.
     Gather(Box<Gather>),
+    /// A request that is atomic across slots.
+    Spanning(Box<Spanning>),
     /// A command such as SCAN, which covers the whole ring in chunks.
     Walk(Box<Walk>),
-    /// A RENAME that may cross shards. Holds `None` once the rename has started.
+    /// A RENAME that takes the steps of `renaming`. Holds `None` once the rename has started.
     Rename(Option<Box<Command>>),
     /// A command such as BLPOP, which may take many attempts.
     Blocking(Box<BlockingCommand>),
@@ -84,8 +108,14 @@ pub(crate) enum Work {
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
-        then: Box<ScriptRequest>,
+        then: Box<ClientRequest>,
     },
+}
+
+impl Work {
+    pub(crate) fn spanning(request: ClientRequest, script: Option<Fingerprint>) -> Self {
+        Self::Spanning(Box::new(Spanning::new(request, script)))
+    }
 }
 
 /// Rewrites an encoded command so that it runs in `database`. Shards default to database 0.
@@ -108,18 +138,73 @@ impl PipelineSlot {
                 gather.rehash(KeyHash { database: SCRIPT_DATABASE, ..hash });
             }
             Work::Walk(walk) => walk.rehash(),
-            Work::Blocking(blocking) => {
-                let key = first_key(&blocking.command);
-                blocking.point = key.map_or(blocking.point, |key| hash.point(&key));
-            }
-            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => {}
+            Work::Blocking(blocking) => blocking.rehash(hash),
+            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Spanning(_) => {}
+        }
+    }
+
+    /// Whether the command spans slots, or would otherwise starve on a locked key.
+    #[inline]
+    pub(crate) fn needs_transaction(&self, hash: KeyHash) -> bool {
+        let is_starving =
+            self.wait.as_ref().is_some_and(|it| it.lock_refusals >= MAX_LOCK_REFUSALS);
+        matches!(self.work, Work::Spanning(_)) || is_starving && self.may_join_transaction(hash)
+    }
+
+    /// Whether a transaction can run this plain command just as its shard would.
+    pub(crate) fn may_join_transaction(&self, hash: KeyHash) -> bool {
+        let Some(spec) = self.timing.command.and_then(|id| COMMANDS.get(id as usize)) else {
+            return false;
+        };
+        // Only a shard can list a colocated database, or knows the version of a write.
+        let may_list =
+            (spec.is_script() || spec.id == Id::Exec) && hash.colocated.contains(self.database);
+        let needs_shard = may_list || spec.kind == Kind::PubSub || spec.name.starts_with("ringkv.");
+        match &self.work {
+            Work::One { frame, .. } => !needs_shard && frame.len() <= MAX_JOINING_BYTES,
+            Work::Gather(gather) => gather.is_atomic(),
+            _ => false,
+        }
+    }
+
+    /// The request, if it is of a kind that a transaction can run.
+    pub(crate) fn request(&self) -> Option<ClientRequest> {
+        match &self.work {
+            Work::One { frame, .. } => ClientRequest::from_frame(frame),
+            Work::Gather(gather) => Some(ClientRequest::Command(gather.command())),
+            Work::Spanning(spanning) => Some(spanning.request.clone()),
+            _ => None,
+        }
+    }
+
+    /// Turns a request for one shard into one that may use any.
+    pub(crate) fn widen(&mut self, script: Option<Fingerprint>) {
+        if let Some(request) = self.request() {
+            self.work = Work::spanning(request, script);
+            self.wait = None;
+        }
+    }
+
+    /// Records that the request was submitted to the transaction service.
+    pub(crate) fn enter_transaction(&mut self) {
+        if let Work::Gather(_) = self.work {
+            self.widen(None);
+        }
+        self.wait = None;
+        match &mut self.work {
+            Work::One { sent, .. } => *sent = true,
+            Work::Spanning(spanning) => spanning.stage = Stage::InTransaction,
+            _ => {}
         }
     }
 
     /// The point of a request for one shard that may publish. Since only running a script would
     /// tell, this looks for the word in the request.
     pub(super) fn publishing_point(&self) -> Option<Point> {
-        let Work::One { frame, point, multi_key: true, .. } = &self.work else { return None };
+        let Work::One { frame, point, scope, .. } = &self.work else { return None };
+        if *scope == Scope::Key {
+            return None;
+        }
         frame.windows(7).any(|word| word.eq_ignore_ascii_case(b"publish")).then_some(*point)
     }
 
@@ -133,6 +218,7 @@ impl PipelineSlot {
                 Some(if is_exec { Command::new(&["EXEC"]) } else { command })
             }
             Work::Gather(gather) => Some(gather.command()),
+            Work::Spanning(spanning) => Some(spanning.command()),
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
             Work::Blocking(blocking) => Some(blocking.command.clone()),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
@@ -149,6 +235,7 @@ impl PipelineSlot {
         match &self.work {
             Work::Done(_) => false,
             Work::One { sent, .. } => !sent,
+            Work::Spanning(spanning) => !spanning.is_sent(),
             Work::Gather(gather) | Work::Lookup { gather, .. } => !gather.unsent().is_empty(),
             Work::Walk(walk) => walk.next_start().is_some(),
             Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
@@ -160,6 +247,7 @@ impl PipelineSlot {
     pub(super) fn awaited_replies(&self) -> usize {
         match &self.work {
             Work::One { sent, .. } => usize::from(*sent),
+            Work::Spanning(spanning) => usize::from(spanning.is_sent()),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.in_flight(),
             _ => 0,
         }
@@ -179,12 +267,18 @@ impl PipelineSlot {
     pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
-            Work::Blocking(_) | Work::Subscription(..) => false,
-            Work::One { multi_key: true, .. } => in_flight.has_keys(),
-            Work::One { point, writes, .. } => in_flight.conflicts(*point, *writes),
+            Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => false,
+            Work::One { point, writes, scope: Scope::Key, .. } => {
+                in_flight.conflicts(*point, *writes)
+            }
+            Work::One { .. } => in_flight.has_keys(),
             Work::Gather(gather) => {
-                let conflicts =
-                    |key: &u32| in_flight.conflicts(gather.point(*key), gather.writes());
+                // The pipeline records only one slot for each command that overtakes a script.
+                let conflicts = |key: &u32| {
+                    let point = gather.point(*key);
+                    in_flight.conflicts(point, gather.writes())
+                        || in_flight.may_overtake_script(point)
+                };
                 gather.unsent().iter().any(conflicts)
             }
         }
@@ -193,6 +287,7 @@ impl PipelineSlot {
     /// Whether the command must run after all earlier commands and before all later ones.
     pub(crate) fn is_exclusive(&self) -> bool {
         match &self.work {
+            Work::One { scope: Scope::Trial(_), .. } | Work::Spanning(_) => true,
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
@@ -205,6 +300,7 @@ impl PipelineSlot {
             Work::Done(_) | Work::Subscription(..) => false,
             Work::Blocking(_) => true,
             Work::One { writes, .. } => *writes,
+            Work::Spanning(spanning) => spanning.writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
             Work::Rename(_) => true,
@@ -220,6 +316,7 @@ impl PipelineSlot {
             last_sent_at: now,
             crashed_at: None,
             dropped_bytes: 0,
+            lock_refusals: 0,
             progress,
         };
         let wait = self.wait.get_or_insert_with(|| Box::new(new));
@@ -256,7 +353,14 @@ impl PipelineSlot {
                 blocking.on_reply(reply.pieces().first()?.clone())?;
                 return Some(for_protocol(reply, self.protocol));
             }
-            Work::One { .. } => return Some(for_protocol(reply, self.protocol)),
+            Work::Spanning(spanning)
+                if spanning.stage == Stage::AtShard && alone::is_declined(reply.start()) =>
+            {
+                spanning.stage = Stage::NeedsTransaction;
+            }
+            Work::One { .. } | Work::Spanning(_) => {
+                return Some(for_protocol(reply, self.protocol));
+            }
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
             // The copy keeps a few matching keys from holding on to a whole read buffer.
             Work::Walk(walk) => walk.on_reply(part, &reply.pieces().concat().into()),
@@ -270,6 +374,7 @@ impl PipelineSlot {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
             Work::One { sent, .. } => *sent = false,
+            Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
             Work::Walk(walk) => walk.requeue(part),
         }
@@ -287,7 +392,7 @@ impl PipelineSlot {
     }
 
     /// Takes a finished script lookup, together with the command that was waiting for it.
-    pub(crate) fn take_lookup(&mut self) -> Option<(Gather, ScriptRequest)> {
+    pub(crate) fn take_lookup(&mut self) -> Option<(Gather, ClientRequest)> {
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((*gather, *then)),
             other => {

@@ -8,7 +8,7 @@ use resp::redis::{Reply, Subscriptions};
 use shard_api::router_protocol::feed::{NOT_UPGRADED, point_of};
 
 use super::{DispatchContext, SendResult};
-use crate::data::client::{ClientState, Work};
+use crate::data::client::{ClientState, Scope, Work};
 use crate::data::upstream::Destination;
 use crate::data::worker::Worker;
 use crate::error_replies::MORE_MEMORY;
@@ -44,7 +44,7 @@ impl ClientState {
         let len = command.raw().len();
         let work = if !Subscriptions::are_changed_by(spec.id) {
             let (point, writes) = (point_of(spec.id, &command), spec.has_effects());
-            Work::One { frame: command.into_raw(), point, writes, multi_key: true, sent: false }
+            Work::One { frame: command.into_raw(), point, writes, scope: Scope::Slot, sent: false }
         } else if self.connection.is_stream() {
             Work::Subscription(spec.id, Some(Box::new(command)))
         } else {

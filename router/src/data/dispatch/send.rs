@@ -9,9 +9,9 @@ use ring::RingRange;
 use super::DispatchContext;
 use crate::commands::merge::Gather;
 use crate::commands::walk::Walk;
-use crate::data::client::{ClientState, PipelineSlot, Work, tag_with_database};
+use crate::data::client::{ClientState, PipelineSlot, Scope, Work, tag_with_database};
 use crate::data::upstream::{Destination, Upstream};
-use crate::data::worker::{ResolvedOwner, Worker};
+use crate::data::worker::ResolvedOwner;
 use crate::routing::table::ShardIndex;
 use crate::routing::wait_reason::WaitReason;
 
@@ -34,28 +34,29 @@ impl ClientState {
             wait.last_sent_at = now;
         }
         match work {
-            Work::Done(_) | Work::Blocking(_) | Work::Subscription(..) => Ok(()),
-            Work::One { frame, point, writes, sent, .. } => {
+            Work::Done(_) | Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => {}
+            Work::One { frame, point, writes, scope, sent } => {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
-                upstream.check(*point, self.bypasses_refusals)?;
+                upstream.check(*point, client, self.bypasses_refusals)?;
                 if is_independent {
                     upstream.mark_independent();
                 }
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
+                if let Scope::Script(_) = scope {
+                    self.in_flight.add_script(*point);
+                }
                 self.in_flight.add();
-                Ok(())
             }
             Work::Rename(command) => {
                 if let Some(command) = command.take() {
                     (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
                     self.in_flight.add();
                 }
-                Ok(())
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
-                let (groups, result) = group_by_shard(gather, worker, trust_table, for_reads);
+                let (groups, result) = group_by_shard(gather, ctx, trust_table, for_reads);
                 for (upstream, keys) in groups.into_values() {
                     if keys.len() > 1 {
                         let points = keys.iter().map(|key| gather.point(*key));
@@ -69,40 +70,40 @@ impl ClientState {
                     upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
                     self.in_flight.add();
                 }
-                result
+                result?;
             }
             Work::Walk(walk) => {
                 while let Some(start) = walk.next_start() {
                     let owner = worker.owner(start, trust_table)?;
                     let upstream = owner.upstream.connection_for(for_reads);
-                    let chunk = take_chunk(walk, worker, owner.shard, owner.range, &upstream)?;
+                    let chunk = take_chunk(walk, ctx, owner.shard, owner.range, &upstream)?;
                     if let Some((part, mut frame)) = chunk {
                         tag_with_database(&mut frame, *database);
                         upstream.send(&frame, to(part), walk.writes(), now);
                         self.in_flight.add();
                     }
                 }
-                Ok(())
             }
         }
+        Ok(())
     }
 }
 
 /// Takes the walk's next chunk, which starts in `range` and is for `shard`.
 fn take_chunk(
     walk: &mut Walk,
-    worker: &Worker,
+    ctx: &DispatchContext,
     shard: ShardIndex,
     range: RingRange,
     upstream: &Upstream,
 ) -> Result<Option<(u32, Bytes)>, WaitReason> {
     if walk.writes()
-        && let Some(owned) = worker.flushable_ranges(shard)
+        && let Some(owned) = ctx.worker.flushable_ranges(shard)
     {
-        owned.iter().try_for_each(|range| upstream.check_range(&range))?;
+        owned.iter().try_for_each(|range| upstream.check_range(range, ctx.client))?;
         return Ok(walk.take_flush(&owned));
     }
-    upstream.check_range(&range)?;
+    upstream.check_range(range, ctx.client)?;
     Ok(walk.take_chunk(range.last()))
 }
 
@@ -112,17 +113,17 @@ type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
 /// first reason is returned.
 fn group_by_shard(
     gather: &mut Gather,
-    worker: &Worker,
+    ctx: &DispatchContext,
     trust_table: bool,
     for_reads: bool,
 ) -> (Groups, Result<(), WaitReason>) {
     let (mut groups, mut waiting, mut result) = (Groups::new(), Vec::new(), Ok(()));
     for key in gather.take_unsent() {
         let point = gather.point(key);
-        let found = worker.owner(point, trust_table).and_then(
+        let found = ctx.worker.owner(point, trust_table).and_then(
             |ResolvedOwner { shard, upstream, .. }| {
                 let upstream = upstream.connection_for(for_reads);
-                upstream.check(point, false)?;
+                upstream.check(point, ctx.client, false)?;
                 groups.entry(shard).or_insert_with(|| (upstream, Vec::new())).1.push(key);
                 Ok(())
             },
@@ -132,7 +133,7 @@ fn group_by_shard(
             result = result.and(found);
         }
     }
-    if result.is_err() && gather.is_transaction() {
+    if result.is_err() && (gather.is_transaction() || gather.is_atomic()) {
         // A shard applies its part of a transaction atomically, so it needs the whole part at once.
         waiting.extend(std::mem::take(&mut groups).into_values().flat_map(|(_, keys)| keys));
     }

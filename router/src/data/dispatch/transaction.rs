@@ -1,49 +1,91 @@
-//! Pure. Decides whether a transaction runs on one shard or is split across several.
+//! Pure. Decides whether a MULTI stays in one slot, and how a request runs if it cannot be a
+//! transaction across shards.
 
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{LISTING_NEEDS_COLOCATION, Transaction, colocation_advice};
+use resp::redis::{LISTING_NEEDS_COLOCATION, Transaction};
 use resp::{Command, is_keyword};
-use ring::{HashTags, KeyHash, Point};
-use shard_api::router_protocol::exec;
+use ring::{KeyHash, Point};
 
 use crate::commands::merge::Gather;
-use crate::data::client::Work;
+use crate::commands::request::{ClientRequest, uses_other_slots};
+use crate::commands::route::{Route, keyed};
+use crate::data::client::{Scope, Work};
+use crate::error_replies::{crossslot, crossslot_remedy};
 
-/// Plans an EXEC. If the keys may live on different shards, each shard gets its own part, so no
-/// command's effect may depend on another command.
-///
-/// # Errors
-/// Returns the text of a CROSSSLOT error if the transaction must be atomic but cannot be.
-pub(crate) fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
-    let Transaction { watched, commands, .. } = &transaction;
-    let specs = commands.iter().filter_map(|command| lookup(command.name()));
-    let specs: Vec<&'static CommandSpec> = specs.collect();
-    if !hash.is_colocated() && specs.iter().any(|spec| spec.lists_keys()) {
-        return Err(LISTING_NEEDS_COLOCATION.to_owned());
+/// Where the declared keys of a transaction are.
+pub(super) enum Placement {
+    InSlot { point: Point, writes: bool },
+    Spanning,
+}
+
+/// Finds the slot of an EXEC. An error is the text of its reply.
+pub(super) fn place(transaction: &Transaction, hash: KeyHash) -> Result<Placement, &'static str> {
+    let parts: Vec<_> = with_specs(transaction).collect();
+    if !hash.is_colocated() && parts.iter().any(|(spec, _)| spec.lists_keys()) {
+        return Err(LISTING_NEEDS_COLOCATION);
     }
-    let parts = || specs.iter().copied().zip(commands);
-    let named = parts().flat_map(|(spec, command)| {
+    let named = parts.iter().flat_map(|(spec, command)| {
         spec.key_positions(command).filter_map(|position| command.arg(position))
     });
-    let mut points = watched.iter().map(|key| &key.key[..]).chain(named).map(|key| hash.point(key));
+    let watched = transaction.watched.iter().map(|key| &key.key[..]);
+    let mut points = watched.chain(named).map(|key| hash.point(key));
     let point = points.next().unwrap_or_else(|| hash.confine(Point::MIN));
-    if points.all(|other| hash.are_colocated(point, other)) {
-        let writes = specs.iter().any(|spec| spec.has_effects());
-        let frame = exec(&transaction).into_raw();
-        return Ok(Work::One { frame, point, writes, multi_key: true, sent: false });
+    if !points.all(|other| hash.are_colocated(point, other))
+        || parts.iter().any(|(spec, command)| uses_other_slots(spec.id, command, hash))
+    {
+        return Ok(Placement::Spanning);
     }
-    let dependent = parts().find(|(spec, command)| !is_independent(spec, command));
+    Ok(Placement::InSlot { point, writes: parts.iter().any(|(spec, _)| spec.has_effects()) })
+}
+
+/// Plans a request without a transaction across shards.
+///
+/// # Errors
+/// Returns the text of a CROSSSLOT error if the request must be atomic but cannot be.
+pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Result<Work, String> {
+    let one = |point, writes| {
+        Ok(Work::One { frame: request.frame(), point, writes, scope: Scope::Slot, sent: false })
+    };
+    match request {
+        ClientRequest::Transaction(transaction) => match place(transaction, hash)? {
+            Placement::InSlot { point, writes } => one(point, writes),
+            Placement::Spanning => split_transaction(transaction, hash),
+        },
+        ClientRequest::Command(command) => {
+            match lookup(command.name()).map(|spec| keyed(command, spec, hash)) {
+                Some(Route::One { point, writes, .. }) => one(point, writes),
+                Some(Route::Gather(spec)) => {
+                    Ok(Work::Gather(Box::new(Gather::new(spec, command.clone(), hash))))
+                }
+                Some(Route::Spanning(spec)) if spec.id == Id::Rename => {
+                    Ok(Work::Rename(Some(Box::new(command.clone()))))
+                }
+                _ => Err(crossslot(hash)),
+            }
+        }
+    }
+}
+
+/// Gives each shard its own part, so no command's effect may depend on another command.
+fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Result<Work, String> {
+    let dependent = with_specs(transaction).find(|(spec, command)| {
+        !is_independent(spec, command) || uses_other_slots(spec.id, command, hash)
+    });
     let dependent = dependent.map(|(spec, _)| spec.name.to_ascii_uppercase());
-    let dependent = dependent.or((!watched.is_empty()).then(|| "WATCH".to_owned()));
+    let dependent = dependent.or((!transaction.watched.is_empty()).then(|| "WATCH".to_owned()));
     if let Some(name) = dependent {
-        let remedy = colocation_advice(hash.hash_tags == HashTags::On);
+        let remedy = crossslot_remedy(hash);
         return Err(format!(
             "CROSSSLOT {name} in a transaction over different keys, which may live on different \
              shards; nothing was applied; send the commands without MULTI, or {remedy}"
         ));
     }
-    let commands: Vec<_> = specs.iter().copied().zip(transaction.commands).collect();
+    let commands: Vec<_> = with_specs(transaction).map(|(spec, it)| (spec, it.clone())).collect();
     Ok(Work::Gather(Box::new(Gather::of_transaction(&commands, hash))))
+}
+
+fn with_specs(transaction: &Transaction) -> impl Iterator<Item = (&'static CommandSpec, &Command)> {
+    transaction.commands.iter().filter_map(|command| Some((lookup(command.name())?, command)))
 }
 
 /// Whether a command may be part of a split transaction: its effect must not depend on prior
@@ -64,7 +106,13 @@ fn is_independent(spec: &CommandSpec, command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ring::HashTags;
+
     use super::*;
+
+    fn plan(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
+        split(&ClientRequest::Transaction(transaction), hash)
+    }
 
     fn check(lines: &[&str]) -> String {
         let commands = lines.iter().map(|line| Command::new(&line.split(' ').collect::<Vec<_>>()));

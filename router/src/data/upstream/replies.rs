@@ -5,6 +5,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use resp::redis::SLOW_THRESHOLD;
 use resp::{PIECE_BYTES, ReplyDecoder};
+use shard_api::router_protocol::wakeup::Wakeup;
 use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
 
 use super::Upstream;
@@ -43,6 +44,8 @@ impl Upstream {
         let mut queue = self.queue.borrow_mut();
         if let Some(n_overtaken) = overtaking::parse_notice(notice) {
             queue.on_overtaking(n_overtaken);
+        } else if let Some(Wakeup::Slot(slot)) = Wakeup::parse(notice) {
+            self.lock_waiters.borrow_mut().on_wakeup(slot);
         } else if notice == BYE {
             queue.on_bye();
         } else {
@@ -86,7 +89,12 @@ impl Upstream {
                 && let Some(refusal) = RangeRefusal::parse(start)
             {
                 self.queue.borrow_mut().refused(refusal.range(), request.number);
-                self.thread.counters.refusals(&refusal).add(1);
+                let waiters = &mut *self.lock_waiters.borrow_mut();
+                match refusal {
+                    RangeRefusal::Locked(slot) => waiters.add_refused(slot, &to.client),
+                    RangeRefusal::Escaped(slot) => waiters.block(slot),
+                    _ => self.thread.counters.refusals(&refusal).add(1),
+                }
                 outcome = RequestOutcome::Retry(refusal.into());
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());

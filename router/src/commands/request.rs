@@ -1,0 +1,127 @@
+//! Pure. A client's command or transaction, and the slots that it is known to use.
+
+use bytes::Bytes;
+use resp::Command;
+use resp::commands::{CommandSpec, Id, lookup};
+use resp::redis::Transaction;
+use ring::KeyHash;
+use shard_api::router_protocol::{exec, parse_exec, parse_in};
+
+/// What a client expects to run atomically.
+#[derive(Clone, Debug)]
+pub(crate) enum ClientRequest {
+    Command(Command),
+    Transaction(Transaction),
+}
+
+impl ClientRequest {
+    /// Recovers the request from the frame that was built for its shard.
+    pub(crate) fn from_frame(frame: &Bytes) -> Option<Self> {
+        // A part of a command still has the frame of the whole.
+        let standalone = |part: &Command| Command::new(&Vec::from_iter(part.args()));
+        let command = Command::from_frame(frame)?;
+        let command = parse_in(&command).map_or(command, |(_, inner)| standalone(&inner));
+        if !command.name_is("RINGKV.EXEC") {
+            return Some(Self::Command(command));
+        }
+        let Transaction { watched, commands, .. } = parse_exec(&command)?;
+        Some(Self::Transaction(Transaction::new(
+            watched,
+            commands.iter().map(standalone).collect(),
+        )))
+    }
+
+    /// Encodes the request for a shard, without its database.
+    pub(crate) fn frame(&self) -> Bytes {
+        match self {
+            Self::Command(command) => command.raw().clone(),
+            Self::Transaction(transaction) => exec(transaction).into_raw(),
+        }
+    }
+
+    /// Approximate size in bytes, as the client sent it.
+    pub(crate) fn n_bytes(&self) -> usize {
+        match self {
+            Self::Command(command) => command.raw().len(),
+            Self::Transaction(transaction) => transaction.n_bytes(),
+        }
+    }
+
+    pub(crate) fn commands(&self) -> &[Command] {
+        match self {
+            Self::Command(command) => std::slice::from_ref(command),
+            Self::Transaction(transaction) => &transaction.commands,
+        }
+    }
+
+    /// Whether the request may write or publish.
+    pub(crate) fn has_effects(&self) -> bool {
+        self.commands().iter().filter_map(|it| lookup(it.name())).any(CommandSpec::has_effects)
+    }
+}
+
+/// Whether a command may use a slot that none of its keys has in the client's database: through a
+/// pattern of SORT, or by crossing into or out of a colocated database.
+#[inline]
+pub(crate) fn uses_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool {
+    match id {
+        Id::Sort | Id::SortRo => {
+            let is_pattern = |position: usize| {
+                (command.arg_is(position - 1, "BY") || command.arg_is(position - 1, "GET"))
+                    && command.arg(position).is_some_and(|word| word.contains(&b'*'))
+            };
+            !hash.is_colocated() && (3..command.len()).any(is_pattern)
+        }
+        Id::Move | Id::Copy => {
+            let Ok(Some((_, database))) = commands::destination(id, command) else { return false };
+            database != hash.database && (hash.is_colocated() || hash.colocated.contains(database))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shard_api::router_protocol::in_database;
+
+    use super::*;
+
+    fn command(line: &str) -> Command {
+        Command::new(&Vec::from_iter(line.split(' ')))
+    }
+
+    #[test]
+    fn a_request_is_recovered_from_its_frame_in_any_database() {
+        let transaction = Transaction::new(Vec::new(), vec![command("INCR a"), command("PING")]);
+        for request in
+            [ClientRequest::Command(command("GET a")), ClientRequest::Transaction(transaction)]
+        {
+            for frame in [request.frame(), in_database(&request.frame(), 3)] {
+                assert_eq!(
+                    ClientRequest::from_frame(&frame).unwrap().commands(),
+                    request.commands()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn patterns_and_colocated_destinations_lie_in_other_slots() {
+        for (database, line, expected) in [
+            (0, "SORT a BY nosort GET #", false),
+            (0, "SORT_RO a BY w*", true),
+            (2, "SORT a GET w*", false),
+            (0, "MOVE a 1", false),
+            (0, "MOVE a 2", true),
+            (2, "COPY a b DB 0", true),
+            (2, "COPY a b DB 2", false),
+            (2, "MOVE a x", false),
+        ] {
+            let hash =
+                KeyHash { colocated: [2].into_iter().collect(), database, ..KeyHash::default() };
+            let command = command(line);
+            let id = lookup(command.name()).unwrap().id;
+            assert_eq!(uses_other_slots(id, &command, hash), expected, "{line}");
+        }
+    }
+}

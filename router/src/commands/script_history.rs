@@ -1,0 +1,114 @@
+//! Pure. Remembers which scripts have needed more than their shard, to predict their next run. A
+//! shard applies nothing of a script that it cannot finish, so a wrong prediction is safe.
+
+use std::collections::BTreeMap;
+
+use resp::Command;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Maximum number of scripts that a data thread remembers.
+const MAX_SCRIPTS: usize = 4_096;
+/// How often a script that has escaped runs as a transaction before a shard may try it again.
+const SKIPPED_TRIES: u8 = 32;
+
+/// Identifies the scripts of a request, and the way in which they are used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Fingerprint(u32);
+
+impl Fingerprint {
+    /// Returns `None` if no command has the text of a script. A script that derives names from its
+    /// first key stays in its slot only if that key has a hash tag, so the two uses differ.
+    pub(crate) fn of(commands: &[Command], spans_slots: bool) -> Option<Self> {
+        let scripts = commands.iter().filter(|it| it.name_is("EVAL") || it.name_is("EVAL_RO"));
+        let hashes = scripts.map(|command| {
+            let has_tag = command.arg(3).is_some_and(|key| key.contains(&b'{'));
+            let seed = u64::from(has_tag) + 2 * u64::from(spans_slots);
+            xxh3_64_with_seed(command.arg(1).unwrap_or_default(), seed)
+        });
+        // A transaction that repeats one script gets the fingerprint of that script.
+        let hash =
+            hashes.reduce(|all, next| if all == next { all } else { all.wrapping_add(next) });
+        hash.map(|hash| Self(hash as u32))
+    }
+}
+
+/// What a script has done so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Behavior {
+    /// It has always stayed in its slot, so it may be pipelined.
+    Stayed,
+    /// It has left its slot or its shard, and skips its shard this many more times.
+    Escaped(u8),
+}
+
+/// The behavior of the scripts that a data thread has seen.
+#[derive(Debug, Default)]
+pub(crate) struct ScriptHistory(BTreeMap<Fingerprint, Behavior>);
+
+impl ScriptHistory {
+    pub(crate) fn behavior(&self, script: Fingerprint) -> Option<Behavior> {
+        self.0.get(&script).copied()
+    }
+
+    pub(crate) fn record_stay(&mut self, script: Fingerprint) {
+        self.make_room();
+        self.0.entry(script).or_insert(Behavior::Stayed);
+    }
+
+    pub(crate) fn record_escape(&mut self, script: Fingerprint) {
+        self.make_room();
+        self.0.insert(script, Behavior::Escaped(SKIPPED_TRIES));
+    }
+
+    /// Decides whether to offer a script to the shard of its declared keys.
+    pub(crate) fn tries_shard(&mut self, script: Fingerprint) -> bool {
+        let Some(Behavior::Escaped(n_skips @ 1..)) = self.0.get_mut(&script) else { return true };
+        *n_skips -= 1;
+        false
+    }
+
+    /// Keeps the escapes if it can, because they cost more to learn again.
+    fn make_room(&mut self) {
+        if self.0.len() >= MAX_SCRIPTS {
+            self.0.retain(|_, behavior| *behavior != Behavior::Stayed);
+            if self.0.len() > MAX_SCRIPTS / 2 {
+                self.0.clear();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fingerprint_depends_on_the_text_and_on_the_use_of_a_hash_tag() {
+        let of = |text, key| Fingerprint::of(&[Command::new(&["EVAL", text, "1", key])], false);
+        assert_eq!(of("x", "a"), of("x", "b"));
+        assert_ne!(of("x", "a"), of("y", "a"));
+        assert_ne!(of("x", "a"), of("x", "{a}"));
+        assert_eq!(Fingerprint::of(&[Command::new(&["GET", "a"])], false), None);
+    }
+
+    #[test]
+    fn a_script_that_has_escaped_returns_to_its_shard_but_is_not_pipelined_again() {
+        let mut history = ScriptHistory::default();
+        history.record_escape(Fingerprint(1));
+        assert!((0..SKIPPED_TRIES).all(|_| !history.tries_shard(Fingerprint(1))));
+        assert!(history.tries_shard(Fingerprint(1)));
+        history.record_stay(Fingerprint(1));
+        assert_eq!(history.behavior(Fingerprint(1)), Some(Behavior::Escaped(0)));
+    }
+
+    #[test]
+    fn the_history_is_bounded_and_prefers_escapes() {
+        let mut history = ScriptHistory::default();
+        let many = || (1..).map(Fingerprint).take(2 * MAX_SCRIPTS);
+        history.record_escape(Fingerprint(0));
+        many().for_each(|script| history.record_stay(script));
+        assert!(history.0.len() <= MAX_SCRIPTS && history.behavior(Fingerprint(0)).is_some());
+        many().for_each(|script| history.record_escape(script));
+        assert!(history.0.len() <= MAX_SCRIPTS);
+    }
+}

@@ -1,0 +1,162 @@
+//! Shell. Applies the outcome of a request to its command in the client's pipeline.
+
+use bytes::Bytes;
+use resp::{PIECE_BYTES, Rope};
+
+use super::replies::SHORT_REPLY_BYTES;
+use super::slot::{Scope, Work};
+use super::{ClientState, RequestOutcome};
+use crate::commands::blocking::Path;
+use crate::commands::spanning::Stage;
+use crate::error_replies::may_have_crashed;
+use crate::routing::wait_reason::WaitReason;
+
+/// Once the first command has taken this long, the replies that wait for it are copied, so that
+/// they do not keep whole read buffers alive.
+const DETACH_AFTER_MICROS: u64 = 10_000;
+
+impl ClientState {
+    #[inline]
+    pub(super) fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
+        let position = self.pipeline.position_of(sequence);
+        match outcome {
+            RequestOutcome::Reply(reply) => self.apply_reply(position, part, reply),
+            RequestOutcome::TooLarge(error) => self.take_back(position, Some(error)),
+            RequestOutcome::Returned => self.take_back(position, None),
+            RequestOutcome::Retry(WaitReason::Escaped)
+                if self.thread.supports_transactions.get()
+                    && self
+                        .pipeline
+                        .slot(position)
+                        .is_some_and(|it| matches!(it.work, Work::One { .. })) =>
+            {
+                self.widen(position);
+            }
+            RequestOutcome::Retry(reason) => self.requeue(position, part, reason),
+            RequestOutcome::Dropped(n_bytes) => {
+                let Some(slot) = self.pipeline.slot(position) else { return };
+                slot.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
+                self.requeue(position, part, WaitReason::Memory);
+            }
+            RequestOutcome::Crashed { shard, connected_at } => {
+                let Some(slot) = self.pipeline.slot(position) else { return };
+                let now = self.thread.now();
+                let wait = slot.record_wait(WaitReason::ConnectionLost, now);
+                // Connections that were open at the first crash may have ended for the same reason.
+                if *wait.crashed_at.get_or_insert(now) >= connected_at {
+                    self.requeue(position, part, WaitReason::ConnectionLost);
+                } else if let Work::Blocking(_) = slot.work {
+                    self.complete(position, may_have_crashed(&shard).into());
+                } else {
+                    self.apply_reply(position, part, may_have_crashed(&shard).into());
+                }
+            }
+        }
+    }
+
+    #[inline]
+    fn apply_reply(&mut self, position: usize, part: u32, mut reply: Rope) {
+        if position > 0
+            && let Some(first) = self.pipeline.slot(0)
+            && first.timing.read_at_micros + DETACH_AFTER_MICROS
+                < self.thread.stall_clock.elapsed_micros()
+            && let Rope::Whole(bytes) = &mut reply
+            && bytes.len() < PIECE_BYTES
+        {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        let writes = slot.writes();
+        let is_kept = matches!(slot.work, Work::Gather(_) | Work::Walk(_))
+            && reply.n_bytes() > SHORT_REPLY_BYTES;
+        let kept_bytes = if is_kept {
+            reply.pieces().iter().map(|piece| piece.len() + slot.tree_bytes(piece)).sum()
+        } else {
+            0
+        };
+        let reply = slot.on_reply(part, reply, &mut self.session);
+        if let Some(wait) = slot.take_wait_record(reply.is_some()) {
+            self.retry.reset_backoff();
+            if wait.includes_handoff && writes {
+                self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
+            }
+        }
+        let history = &self.thread.script_history;
+        match (&slot.work, &reply) {
+            // A script that has failed may not have reached its other keys.
+            (Work::One { scope: Scope::Trial(script), .. }, Some(reply))
+                if !reply.start().starts_with(b"-") =>
+            {
+                history.borrow_mut().record_stay(*script);
+            }
+            (Work::Spanning(spanning), None) if let Some(script) = spanning.script => {
+                history.borrow_mut().record_escape(script);
+            }
+            // The shard that ends a wait also removes its waiter.
+            (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {
+                self.waiter.iter_mut().for_each(|waiter| waiter.shards.clear());
+            }
+            _ => {}
+        }
+        if let Some(reply) = reply {
+            self.complete(position, reply);
+        } else {
+            self.pipeline.resize_partial(position, 0, kept_bytes);
+            self.continue_after_lookup(position);
+        }
+    }
+
+    fn requeue(&mut self, position: usize, part: u32, reason: WaitReason) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        if let Work::Blocking(blocking) = &mut slot.work {
+            return blocking.on_failure(reason);
+        }
+        let now = self.thread.now();
+        if let Some(reply) = slot.requeue(part, &mut self.session) {
+            return self.complete(position, reply);
+        }
+        if reason == WaitReason::Locked {
+            let wait = slot.record_wait(reason, now);
+            wait.lock_refusals += u32::from(self.thread.supports_transactions.get());
+            return self.retry.wait_for_lock(now);
+        }
+        slot.record_wait(reason, now);
+        // A command that runs exclusively keeps its client stalled throughout, but must still back
+        // off between retries.
+        if !self.retry.is_stalled() || slot.is_exclusive() {
+            self.retry.refused(now);
+        }
+    }
+
+    /// Prepares to rerun a script that has left its slot.
+    #[cold]
+    fn widen(&mut self, position: usize) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        let script = match slot.work {
+            Work::One { scope: Scope::Script(script) | Scope::Trial(script), .. } => Some(script),
+            _ => None,
+        };
+        if let Some(script) = script {
+            self.thread.script_history.borrow_mut().record_escape(script);
+        }
+        slot.widen(script);
+        self.retry.stall();
+    }
+
+    /// Takes back a request that the transaction service has not run.
+    #[cold]
+    fn take_back(&mut self, position: usize, too_large: Option<Bytes>) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        match (&mut slot.work, too_large) {
+            (Work::Blocking(_), Some(error)) => self.complete(position, error.into()),
+            (Work::Blocking(blocking), None) => blocking.on_failure(WaitReason::Memory),
+            (Work::Spanning(spanning), Some(error)) => {
+                spanning.too_large = Some(error);
+                spanning.stage = Stage::New;
+            }
+            (Work::Spanning(spanning), None) => spanning.stage = Stage::NeedsTransaction,
+            (Work::One { sent, .. }, _) => *sent = false,
+            _ => {}
+        }
+    }
+}
