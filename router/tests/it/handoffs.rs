@@ -124,7 +124,17 @@ fn commands_wait_for_a_loading_shard() {
 
 #[test]
 fn a_multi_key_command_is_split_again_when_some_keys_move() {
+    move_keys_during_mset(&World::start_with(3, |config| config.split_multi_key = true));
+}
+
+#[test]
+fn a_multi_key_command_becomes_a_transaction_when_some_keys_move() {
     let world = World::start(3);
+    move_keys_during_mset(&world);
+    assert!(world.shards[1].executed().iter().all(|it| it.starts_with("RINGKV.TXN")));
+}
+
+fn move_keys_during_mset(world: &World) {
     let [half, _] = halves(3);
     let keys: Vec<String> = keys_in(part(0, 3)).take(20).collect();
     let mover = world.shards.clone();

@@ -10,7 +10,7 @@ use crate::world::{World, key_in, part};
 
 #[test]
 fn errors_of_the_router_and_of_shards_are_counted_once_by_code() {
-    let world = World::start(2);
+    let world = World::start_without_transactions(2, |_| {});
     let mut client = world.client();
     for command in ["SET a x", "HGET a b", "INCR a", "NONSENSE", "SUNION a b", "GET a"] {
         client.call(command);

@@ -23,6 +23,7 @@ mod memory;
 mod pipeline;
 mod pressure;
 mod restoring;
+mod spanning;
 mod tls;
 mod transactions;
 mod walks;

@@ -187,14 +187,7 @@ fn long_values_pass_through_http_and_renames() {
 #[test]
 fn a_long_message_reaches_its_subscriber() {
     let world = start(1);
-    // The proxy expects a reply to every request, which a feed does not give.
-    let direct = world.shards[0].shard.addresses.resp.to_string();
-    world.memberships.send_modify(|known| {
-        known.generation += 1;
-        known.shards.values_mut().for_each(|addresses| addresses.resp.clone_from(&direct));
-    });
-    until("the router has left the proxy", || world.shards[0].state().connections == 0);
-    world.until_metrics("table_complete 1");
+    world.bypass_proxies();
     let [mut client, mut subscriber] = [world.client(), world.client()];
     assert_eq!(subscriber.call("SUBSCRIBE news"), "[subscribe news 1]");
     assert_eq!(client.call_with(&["PUBLISH", "news", &value("b")]), "1");

@@ -8,7 +8,7 @@ use axum::routing::get;
 use handoff::{ClusterId, HandoffId, HandoffTerms};
 use kvnode::{Access, Addresses, Durability, RingSource, RunError, StoreConfig};
 use net::Tls;
-use ring::{Placement, RingDocument, RingRange};
+use ring::{DEFAULT_FORMAT, Placement, RingDocument, RingRange};
 use shard_api::{Change, Peers, Request, RingMembership, ShardClient, ShardState};
 use shell::rng::{OsRng, Rng as _};
 use tempfile::TempDir;
@@ -39,6 +39,7 @@ pub(crate) struct Shard {
     pub(crate) background: Handle,
     pub(crate) stop: CancellationToken,
     admin: ShardClient,
+    ring_format: u32,
 }
 
 impl Storage {
@@ -48,6 +49,7 @@ impl Storage {
         ranges: &[RingRange],
         access: &Access,
         durability: Durability,
+        ring_format: u32,
     ) -> Self {
         let committed = watch::Sender::new(None);
         let ring_source = serve_ring(background, committed.subscribe(), access.tls.clone());
@@ -68,7 +70,7 @@ impl Storage {
             let pool = pool.clone();
             let stopped = stop.clone();
             let thread = thread::spawn(move || kvnode::run_on_pool(&config, &pool, &stopped));
-            (Shard::connect(background, addresses, access, stop.clone()), thread)
+            (Shard::connect(background, addresses, access, stop.clone(), ring_format), thread)
         };
         let (shards, threads) = (0..ranges.len()).map(start).unzip();
         let storage = Self { shards, stop, threads, _dir: dir };
@@ -111,6 +113,7 @@ impl Shard {
         addresses: Addresses,
         access: &Access,
         stop: CancellationToken,
+        ring_format: u32,
     ) -> Self {
         let tls = access.tls.clone();
         let admin =
@@ -118,7 +121,7 @@ impl Shard {
         let state = || background.block_on(admin.state(&addresses.http.to_string()));
         until("the shard responds", || state().is_ok());
         let id = state().expect("a state").shard;
-        Self { id, addresses, tls, background: background.clone(), stop, admin }
+        Self { id, addresses, tls, background: background.clone(), stop, admin, ring_format }
     }
 
     /// Hands `range` off to `target`, and waits until both shards have finished.
@@ -156,10 +159,19 @@ impl Shard {
 
 /// The ring document with which a cluster of these shards bootstraps.
 pub(crate) fn initial_document<'a>(shards: impl IntoIterator<Item = &'a Shard>) -> RingDocument {
+    let mut shards = shards.into_iter().peekable();
+    let format = shards.peek().map_or(DEFAULT_FORMAT, |shard| shard.ring_format);
     let members: Vec<(&str, String)> =
-        shards.into_iter().map(|it| (&*it.id.name, it.id.incarnation.to_string())).collect();
+        shards.map(|it| (&*it.id.name, it.id.incarnation.to_string())).collect();
     let members = members.iter().map(|(name, incarnation)| (*name, &**incarnation));
-    RingDocument::bootstrap(&CLUSTER.to_string(), Placement::Classic, 4, members).expect("a ring")
+    RingDocument::bootstrap_with_format(
+        format,
+        &CLUSTER.to_string(),
+        Placement::Classic,
+        4,
+        members,
+    )
+    .expect("a ring")
 }
 
 /// Serves the ring document to the shards. Their requests wait until it is committed.

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
-use ring::{Point, RingRange};
+use ring::{DEFAULT_FORMAT, Point, RingRange, SUMMARIES_FORMAT};
 use router::{Config, Router, Source};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
@@ -71,8 +71,21 @@ impl World {
     }
 
     pub(crate) fn start_with(shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
+        Self::start_in(DEFAULT_FORMAT, shard_count, configure)
+    }
+
+    /// Starts a cluster whose ring format does not allow transactions across shards.
+    pub(crate) fn start_without_transactions(
+        shard_count: usize,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
+        Self::start_in(SUMMARIES_FORMAT, shard_count, configure)
+    }
+
+    fn start_in(format: u32, shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
         let mut connections = 0;
-        let world = Self::launch(shard_count, &Tls::default(), Durability::EverySec, |config| {
+        let tls = Tls::default();
+        let world = Self::launch_in(format, shard_count, &tls, Durability::EverySec, |config| {
             configure(config);
             connections = config.threads + 1;
         });
@@ -92,11 +105,21 @@ impl World {
         durability: Durability,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
+        Self::launch_in(DEFAULT_FORMAT, shard_count, shard_tls, durability, configure)
+    }
+
+    fn launch_in(
+        format: u32,
+        shard_count: usize,
+        shard_tls: &Tls,
+        durability: Durability,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
         let background = background();
         let mut config = config(Source::Coordinator(String::new()));
         configure(&mut config);
         let access = Access { tls: shard_tls.clone(), password: None, ..config.access.clone() };
-        let storage = Storage::start(&background, &parts(shard_count), &access, durability);
+        let storage = Storage::start(&background, &parts(shard_count), &access, durability, format);
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
@@ -112,8 +135,13 @@ impl World {
 
     /// Starts one shard at each address, and a router with one thread that relies on `source`.
     pub(crate) fn with_source(background: &Handle, at: &[SocketAddr], source: Source) -> Self {
-        let storage =
-            Storage::start(background, &parts(at.len()), &Access::default(), Durability::EverySec);
+        let storage = Storage::start(
+            background,
+            &parts(at.len()),
+            &Access::default(),
+            Durability::EverySec,
+            DEFAULT_FORMAT,
+        );
         let shards: Vec<_> =
             storage.shards.iter().zip(at).map(|(shard, at)| Proxy::start(shard, *at)).collect();
         let memberships = watch::Sender::new(membership(&shards));
@@ -143,6 +171,21 @@ impl World {
         self.memberships.send_modify(|known| {
             *known = RingMembership { generation: known.generation + 1, ..membership(shards) };
         });
+    }
+
+    /// Connects the router to the shards themselves. A proxy expects a reply to every request,
+    /// which a feed does not give.
+    pub(crate) fn bypass_proxies(&self) {
+        self.memberships.send_modify(|known| {
+            known.generation += 1;
+            for (addresses, proxy) in known.shards.values_mut().zip(&self.shards) {
+                addresses.resp = proxy.shard.addresses.resp.to_string();
+            }
+        });
+        until("the router has left the proxies", || {
+            self.shards.iter().all(|proxy| proxy.state().connections == 0)
+        });
+        self.until_metrics("table_complete 1");
     }
 
     /// Hands a range off from one shard to another.

@@ -1,0 +1,207 @@
+//! Tests of the requests that span slots: their routes, their order, and their fallbacks.
+
+use resp::commands::Id;
+use testkit::{Client, until};
+
+use crate::proxy::Proxy;
+use crate::world::{World, key_in, keys_in, part};
+
+/// Appends to its key, and to the undeclared key in its argument if it has one.
+const APPEND: &str =
+    "redis.call('append',KEYS[1],'s');return(ARGV[1]and(redis.call('append',ARGV[1],'s'))or(0))";
+
+/// One key on each of two shards.
+fn two_keys() -> [String; 2] {
+    [0, 1].map(|shard| key_in(part(shard, 2)))
+}
+
+fn count(world: &World, prefix: &str) -> usize {
+    world.shards.iter().flat_map(Proxy::executed).filter(|it| it.starts_with(prefix)).count()
+}
+
+fn until_blocked(client: &mut Client, n_clients: usize) {
+    let line = format!("blocked_clients:{n_clients}\r\n");
+    until(&line, || client.call("INFO clients").contains(&line));
+}
+
+#[test]
+fn commands_use_keys_on_any_shards() {
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let mut client = world.client();
+    for (command, reply) in [
+        (format!("MSETNX {near} 1 {far} 2"), "1"),
+        (format!("COPY {near} {far} DB 3"), "1"),
+        (format!("RENAME {near} {far}"), "OK"),
+        (format!("EXISTS {near} {far} {far}"), "2"),
+        (format!("RPUSH {near} {far}"), "1"),
+        (format!("SORT_RO {near} BY nosort GET *"), "[1]"),
+        (format!("EVAL return(redis.call('del',unpack(ARGV))) 0 {near} {far}"), "2"),
+        ("SELECT 3".to_owned(), "OK"),
+        (format!("MGET {near} {far}"), "[nil 1]"),
+    ] {
+        assert_eq!(client.call(&command), reply, "{command}");
+    }
+    let body = format!("SADD {near} x\r\nSUNION {near} {far}\r\nBLPOP a b 0\r\n");
+    let replies = world.http("POST", "/pipeline", &[], body.as_bytes()).body;
+    assert_eq!(replies, ":1\r\n*1\r\n$1\r\nx\r\n*-1\r\n");
+    client.call("HELLO 3");
+    client.send_all([format!("MGET {near} {far}")]);
+    assert_eq!(client.try_frame().unwrap().unwrap(), "*2\r\n_\r\n$1\r\n1\r\n");
+}
+
+#[test]
+fn a_transaction_watches_keys_on_other_shards() {
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let mut client = world.client();
+    for (interference, reply) in [("INCR", "nil"), ("GET", "[1 PONG OK]")] {
+        assert_eq!(client.call(&format!("WATCH {far}")), "OK");
+        assert_eq!(world.client().call(&format!("{interference} {far}")), "1");
+        client.send_all(["MULTI", &format!("INCR {near}"), "PING", "UNWATCH", "EXEC"]);
+        client.expect(["OK", "QUEUED", "QUEUED", "QUEUED", reply]);
+    }
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_and_shares_commits() {
+    const ROUNDS: usize = 50;
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let mut client = world.client();
+    client.send_all((0..ROUNDS).flat_map(|round| {
+        let set = format!("MSET {near} {round} {far} {round}");
+        [set, format!("INCR {near}"), format!("MGET {near} {far}"), format!("GETDEL {far}")]
+    }));
+    for round in 0..ROUNDS {
+        let next = round + 1;
+        client.expect(["OK", &next.to_string(), &format!("[{next} {round}]"), &round.to_string()]);
+    }
+    assert!((1..ROUNDS).contains(&count(&world, "RINGKV.TXN")));
+}
+
+#[test]
+fn keys_with_one_owner_need_no_transaction() {
+    let world = World::start(1);
+    let mut client = world.client();
+    client.send_all(["MSET a 1 b 2", "MGET a b", "DEL a b", "MSETNX a 1 b 2"]);
+    client.expect(["OK", "[1 2]", "2", "1"]);
+    assert_eq!(client.call(&format!("EVAL {APPEND} 1 a b")), "2");
+    assert_eq!(count(&world, "RINGKV.ALONE"), 2);
+    assert_eq!(count(&world, "RINGKV.TXN"), 0);
+}
+
+#[test]
+fn a_script_that_leaves_its_slot_is_remembered_except_within_a_hash_tag() {
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let mut client = world.client();
+    for length in ["1", "2"] {
+        client.send_all([format!("EVAL {APPEND} 1 {near} {far}"), format!("STRLEN {far}")]);
+        client.expect([length, length]);
+    }
+    assert_eq!(world.shards[0].state().refusals, 1);
+    assert_eq!(client.call(&format!("EVAL {APPEND} 1 {{t}}a {{t}}b")), "1");
+    assert_eq!(count(&world, "EVAL"), 1);
+}
+
+#[test]
+fn a_pipelined_script_that_escapes_fails_only_if_a_later_command_has_used_its_key() {
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let other = keys_in(part(1, 2)).nth(1).unwrap();
+    let mut client = world.client();
+    for (later, reply) in [(&other, "1"), (&far, "-TRYAGAIN")] {
+        let script = format!("EVAL {APPEND}--{later} 1 {near}");
+        assert_eq!(client.call(&script), "0");
+        let set = format!("SET {later} later");
+        client.send_all([&format!("{script} {far}"), &set, &format!("GETDEL {near}")]);
+        let got = client.reply();
+        assert!(got.starts_with(reply), "{got}");
+        client.expect(["OK", if reply == "1" { "ss" } else { "s" }]);
+    }
+    assert_eq!(client.call(&format!("GET {far}")), "later");
+}
+
+#[test]
+fn a_plain_command_that_keeps_meeting_a_lock_runs_once() {
+    let world = World::start(2);
+    let [near, far] = two_keys();
+    let [mut holder, mut client] = [world.client(), world.client()];
+    world.shards[1].hold_only(|spec| spec.id == Id::RingkvTxn);
+    holder.send_all(["MULTI", &format!("INCR {near}"), &format!("INCR {far}"), "EXEC"]);
+    until("the key is locked", || count(&world, "RINGKV.TXN") > 0);
+    client.send_all([format!("INCR {near}")]);
+    // On a very slow machine, the lock expires first.
+    until("it is refused", || world.shards[0].state().refusals >= 3 || count(&world, "INCR") > 0);
+    world.shards[1].hold(false);
+    holder.expect(["OK", "QUEUED", "QUEUED"]);
+    let replies = [holder.reply(), client.reply()];
+    assert!(replies == ["[1 1]", "2"] || replies == ["[2 1]", "1"], "{replies:?}");
+}
+
+#[test]
+fn clients_block_on_keys_of_several_shards() {
+    let world = World::start(2);
+    world.bypass_proxies();
+    let [near, far] = two_keys();
+    let [mut client, mut first, mut second] = [(); 3].map(|()| world.client());
+    first.send_all([format!("BRPOP {near} {far} 0")]);
+    second.send_all([format!("BRPOP {far} {near} 0")]);
+    until_blocked(&mut client, 2);
+    assert_eq!(client.call(&format!("LPUSH {far} x x")), "2");
+    first.expect([format!("[{far} x]")]);
+    second.expect([format!("[{far} x]")]);
+    for (blocking, waking, reply) in [
+        (format!("BLMOVE {near} {far} LEFT LEFT 0"), format!("LPUSH {near} y"), "y".to_owned()),
+        (format!("BZPOPMIN {near} {far} 0"), format!("ZADD {far} 1 z"), format!("[{far} z 1]")),
+        (
+            format!("XREAD BLOCK 0 STREAMS {near} {far} $ $"),
+            format!("XADD {far} 1-1 f v"),
+            format!("[[{far} [[1-1 [f v]]]]]"),
+        ),
+    ] {
+        until_blocked(&mut client, 0);
+        first.send_all([blocking]);
+        until_blocked(&mut client, 1);
+        client.call(&waking);
+        first.expect([reply]);
+        client.call(&format!("DEL {near} {far}"));
+    }
+    assert_eq!(client.call(&format!("BLPOP {near} {far} 0.01")), "nil");
+}
+
+#[test]
+fn a_request_that_is_too_large_for_a_transaction_is_split_if_it_can_be() {
+    let world = World::start_with(2, |config| config.clients_bytes_max = 1 << 20);
+    let [near, far] = two_keys();
+    let mut client = world.client();
+    assert_eq!(client.call(&format!("SETRANGE {near} 2000000 x")), "2000001");
+    let read = format!("GETRANGE {near} -1 -1");
+    client.send_all([
+        "MULTI",
+        &read,
+        &format!("SET {far} 1"),
+        "EXEC",
+        &format!("MSETNX {far} 2 b 2"),
+    ]);
+    client.expect(["OK", "QUEUED", "QUEUED", "[x OK]", "0"]);
+    client.send_all(["MULTI", &read, &format!("INCR {far}"), "EXEC", &format!("GET {far}")]);
+    client.expect(["OK", "QUEUED", "QUEUED"]);
+    let refused = client.reply();
+    assert!(refused.starts_with('-') && refused.contains("may read at most"), "{refused}");
+    client.expect(["1"]);
+}
+
+#[test]
+fn a_cluster_without_transactions_names_the_remedy() {
+    let world = World::start_without_transactions(2, |_| {});
+    let mut client = world.client();
+    for command in ["SUNION a b", "BLPOP a b 0", "EVAL return 2 a b", "SORT a BY w*"] {
+        let reply = client.call(command);
+        assert!(reply.starts_with("-CROSSSLOT") && reply.contains("upgrade all shards"), "{reply}");
+    }
+    client.send_all(["MSET a 1 b 2", "RENAME a b", "MGET a b"]);
+    client.expect(["OK", "OK", "[nil 1]"]);
+    assert_eq!(count(&world, "RINGKV.TXN"), 0);
+}
