@@ -72,8 +72,6 @@ pub struct Needs {
     pub pages: Vec<RecordKey>,
     /// Pub/sub commands, which any shard can answer.
     pub queries: Vec<Command>,
-    /// The size of the responses, as far as it is known, in bytes.
-    pub min_bytes: usize,
 }
 
 /// The state of a rehearsal after a pass over its requests.

@@ -12,7 +12,7 @@ use transactions::{Extent, Write};
 
 use super::Needs;
 use super::copies::Copies;
-use super::misses::{Misses, RECORD_BYTES, query_of};
+use super::misses::{Misses, query_of};
 use super::pages::CopiedTree;
 use super::staging::Staging;
 use crate::call::Call;
@@ -66,7 +66,6 @@ impl Hints {
         Needs {
             keys: keys.into_iter().map(|(key, extent)| (key.clone(), extent)).collect(),
             watched: watched.into_iter().cloned().collect(),
-            min_bytes: pages.len() * (RECORD_BYTES + PAGE_BYTES),
             pages,
             queries: queries.queries.into_values().collect(),
         }

@@ -73,7 +73,6 @@ impl Misses {
             watched: Vec::new(),
             pages: pages.collect(),
             queries: self.queries.into_values().collect(),
-            min_bytes: self.n_bytes,
         }
     }
 }

@@ -32,7 +32,7 @@ struct Fixture {
     records: BTreeMap<RecordKey, Entry>,
     damaged: Option<RecordKey>,
     max_growth: Growth,
-    /// The most bytes of values in a grant, unless the rehearsal asks for more.
+    /// The most bytes of values in the first grant.
     grant_bytes: usize,
     budget: Budget,
     hints: Hints,
@@ -73,8 +73,8 @@ impl Fixture {
     }
 
     fn grant(&mut self, rehearsal: &mut Rehearsal, needs: Needs) {
-        let Needs { keys, watched, pages, queries, min_bytes } = needs;
-        let max_bytes = self.grant_bytes.max(min_bytes);
+        let Needs { keys, watched, pages, queries } = needs;
+        let max_bytes = if self.rounds.is_empty() { self.grant_bytes } else { usize::MAX };
         let mut room = max_bytes;
         let mut fetch = |key: &RecordKey, extent| match (self.records.get(key), extent) {
             (_, Extent::Nothing) => Fetched::Unread,

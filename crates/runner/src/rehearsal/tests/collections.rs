@@ -1,5 +1,3 @@
-use store::NOMINATION;
-
 use super::*;
 use crate::rehearsal::hints::{MAX_COLLECTIONS, MAX_PAGES};
 
@@ -79,18 +77,6 @@ fn hints_are_bounded() {
         data.call(&format!("LINDEX {list} 0"));
     }
     assert!((1..=MAX_COLLECTIONS).contains(&data.hints.0.len()));
-}
-
-#[test]
-fn pages_whose_head_never_reaches_the_shard_are_nominated() {
-    for (removal, is_nominated) in [("DEL l", true), ("SET l 1", true), ("LPOP l 50", false)] {
-        let mut data = Fixture::new();
-        data.batch([&format!("RPUSH l {}", elements(0..50)), removal].map(plain));
-        let range = data.records.keys().find_map(RecordKey::as_page).map(|(range, _)| range);
-        let nomination = range.map(|range| RecordKey::garbage_list(range, NOMINATION));
-        let found = nomination.map(|key| data.records.contains_key(&key));
-        assert_eq!(found, is_nominated.then_some(true), "{removal}");
-    }
 }
 
 #[test]

@@ -2,10 +2,9 @@
 
 use btree::PAGE_BYTES;
 use bytes::Bytes;
-use commands::collection::{PageExtent, nominate};
 use commands::{CommandError, Entry, Growth, Keyspace, Value};
 use ring::PageRange;
-use store::{OWNER_PAGE, RecordHeader, RecordKey, StoreError};
+use store::{RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
 
 use super::{NO_VERSION, Sight, View};
@@ -84,23 +83,7 @@ impl View<'_> {
             Some(copied) => self.command.is_disk_full |= growth > copied.max_growth,
             None => self.misses.add_key(key, Extent::Nothing, None),
         }
-        if !matches!(write, Write::SetExpiry(_)) {
-            self.nominate_replaced(key, &write);
-        }
         self.staging.write(key, write, growth);
-    }
-
-    /// Nominates the pages of a staged head that `write` replaces. A shard does so for the heads
-    /// that it stores, but will never see this one.
-    fn nominate_replaced(&mut self, key: &RecordKey, write: &Write) {
-        let replaced = self.staging.get(key).and_then(generation_of);
-        if let Some(generation) = replaced.filter(|_| replaced != generation_of(write)) {
-            let range = PageRange::new(key.point(), generation);
-            // A collection that removes its owner page has freed the others too.
-            if self.staging.get(&RecordKey::page(range, OWNER_PAGE)) != Some(&Write::Remove) {
-                nominate(self, range);
-            }
-        }
     }
 }
 
@@ -174,6 +157,7 @@ impl Keyspace for View<'_> {
         Err(too_many_writes(self.max_written_bytes()))
     }
 
+    /// The shard nominates pages when it applies the writes.
     fn forget_pages(&mut self, _: &RecordKey) {}
 
     fn is_listing_reads(&self) -> bool {
@@ -213,14 +197,4 @@ impl Keyspace for View<'_> {
 fn damaged(damage: &mut Option<Bytes>, text: &Bytes) -> CommandError {
     *damage = Some(text.clone());
     StoreError::Corrupt(String::new()).into()
-}
-
-/// The generation of the collection that is written, if it has pages.
-fn generation_of(write: &Write) -> Option<u64> {
-    match write {
-        Write::Put { value, .. } if value.kind.is_tree() => {
-            Some(PageExtent::decode(&value.bytes).ok()??.generation)
-        }
-        _ => None,
-    }
 }
