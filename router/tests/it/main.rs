@@ -10,6 +10,7 @@ mod storage;
 mod world;
 
 mod access;
+mod batches;
 mod console;
 mod drain;
 mod handoffs;

@@ -25,6 +25,7 @@ pub(crate) struct World {
     pub(crate) shards: Vec<Proxy>,
     pub(crate) router: Router,
     pub(crate) memberships: watch::Sender<RingMembership>,
+    pub(crate) config: Config,
     _storage: Storage,
 }
 
@@ -129,8 +130,8 @@ impl World {
             .with_state(memberships.clone());
         let coordinator = serve_at(&background, any_port(), routes, config.access.tls.clone());
         config.source = Source::Coordinator(format!("http://{coordinator}"));
-        let router = Router::start(config).expect("the router starts");
-        Self { shards, router, memberships, _storage: storage }
+        let router = Router::start(config.clone()).expect("the router starts");
+        Self { shards, router, memberships, config, _storage: storage }
     }
 
     /// Starts one shard at each address, and a router with one thread that relies on `source`.
@@ -145,8 +146,9 @@ impl World {
         let shards: Vec<_> =
             storage.shards.iter().zip(at).map(|(shard, at)| Proxy::start(shard, *at)).collect();
         let memberships = watch::Sender::new(membership(&shards));
-        let router = Router::start(Config { threads: 1, ..config(source) }).expect("a router");
-        Self { shards, router, memberships, _storage: storage }
+        let config = Config { threads: 1, ..config(source) };
+        let router = Router::start(config.clone()).expect("a router");
+        Self { shards, router, memberships, config, _storage: storage }
     }
 
     pub(crate) fn client(&self) -> Client {

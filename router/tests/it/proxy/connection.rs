@@ -14,6 +14,7 @@ use shard_api::router_protocol::{self, BYE, LEAVING, RangeRefusal, Welcome};
 use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use transactions::Request;
 
 use super::{Cut, Proxy};
 
@@ -99,7 +100,7 @@ impl Connection<'_> {
             proxy.state().held += 1;
             proxy.changes.subscribe().wait_for(|_| !is_held()).await.ok()?;
         }
-        let text = command.args().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ");
+        let text = describe(spec.id, command);
         let hook = take_next(&mut proxy.state().hooks, &text);
         if let Some(hook) = hook {
             tokio::task::spawn_blocking(hook).await.expect("the hook succeeds");
@@ -204,6 +205,24 @@ impl Connection<'_> {
             read_more(&mut self.shard, &mut self.from_shard).await?;
         }
     }
+}
+
+/// The text by which tests refer to a command. A step of a transaction shows only its name.
+fn describe(id: Id, command: &Command) -> String {
+    let payload = command.arg_bytes(1).filter(|_| id == Id::RingkvTxn);
+    let Some((_, request)) = payload.as_ref().and_then(Request::decode) else {
+        return command.args().map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ");
+    };
+    let step = match request {
+        Request::Lock(_) => "LOCK",
+        Request::Prepare { .. } => "PREPARE",
+        Request::Commit { .. } => "COMMIT",
+        Request::Finish { slots, .. } if slots.is_empty() => "RELEASE",
+        Request::Finish { .. } => "FINISH",
+        Request::Forget { .. } => "FORGET",
+        Request::Resolve { .. } => "RESOLVE",
+    };
+    format!("RINGKV.TXN {step}")
 }
 
 async fn read_more(stream: &mut Stream, buffer: &mut BytesMut) -> Option<()> {

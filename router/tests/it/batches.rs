@@ -1,0 +1,243 @@
+//! The transaction service: batches, retries, failures at each step, and recovery.
+
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use router::{Config, Router};
+use testkit::{Client, TIMEOUT, until};
+
+use crate::proxy::{Cut, Proxy};
+use crate::world::{World, key_in, keys_in, part};
+
+/// Increments two keys. The first also gets padding, which makes its shard the home.
+const INCREMENT: &str = "redis.call('SET','{'..KEYS[1]..'}padding','x');\
+    return{redis.call('INCR',KEYS[1]),redis.call('INCR',KEYS[2])}";
+
+/// Starts three shards and a router with one scheduler.
+fn start(configure: impl FnOnce(&mut Config)) -> World {
+    World::start_with(3, |config| {
+        config.threads = 1;
+        configure(config);
+    })
+}
+
+fn key(shard: usize) -> String {
+    key_in(part(shard, 3))
+}
+
+fn increment(home: usize, other: usize) -> String {
+    format!("EVAL {INCREMENT} 2 {} {}", key(home), key(other))
+}
+
+fn read(one: usize, other: usize) -> String {
+    format!("MGET {} {}", key(one), key(other))
+}
+
+fn count(shard: &Proxy, step: &str) -> usize {
+    shard.executed().iter().filter(|text| **text == format!("RINGKV.TXN {step}")).count()
+}
+
+/// Sends a command, and keeps a step from reaching the shard until the result is dropped.
+fn pause(client: &mut Client, command: &str, shard: &Proxy, step: &str) -> mpsc::Sender<()> {
+    let (reach, reached) = mpsc::channel();
+    let (resume, resumed) = mpsc::channel();
+    shard.hook(&format!("RINGKV.TXN {step}"), move || {
+        reach.send(()).expect("the test waits");
+        let _ = resumed.recv();
+    });
+    client.send_all([command]);
+    reached.recv_timeout(TIMEOUT).expect("the step is sent");
+    resume
+}
+
+/// Connects a client, and waits until the router has read its command.
+fn submit(world: &World, command: &str) -> Client {
+    let mut client = world.client();
+    client.send_all(["PING", command]);
+    client.expect(["PONG"]);
+    client
+}
+
+fn client_of_another_router(world: &World) -> (Router, Client) {
+    let router = Router::start(world.config.clone()).expect("a router");
+    let client = Client::connect(router.resp_address.port());
+    (router, client)
+}
+
+#[test]
+fn clients_that_wait_for_a_key_share_one_commit() {
+    let world = start(|_| {});
+    let mut first = world.client();
+    let paused = pause(&mut first, &increment(0, 1), &world.shards[0], "COMMIT");
+    let mut others: Vec<_> = (0..8).map(|_| submit(&world, &increment(0, 1))).collect();
+    drop(paused);
+    first.expect(["[1 1]"]);
+    for (client, n) in others.iter_mut().zip(2..) {
+        assert_eq!(client.reply(), format!("[{n} {n}]"));
+    }
+    world.until_metrics("transactions_total 2");
+}
+
+#[test]
+fn scripts_that_share_only_an_undeclared_key_share_one_commit() {
+    let world = start(|_| {});
+    let mut scripts = keys_in(part(0, 3)).zip(keys_in(part(1, 3))).map(|(one, other)| {
+        format!("EVAL return(redis.call('INCR',ARGV[1])) 2 {one} {other} {}", key(2))
+    });
+    let mut first = world.client();
+    let paused = pause(&mut first, &scripts.next().unwrap(), &world.shards[2], "COMMIT");
+    let mut others = Vec::new();
+    for script in scripts.take(4) {
+        let n_releases = count(&world.shards[0], "RELEASE");
+        others.push(submit(&world, &script));
+        until("the script has given way", || count(&world.shards[0], "RELEASE") > n_releases);
+    }
+    drop(paused);
+    let mut replies: Vec<_> = others.iter_mut().chain([&mut first]).map(Client::reply).collect();
+    replies.sort();
+    assert_eq!(replies, ["1", "2", "3", "4", "5"]);
+    assert!(count(&world.shards[2], "COMMIT") < 5);
+}
+
+#[test]
+fn a_connection_that_ends_at_any_step_leaves_the_transaction_applied_once() {
+    let world = start(|_| {});
+    let mut client = world.client();
+    let mut n = 0;
+    for (shard, step) in [(1, "LOCK"), (1, "PREPARE"), (0, "COMMIT"), (1, "FINISH")] {
+        for cut in [Cut::Executed, Cut::Unexecuted, Cut::Bye] {
+            let handshakes = world.shards[shard].state().handshakes;
+            world.shards[shard].cut_at(&format!("RINGKV.TXN {step}"), cut);
+            n += 1;
+            for command in [increment(0, 1), read(0, 1)] {
+                assert_eq!(client.call(&command), format!("[{n} {n}]"), "{step} {cut:?}");
+            }
+            until("it has reconnected", || world.shards[shard].state().handshakes > handshakes);
+        }
+    }
+}
+
+#[test]
+fn an_unanswered_commit_without_a_decision_fails_only_the_writes_of_its_batch() {
+    let world = start(|_| {});
+    let mut client = world.client();
+    world.shards[0].cut_at("RINGKV.TXN COMMIT", Cut::Executed);
+    let write = format!("EVAL return(redis.call('INCR',KEYS[1])) 2 {} {}", key(0), key(1));
+    client.send_all([&write, &read(0, 1)]);
+    let reply = client.reply();
+    assert!(reply.contains("outcome unknown: connection to kv-0"), "{reply}");
+    client.expect(["[1 nil]"]);
+}
+
+#[test]
+fn a_transaction_follows_a_handoff_before_and_after_its_commit() {
+    let world = start(|_| {});
+    let mut client = world.client();
+    let slot = ring::Point::of(key(1).as_bytes()).slot();
+    for (step, from, to, n) in [("PREPARE", 1, 2, 1), ("FINISH", 2, 1, 2)] {
+        let paused = pause(&mut client, &increment(0, 1), &world.shards[from], step);
+        world.hand_off(from, to, slot, 1 + n);
+        drop(paused);
+        assert_eq!(client.reply(), format!("[{n} {n}]"));
+        assert_eq!(client.call(&read(0, 1)), format!("[{n} {n}]"));
+    }
+}
+
+#[test]
+fn a_read_starts_over_if_a_key_changes_before_it_is_confirmed() {
+    let world = start(|_| {});
+    let mut reader = world.client();
+    let paused = pause(&mut reader, &read(0, 1), &world.shards[0], "PREPARE");
+    assert_eq!(world.client().call(&format!("SET {} new", key(0))), "OK");
+    drop(paused);
+    reader.expect(["[new nil]"]);
+}
+
+#[test]
+fn a_request_that_waits_for_a_silent_shard_frees_its_other_keys() {
+    let world = start(|_| {});
+    let mut waiting = world.client();
+    let paused = pause(&mut waiting, &increment(0, 2), &world.shards[2], "LOCK");
+    assert_eq!(world.client().call(&increment(0, 1)), "[1 1]");
+    drop(paused);
+    waiting.expect(["[2 1]"]);
+}
+
+#[test]
+fn only_the_requests_that_need_an_unavailable_shard_fail_and_they_name_the_cause() {
+    let world = start(|config| config.retry_timeout = Duration::from_secs(1));
+    world.shards[2].change(|state| state.is_loading = true);
+    let mut client = world.client();
+    client.send_all([&increment(0, 1), &increment(0, 2), &increment(0, 1)]);
+    client.expect(["[1 1]"]);
+    let reply = client.reply();
+    assert!(reply.starts_with("-TRYAGAIN the key's shard is not serving yet"), "{reply}");
+    client.expect(["[2 2]"]);
+}
+
+#[test]
+fn another_router_completes_or_discards_what_a_silent_router_has_left() {
+    for (shard, step, expected) in [(0, "COMMIT", "[nil nil]"), (1, "FINISH", "[1 1]")] {
+        let world = start(|_| {});
+        let mut silenced = world.client();
+        let _paused = pause(&mut silenced, &increment(0, 1), &world.shards[shard], step);
+        let (_router, mut client) = client_of_another_router(&world);
+        assert_eq!(client.call(&read(0, 1)), expected);
+    }
+}
+
+#[test]
+fn a_ticket_is_renewed_while_another_shard_prepares() {
+    let world = start(|_| {});
+    let mut client = world.client();
+    let paused = pause(&mut client, &increment(0, 1), &world.shards[1], "PREPARE");
+    let n_locks = count(&world.shards[0], "LOCK");
+    until("the ticket is renewed", || count(&world.shards[0], "LOCK") > n_locks);
+    drop(paused);
+    client.expect(["[1 1]"]);
+}
+
+#[test]
+fn an_endless_script_is_stopped_and_frees_its_keys() {
+    let world = start(|config| config.script_time_max = Duration::from_millis(300));
+    let endless = format!("EVAL repeat(type)(1)until(false) 2 {} {}", key(0), key(1));
+    let mut client = submit(&world, &endless);
+    assert_eq!(world.client().call(&format!("INCR {}", key(2))), "1");
+    let reply = client.reply();
+    assert!(reply.starts_with("-ERR the script ran for too long"), "{reply}");
+    assert_eq!(client.call(&increment(0, 1)), "[1 1]");
+}
+
+#[test]
+fn a_router_stops_only_after_its_transactions_are_cleaned_up() {
+    let world = start(|_| {});
+    let mut client = world.client();
+    let paused = pause(&mut client, &increment(0, 1), &world.shards[1], "FINISH");
+    client.expect(["[1 1]"]);
+    let stopping = thread::spawn(move || world.router.stop());
+    client.expect_closed();
+    drop(client);
+    drop(paused);
+    stopping.join().unwrap().unwrap();
+    assert!(count(&world.shards[0], "FORGET") > 0);
+}
+
+#[test]
+fn transactions_that_exceed_the_memory_budget_together_take_turns() {
+    let world = start(|config| config.clients_bytes_max = 1 << 20);
+    let pairs: Vec<_> = keys_in(part(0, 3)).zip(keys_in(part(1, 3))).take(12).collect();
+    let mut client = world.client();
+    for (from, _) in &pairs {
+        assert_eq!(client.call(&format!("SETRANGE {from} 199999 x")), "200000");
+    }
+    let copy = |(from, to): &(String, String)| submit(&world, &format!("COPY {from} {to}"));
+    let copying: Vec<_> = pairs.iter().map(copy).collect();
+    for (mut client, (_, to)) in copying.into_iter().zip(&pairs) {
+        client.expect(["1"]);
+        assert_eq!(client.call(&format!("STRLEN {to}")), "200000");
+    }
+    let keys: Vec<_> = (0..513).map(|n| n.to_string()).collect();
+    let reply = client.call(&format!("SUNION {}", keys.join(" ")));
+    assert_eq!(reply, "-ERR transaction is over the limit of 512 keys; split it");
+}
