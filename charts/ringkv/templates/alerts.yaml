@@ -169,6 +169,15 @@ spec:
             summary: Writes to {{ $cluster }} keep ending with an unknown outcome
             description: >-
               Routers are losing connections to shards while writes are in flight.
+        - alert: RingkvTransactionDamaged
+          expr: max {{ $byShard }} (ringkv_transaction_damaged_records{{ $watched }}) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvtransactiondamaged
+            summary: Shard {{ $shard }} cannot finish a transaction
+            description: Its record cannot be read, so commands on the affected keys fail.
         - alert: RingkvHotKey
           expr: >-
             max {{ $byShard }} (ringkv_hottest_key_share{{ $watched }}) > 0.25

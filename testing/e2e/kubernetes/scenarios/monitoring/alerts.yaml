@@ -279,6 +279,22 @@ tests:
               description: >-
                 One key gets more than a quarter of the shard's commands. The console names it.
 
+  - name: the record of a transaction stays unreadable
+    interval: 1m
+    input_series:
+      - series: ringkv_transaction_damaged_records{namespace="shop", kvcluster="shop/demo", pod="demo-0", server="demo-0"}
+        values: 0x4 1x5
+    alert_rule_test:
+      - {alertname: RingkvTransactionDamaged, eval_time: 5m, exp_alerts: []}
+      - alertname: RingkvTransactionDamaged
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, kvcluster: shop/demo, server: demo-0}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvtransactiondamaged
+              summary: Shard demo-0 of KvCluster shop/demo cannot finish a transaction
+              description: Its record cannot be read, so commands on the affected keys fail.
+
   - name: a long rebalance stops moving data
     interval: 1m
     input_series:
