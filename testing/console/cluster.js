@@ -101,18 +101,18 @@ export class Cluster {
     assert.doesNotMatch(await text(socket), /^-/m);
   }
 
-  /** Reads a key about `perSecond` times a second while `action` runs. */
-  async whileReading(key, perSecond, action) {
-    const batch = Array((perSecond * LOAD_INTERVAL_MS) / 1000).fill(["GET", key]);
+  /** Sends a command about `perSecond` times a second while `action` runs. */
+  async whileSending(command, perSecond, action) {
+    const batch = Array((perSecond * LOAD_INTERVAL_MS) / 1000).fill(command);
     let isDone = false;
-    const read = async () => {
+    const load = async () => {
       while (!isDone) await Promise.all([this.send(batch), delay(LOAD_INTERVAL_MS)]);
     };
     const act = () =>
       action().finally(() => {
         isDone = true;
       });
-    await Promise.all([read(), act()]);
+    await Promise.all([load(), act()]);
   }
 
   /**

@@ -39,11 +39,19 @@ test("keys and error messages that look like markup are shown as text", () =>
     await shows(page.locator("#plan"), MARKUP);
 
     // This key does not exist, so that reading it is cheap.
-    await cluster.whileReading(`${MARKUP}!`, 300, async () => {
+    await cluster.whileSending(["GET", `${MARKUP}!`], 300, async () => {
       await shows(page.locator("#hot-keys"), `${MARKUP}!`);
       assert.equal(await page.locator("main :is(img, b)").count(), 0);
       await assertAccessible(page);
     });
+  }));
+
+test("transactions across shards are shown with their rate", () =>
+  withPage(browser, cluster.url, async (page) => {
+    const keys = Array.from({ length: 20 }, (_, index) => `missing:${index}`);
+    await cluster.whileSending(["MGET", ...keys], 100, () =>
+      shows(page.locator("#transactions"), /Requests\/s\s*[1-9].*Requests per batch\s*[1-9]/s),
+    );
   }));
 
 test("empty and long keys are located or refused, and a preview does not outlive its data", () =>

@@ -35,7 +35,7 @@ async function withCluster(browser, flags, action) {
     // A restart clears the history, in which the preload would dwarf the load.
     await cluster.stop();
     await cluster.start();
-    await cluster.whileReading("product:1042", 200, () =>
+    await cluster.whileSending(["GET", "product:1042"], 200, () =>
       withPage(browser, cluster.url, (page) => action(cluster, page)),
     );
   } finally {
