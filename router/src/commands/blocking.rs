@@ -150,8 +150,7 @@ impl BlockingCommand {
 
     /// Whether the attempt in flight should be withdrawn if its client has stopped sending.
     pub(crate) fn may_be_withdrawn(&self, now: Instant) -> bool {
-        self.path == Path::Transaction
-            && (!self.is_new() || self.started_at + FIRST_ATTEMPT_GRACE <= now)
+        !self.is_new() || self.started_at + FIRST_ATTEMPT_GRACE <= now
     }
 
     /// Ends the backoff after an attempt that has met a lock.

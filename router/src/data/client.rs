@@ -341,6 +341,14 @@ impl ClientState {
         }
     }
 
+    /// Whether the requests in flight should no longer start. In particular, a blocking command
+    /// must pop nothing for a client that has left.
+    pub(crate) fn has_abandoned_requests(&mut self) -> bool {
+        let blocking = self.pipeline.blocking_command(0).filter(|_| !self.connection.is_open());
+        self.connection.is_closed()
+            || blocking.is_some_and(|it| it.may_be_withdrawn(self.thread.now()))
+    }
+
     /// Whether the last reply has been written and no further command can arrive.
     pub(crate) fn is_finished(&self) -> bool {
         !self.connection.is_open()

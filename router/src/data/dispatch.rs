@@ -47,9 +47,6 @@ impl ClientState {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
         self.memory.start_round();
-        if self.waiter.is_some() {
-            self.withdraw_attempt(ctx);
-        }
         loop {
             self.accept_input(ctx);
             if !std::mem::take(&mut self.is_collecting) {
@@ -151,7 +148,8 @@ impl ClientState {
         {
             slot.widen(None);
         }
-        let needs_transaction = slot.needs_transaction(self.key_hash);
+        let needs_transaction =
+            slot.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it));
         let is_exclusive = needs_transaction || slot.is_exclusive();
         // An exclusive command runs alone, so it stalls later commands even after it is sent.
         let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
@@ -350,7 +348,8 @@ impl ClientState {
         mut work: Work,
         ctx: &DispatchContext,
     ) {
-        if let Work::One { frame, .. } = &mut work {
+        if let Work::One { frame, point, .. } = &mut work {
+            self.is_collecting |= ctx.worker.transactions.is_queued(*point);
             tag_with_database(frame, database);
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
@@ -374,7 +373,7 @@ impl ClientState {
         }
     }
 
-    /// Leaves the command at this position unsent, behind a request that spans slots.
+    /// Leaves the command at this position unsent, because it may belong to a run.
     fn collect(&mut self, position: usize, ctx: &DispatchContext) {
         let Some(slot) = self.pipeline.slot(position) else { return };
         match slot.work {

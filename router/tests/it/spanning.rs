@@ -124,20 +124,19 @@ fn a_pipelined_script_that_escapes_fails_only_if_a_later_command_has_used_its_ke
 }
 
 #[test]
-fn a_plain_command_that_keeps_meeting_a_lock_runs_once() {
-    let world = World::start(2);
+fn plain_commands_wait_for_a_lock_but_not_for_the_shard_that_delays_its_holder() {
+    let world = World::start_with(2, |config| config.threads = 1);
     let [near, far] = two_keys();
-    let [mut holder, mut client] = [world.client(), world.client()];
+    let [mut holder, mut joining, mut refused] = [(); 3].map(|()| world.client());
     world.shards[1].hold_only(|spec| spec.id == Id::RingkvTxn);
     holder.send_all(["MULTI", &format!("INCR {near}"), &format!("INCR {far}"), "EXEC"]);
     until("the key is locked", || count(&world, "RINGKV.TXN") > 0);
-    client.send_all([format!("INCR {near}")]);
-    // On a very slow machine, the lock expires first.
-    until("it is refused", || world.shards[0].state().refusals >= 3 || count(&world, "INCR") > 0);
+    joining.send_all([format!("INCR {near}")]);
+    // WATCH never joins a transaction.
+    assert_eq!(refused.call(&format!("WATCH {near}")), "OK");
+    joining.expect(["1"]);
     world.shards[1].hold(false);
-    holder.expect(["OK", "QUEUED", "QUEUED"]);
-    let replies = [holder.reply(), client.reply()];
-    assert!(replies == ["[1 1]", "2"] || replies == ["[2 1]", "1"], "{replies:?}");
+    holder.expect(["OK", "QUEUED", "QUEUED", "[2 1]"]);
 }
 
 #[test]

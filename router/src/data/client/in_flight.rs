@@ -51,7 +51,7 @@ impl InFlight {
         self.script_slot.is_some_and(|slot| slot != point.slot())
     }
 
-    pub(crate) fn remove(&mut self) {
+    pub(super) fn remove(&mut self) {
         self.count -= 1;
         if self.count == 0 {
             self.keys.clear();

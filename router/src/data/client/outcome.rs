@@ -155,7 +155,12 @@ impl ClientState {
                 spanning.stage = Stage::New;
             }
             (Work::Spanning(spanning), None) => spanning.stage = Stage::NeedsTransaction,
-            (Work::One { sent, .. }, _) => *sent = false,
+            (Work::One { sent, .. }, None) => *sent = false,
+            (Work::One { sent, .. }, Some(_)) => {
+                *sent = false;
+                // A command that has waited goes to its shard before it joins again.
+                slot.record_wait(WaitReason::Locked, self.thread.now());
+            }
             _ => {}
         }
     }

@@ -143,12 +143,17 @@ impl PipelineSlot {
         }
     }
 
-    /// Whether the command spans slots, or would otherwise starve on a locked key.
+    /// Whether the command spans slots, or should queue for its key: because this thread's
+    /// transactions hold that key, or because the command keeps meeting locks.
     #[inline]
-    pub(crate) fn needs_transaction(&self, hash: KeyHash) -> bool {
-        let is_starving =
-            self.wait.as_ref().is_some_and(|it| it.lock_refusals >= MAX_LOCK_REFUSALS);
-        matches!(self.work, Work::Spanning(_)) || is_starving && self.may_join_transaction(hash)
+    pub(crate) fn needs_transaction(&self, hash: KeyHash, is_held: impl Fn(Point) -> bool) -> bool {
+        let is_locked = match (&self.work, &self.wait) {
+            (Work::Spanning(_), _) => return true,
+            (_, Some(wait)) if wait.lock_refusals >= MAX_LOCK_REFUSALS => true,
+            (Work::One { point, .. }, None) => is_held(*point),
+            _ => false,
+        };
+        is_locked && self.may_join_transaction(hash)
     }
 
     /// Whether a transaction can run this plain command just as its shard would.
@@ -192,7 +197,13 @@ impl PipelineSlot {
         }
         self.wait = None;
         match &mut self.work {
-            Work::One { sent, .. } => *sent = true,
+            Work::One { sent, scope, .. } => {
+                *sent = true;
+                // A transaction does not tell whether the script has stayed in its slot.
+                if let Scope::Trial(script) = *scope {
+                    *scope = Scope::Script(script);
+                }
+            }
             Work::Spanning(spanning) => spanning.stage = Stage::InTransaction,
             _ => {}
         }

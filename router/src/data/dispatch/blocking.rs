@@ -89,9 +89,8 @@ impl ClientState {
         let Some(blocking) = self.pipeline.blocking_command(position) else { return Ok(()) };
         let points = || blocking.points.iter().copied();
         let needs_transaction = blocking.avoids_shard()
-            || blocking.spans_slots
-                && (!worker.has_one_owner(points())
-                    || points().any(|point| worker.transactions.is_queued(point)));
+            || !worker.has_one_owner(points())
+            || points().any(|point| worker.transactions.is_queued(point));
         self.retry.pause_until(None);
         if mode == Mode::Peek || !needs_transaction || !self.thread.supports_transactions.get() {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
@@ -142,18 +141,6 @@ impl ClientState {
             self.in_flight.add();
         }
         Ok(())
-    }
-
-    /// Takes back an attempt that waits for locks, so that it pops nothing for a client that left.
-    pub(super) fn withdraw_attempt(&mut self, ctx: &DispatchContext) {
-        if !self.connection.is_open()
-            && let Some(blocking) = self.pipeline.blocking_command(0)
-            && blocking.may_be_withdrawn(ctx.now)
-            && ctx.worker.transactions.cancel(self.session.id()) > 0
-        {
-            blocking.on_failure(WaitReason::Locked);
-            self.in_flight.remove();
-        }
     }
 
     /// Forgets the client's blocking command, if there is one.

@@ -26,8 +26,8 @@ use crate::data::upstream::Destination;
 use crate::memory::RETRY_DELAY;
 use crate::routing::wait_reason::WaitReason;
 
-/// A longer series of plain commands ends a run, because their shards execute them more cheaply.
-const MAX_PLAIN_COMMANDS: usize = 32;
+/// A longer series of plain commands ends a run, because it would fill a batch of its own.
+const MAX_PLAIN_COMMANDS: usize = 256;
 
 /// Passes the result of a submitted request to its client. Returns true if the caller must flush
 /// the client.
@@ -70,7 +70,7 @@ impl ClientState {
         if let Some(result) = self.fall_back(first, ctx) {
             return Ok(result);
         }
-        let run = self.run_from(first);
+        let run = self.run_from(first, ctx);
         let is_single = run.start() == run.end();
         let overtakers = self.pipeline.overtakers();
         for position in run {
@@ -102,7 +102,7 @@ impl ClientState {
         self.in_flight.add();
     }
 
-    fn run_from(&mut self, first: usize) -> RangeInclusive<usize> {
+    fn run_from(&mut self, first: usize, ctx: &DispatchContext) -> RangeInclusive<usize> {
         let mut last = first;
         let mut n_plain = 0;
         for position in first + 1.. {
@@ -110,7 +110,7 @@ impl ClientState {
             if matches!(slot.work, Work::Done(_)) {
                 continue;
             }
-            if slot.needs_transaction(self.key_hash) {
+            if slot.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it)) {
                 last = position;
                 n_plain = 0;
             } else if n_plain < MAX_PLAIN_COMMANDS && slot.may_join_transaction(self.key_hash) {

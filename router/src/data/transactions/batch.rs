@@ -108,7 +108,7 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
 fn is_obsolete(service: &Transactions, job: &Job) -> bool {
     let hash = job.request.hash();
     hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
-        || job.to.client.state.borrow().connection.is_closed()
+        || job.to.client.state.borrow_mut().has_abandoned_requests()
 }
 
 async fn execute<'a>(
