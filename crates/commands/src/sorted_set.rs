@@ -188,6 +188,7 @@ fn random_members(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 fn scan(ctx: &mut Context<'_>) -> CommandResult {
+    resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
     open(ctx)?.scan(ctx, BY_NAME, |mut members| {
         // Redis returns a small sorted set in order. Encoded scores sort like their numbers.
         members.sort_unstable_by(|a, b| (&a.1, &a.0).cmp(&(&b.1, &b.0)));

@@ -64,4 +64,6 @@ fn a_scan_returns_small_integer_sets_and_sorted_sets_in_order() {
     fixture.call("ZADD z 1 b 1 a -2 c");
     assert_eq!(fixture.call("SSCAN s 0"), r#"["0", ["-1", "0", "2", "10"]]"#);
     assert_eq!(fixture.call("ZSCAN z 0"), r#"["0", ["c", "-2", "a", "1", "b", "1"]]"#);
+    fixture.call("SET text 1");
+    assert_eq!(fixture.call("ZSCAN text x"), "ERR invalid cursor");
 }
