@@ -1,6 +1,6 @@
 //! Shell. Checks the protocol's invariants against the simulated disks and the running shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
@@ -9,7 +9,8 @@ use handoff::invariants::{self, Records, Snapshot};
 use handoff::{Decisions, Side, TargetState};
 use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
-use ring::{HashTags, RangeSet, Ring};
+use ring::{HashTags, RangeSet, Ring, RingRange};
+use store::{Durability, Store, StoreConfig, TransactionRecordKind};
 
 use crate::coverage::Situation;
 use crate::pages::{self, Census};
@@ -83,12 +84,17 @@ pub(crate) fn take_over(
     Ok(census)
 }
 
-/// Notes whether a router is being killed in the middle of a commit.
-pub(crate) fn count_router_death(shared: &Shared, stores: Stores) {
-    let mut all = stores.into_values().flat_map(|engine| pages::check(engine, &RangeSet::full()));
-    if all.any(|census| !census.unfinished.is_empty()) {
-        shared.coverage.count(Situation::RouterDiedInCommit);
+/// The IDs of the transactions that have a stored decision.
+pub(crate) fn decided_transactions(stores: Stores) -> anyhow::Result<BTreeSet<u64>> {
+    let mut ids = BTreeSet::new();
+    for engine in stores.into_values() {
+        let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
+        for record in store.transaction_records(RingRange::FULL) {
+            let record = record?;
+            ids.extend((record.kind == TransactionRecordKind::Decision).then_some(record.id));
+        }
     }
+    Ok(ids)
 }
 
 /// Checks the collections in some ranges of a shard.

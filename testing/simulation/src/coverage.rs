@@ -32,8 +32,8 @@ pub(crate) enum Situation {
     /// A transaction changed keys without a common hash tag in a colocated database.
     ColocatedTransaction,
     Flush,
-    /// A router was killed while a shard stored an intent or a decision.
-    RouterDiedInCommit,
+    /// A router was killed or cut off just after a shard had stored a decision.
+    RouterLostInCommit,
     /// In a calm run, a request had to wait for the keys of a dead router.
     BlockedByDeadRouter,
     /// After a restart or a change of leader, a shard found an intent or a decision.

@@ -7,7 +7,8 @@ use serde::Serialize;
 use shell::simulation;
 
 use crate::checks::{self, Stores};
-use crate::plan::{Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, ROUTERS};
+use crate::coverage::Situation;
+use crate::plan::{Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, ROUTERS, Workload};
 use crate::shared::{Phase, Shared};
 
 /// Time allowed for the cluster to converge after the last fault.
@@ -17,6 +18,8 @@ const POLL_INTERVAL_MS: u64 = 50;
 /// Time allowed for the garbage collector after the final reads, and the interval between checks.
 const GARBAGE_TIMEOUT_MS: u64 = 120_000;
 const GARBAGE_POLL_INTERVAL_MS: u64 = 500;
+/// How long the death of a router waits for a commit.
+const COMMIT_AMBUSH_TIMEOUT_MS: u64 = 500;
 /// Time allowed for the final reads.
 const FINAL_READS_TIMEOUT_MS: u64 = 300_000;
 
@@ -82,6 +85,20 @@ pub(crate) trait Cluster: Sized {
             }
             self.run_until(self.now_ms() + interval_ms)?;
         }
+    }
+
+    /// Runs until a transaction has just committed, which is the worst time for its router to die.
+    fn ambush_commit(&mut self, shared: &Shared) -> anyhow::Result<()> {
+        let earlier = checks::decided_transactions(self.stores())?;
+        let until_ms = self.now_ms() + COMMIT_AMBUSH_TIMEOUT_MS;
+        while shared.workload == Workload::Transactions && self.now_ms() < until_ms {
+            self.step()?;
+            if !checks::decided_transactions(self.stores())?.is_subset(&earlier) {
+                shared.coverage.count(Situation::RouterLostInCommit);
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn wait_until_converged(&mut self) -> anyhow::Result<()> {

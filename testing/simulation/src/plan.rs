@@ -23,7 +23,9 @@ const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 const MIN_SCALES: u32 = 3;
 /// In a calm run, clients contend for this long, and then a router is dead for this long.
 pub(crate) const CONTENTION_MS: u64 = 3_000;
-pub(crate) const DEAD_ROUTER_MS: u64 = 5_200;
+pub(crate) const DEAD_ROUTER_MS: u64 = 5_500;
+/// Number of brief faults that interrupt transactions without stopping the clients for long.
+const BRIEF_FAULTS: u32 = 16;
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -229,10 +231,16 @@ impl Plan {
             ];
             return;
         }
-        for _ in 0..rng.between(2, 4) {
+        for number in 0..BRIEF_FAULTS + rng.between(1, 3) {
             let router = Host::Router(rng.below(ROUTERS));
             let shard = rng.below(self.shards);
-            let (start, end, max_ms) = match rng.below(5) {
+            let (start, end, max_ms) = match rng.below(4) {
+                0 if number < BRIEF_FAULTS => {
+                    (Event::Kill(Host::Shard(shard)), Event::Restart(Host::Shard(shard)), 30)
+                }
+                _ if number < BRIEF_FAULTS => {
+                    (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 200)
+                }
                 0 => (Event::Kill(router), Event::Restart(router), 1_000),
                 1 => (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 7_000),
                 2 => (Event::FullDisk(shard, true), Event::FullDisk(shard, false), 1_500),
@@ -240,6 +248,15 @@ impl Plan {
             };
             let at = self.some_fault_time(rng);
             self.events.extend([(at, start), (at + u64::from(rng.between(20, max_ms)), end)]);
+        }
+        if rng.chance(30) {
+            // The other router finishes this one's commit, and forgets the decision.
+            let router = Host::Router(rng.below(ROUTERS));
+            self.events.retain(|(at, _)| *at < self.faults_end_ms);
+            self.events
+                .extend([Event::Heal, Event::Clog(router)].map(|it| (self.faults_end_ms, it)));
+            self.faults_end_ms += DEAD_ROUTER_MS;
+            self.events.push((self.faults_end_ms, Event::Unclog(router)));
         }
         self.events.sort_by_key(|(at, _)| *at);
     }

@@ -52,6 +52,9 @@ impl Cluster for World {
         self.wait_until_converged().context("before any fault")?;
         for step in std::mem::take(&mut self.steps) {
             self.log(&format!("{step:?}"));
+            if let Step::Strike(Fault::KillRouter, _) = step {
+                self.ambush_commit(&Rc::clone(&self.shared))?;
+            }
             match step {
                 Step::Wait(ms) => self.run_until(self.now_ms() + ms)?,
                 Step::Scale => self.scale(),
@@ -201,9 +204,6 @@ impl World {
     /// Returns the time at which the fault ends.
     fn strike(&mut self, target: Target, fault: Fault, delay_ms: u64, length_ms: u64) -> u64 {
         self.log(&format!("{fault:?} strikes {target:?}"));
-        if fault == Fault::KillRouter {
-            checks::count_router_death(&self.shared, self.stores());
-        }
         let mut start_ms = self.now_ms() + delay_ms;
         for effects in fault.stages(&target, &mut self.rng) {
             self.infrastructure.schedule(start_ms..start_ms + length_ms, effects);

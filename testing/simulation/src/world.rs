@@ -44,6 +44,9 @@ impl Cluster for World<'_> {
             self.run_until(at_ms)?;
             report.scales += u64::from(matches!(event, Event::Scale(_)));
             report.faults += u64::from(!matches!(event, Event::Scale(_)));
+            if let Event::Kill(Host::Router(_)) | Event::Clog(Host::Router(_)) = event {
+                self.ambush_commit(&Rc::clone(&self.shared))?;
+            }
             self.inject(event)?;
         }
         self.heal_all();
@@ -221,7 +224,6 @@ impl World<'_> {
                 self.sim.crash(name);
             }
             Host::Router(number) => {
-                checks::count_router_death(&self.shared, self.stores());
                 self.shared.killed_router.set(Some(number));
                 self.sim.crash(name);
             }

@@ -23,7 +23,8 @@ use crate::shared::Shared;
 
 pub(crate) const URL: &str = "http://directory:5000";
 /// Serves the ring in a format without transactions.
-pub(super) const OUTDATED_URL: &str = "http://directory:5000/outdated";
+pub(super) const OUTDATED_URL: &str = "http://directory:5001";
+const OUTDATED_PORT: u16 = 5001;
 /// How long a long poll waits for a change.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(1);
 /// The replicas of each shard listen on four consecutive ports, starting here.
@@ -51,15 +52,20 @@ struct Swap {
 pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
     let state =
         DirectoryState { document: shared.document.clone(), shards: shared.directory.clone() };
+    let outdated =
+        Router::new().route("/membership", get(outdated_membership)).with_state(state.clone());
     let routes = Router::new()
         .route("/membership", get(membership))
-        .route("/outdated/membership", get(outdated_membership))
         .route("/document", get(load).put(swap))
         .with_state(state)
         .route("/replica-ports", post(replica_ports))
         .route("/hosts", post(hosts))
         .with_state(host_addresses(&shared));
-    let listener = TcpListener::from_std(listen(any(HTTP_PORT), Sharing::Exclusive)?)?;
+    tokio::try_join!(serve(HTTP_PORT, routes), serve(OUTDATED_PORT, outdated)).map(drop)
+}
+
+async fn serve(port: u16, routes: Router) -> turmoil::Result {
+    let listener = TcpListener::from_std(listen(any(port), Sharing::Exclusive)?)?;
     net::http::serve(listener, routes, Security::default(), std::future::pending()).await;
     Ok(())
 }

@@ -109,8 +109,14 @@ impl Schedule {
     pub(super) fn for_transactions(seed: u64, is_calm: bool, rng: &mut Rng) -> Self {
         let mut schedule = Self::of(seed, rng);
         if is_calm {
-            schedule.steps =
-                vec![Step::Wait(CONTENTION_MS), Step::Endure(Fault::KillRouter, DEAD_ROUTER_MS)];
+            // Without a lease, each read from a socket costs a quorum's confirmation. turmoil never
+            // merges packets as TCP does, so a busy connection would fall far behind.
+            schedule.reads_without_lease = None;
+            schedule.steps = vec![
+                Step::Wait(CONTENTION_MS),
+                Step::Strike(Fault::KillRouter, DEAD_ROUTER_MS),
+                Step::Wait(DEAD_ROUTER_MS),
+            ];
         } else if let Some(index) = schedule.steps.iter().position(|it| *it == Step::Scale) {
             let fault =
                 rng.one_of(&[Fault::KillRouter, Fault::CutLeaderFromOneRouter, Fault::FullDisks]);

@@ -85,6 +85,12 @@ fn n_active(shared: &Shared) -> usize {
     3 + shared.plan.shared_keys as usize / 4
 }
 
+/// Whether only plain commands write for now. Otherwise an exclusive lock nearly always revokes a
+/// soft one before a plain write can.
+fn is_lull(shared: &Shared) -> bool {
+    !shared.plan.is_calm && n_logs(shared) % 32 >= 22
+}
+
 impl Step {
     fn random(shared: &Shared, is_append: bool) -> Self {
         // A client can starve only on a key that stays hot.
@@ -107,7 +113,7 @@ impl Step {
 impl Request {
     fn random(shared: &Shared) -> Self {
         let n_steps = 1 + below(MAX_STEPS);
-        let form = match below(10) {
+        let form = match below(if is_lull(shared) { 6 } else { 10 }) {
             0..=3 => Form::Plain,
             4..=5 => Form::Mget,
             6..=7 => Form::Multi,
@@ -173,7 +179,7 @@ impl Request {
 pub(super) async fn run(mut session: Session<'_>) -> anyhow::Result<()> {
     let shared = session.shared;
     while session.think().await {
-        if below(4) == 0 {
+        if below(4) == 0 && !is_lull(shared) {
             check_and_append(&mut session).await?;
             continue;
         }
