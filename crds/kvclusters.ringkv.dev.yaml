@@ -279,8 +279,8 @@ spec:
                     !self.location.matches('^(s3|gs|az)://')
               colocatedDatabases:
                 description: |-
-                  Numbers of the databases whose keys all stay on one shard, so that any command, script or
-                  transaction can combine them. A database is added or removed only once it is empty; see the
+                  Numbers of the databases whose keys all stay on one shard, which speeds up commands and
+                  scripts that combine them. A database is added or removed only once it is empty; see the
                   Colocated condition. If unset, the cluster keeps its colocated databases.
                 items:
                   format: int32
@@ -971,7 +971,8 @@ spec:
                   maxScriptMilliseconds:
                     description: |-
                       CPU time after which a script or transaction is aborted, in milliseconds. Defaults
-                      to 5000. The shard's other clients wait while it runs.
+                      to 5000. The shard's other clients wait while it runs. Routers apply the same limit to
+                      those that span shards.
                     format: int64
                     maximum: 60000.0
                     minimum: 100.0
@@ -2586,6 +2587,12 @@ spec:
                         - LoadBalancer
                         type: string
                     type: object
+                  splitMultiKey:
+                    description: |-
+                      Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
+                      caches, but is not atomic. Defaults to false.
+                    nullable: true
+                    type: boolean
                   tolerations:
                     description: Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
                     items:
