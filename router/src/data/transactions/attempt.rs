@@ -40,6 +40,7 @@ const KEY_BYTES: usize = 512;
 const MAX_YIELDS: u32 = 4;
 
 /// Why an attempt has ended without any effect.
+#[derive(Debug)]
 pub(super) enum Setback {
     /// All requests can try again.
     Retry(Cause),

@@ -67,6 +67,7 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
             in_doubt(&service, &entries, &verdicts, home.as_deref().unwrap_or_default())
         }
         Ending::Aborted(setback) => {
+            tracing::trace!(?setback, n_requests = entries.len(), "an attempt has failed");
             let completions = after_setback(&service, &mut entries, &setback);
             if let Setback::Blocked { key, cause: Some(cause), .. } = setback {
                 obstacle = Some((key, cause));

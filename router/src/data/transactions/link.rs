@@ -256,6 +256,7 @@ impl Link {
                     self.state.replace(State::Connected);
                     self.progress_at.set(self.thread.now());
                     let end = poll_fn(|cx| self.poll(&mut connection, cx)).await;
+                    tracing::debug!(shard = %self.shard.name, ?end, "a link has closed");
                     self.fail_all(&CONNECTION_LOST, end.is_err());
                     CONNECTION_LOST
                 }
