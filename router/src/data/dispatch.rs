@@ -123,6 +123,7 @@ impl ClientState {
         if !is_due && !routing_changed {
             return false;
         }
+        self.in_flight.repeated_keys.clear();
         let mut position = 0;
         while position < self.pipeline.len() {
             match self.try_send(position, ctx) {

@@ -92,6 +92,20 @@ fn keys_with_one_owner_need_no_transaction() {
 }
 
 #[test]
+fn a_read_behind_a_refused_mget_does_not_return_an_older_value() {
+    let world = World::start(1);
+    let [held, free] = two_keys();
+    let shard = world.shards[0].clone();
+    world.shards[0].hook("MGET", move || shard.freeze(part(0, 2), true));
+    let mut client = world.client();
+    client.send_all([format!("MGET {held} {free}"), format!("GET {free}")]);
+    until("the GET has overtaken", || count(&world, "GET") > 0);
+    assert_eq!(world.client().call(&format!("SET {free} new")), "OK");
+    world.shards[0].freeze(part(0, 2), false);
+    client.expect(["[nil new]", "new"]);
+}
+
+#[test]
 fn a_script_that_leaves_its_slot_is_remembered_except_within_a_hash_tag() {
     let world = World::start(2);
     let [near, far] = two_keys();

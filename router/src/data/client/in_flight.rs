@@ -2,9 +2,10 @@
 //!
 //! A shard that refuses a multi-key command keeps refusing one key's range, but not those of
 //! the command's other keys. A later command of the same client on one of those keys would overtake
-//! the refused one, so it waits until nothing is in flight.
+//! the refused one, so it waits until nothing is in flight. Reads do not wait for each other: one
+//! that has overtaken a refused read is repeated, or it could return the older value of the two.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ring::{Point, RingRange};
 
@@ -17,6 +18,8 @@ pub(crate) struct InFlight {
     count: usize,
     /// The points of the keys of multi-key requests, and whether each may be written.
     keys: BTreeMap<Point, bool>,
+    /// The points of the keys of the multi-key reads that are about to be sent again.
+    pub(crate) repeated_keys: BTreeSet<Point>,
     /// The slot of the scripts in flight, or the whole ring if they have several.
     script_slot: Option<RingRange>,
     on_read_connections: bool,

@@ -20,6 +20,12 @@ impl ClientState {
     pub(super) fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
         let position = self.pipeline.position_of(sequence);
         match outcome {
+            RequestOutcome::Reply(_)
+                if !self.in_flight.repeated_keys.is_empty()
+                    && self.has_overtaken_read(position) =>
+            {
+                self.requeue(position, part, WaitReason::Frozen);
+            }
             RequestOutcome::Reply(reply) => self.apply_reply(position, part, reply),
             RequestOutcome::TooLarge(error) => self.take_back(position, Some(error)),
             RequestOutcome::Returned => self.take_back(position, None),
@@ -112,6 +118,12 @@ impl ClientState {
             return blocking.on_failure(reason);
         }
         let now = self.thread.now();
+        if let Work::Gather(gather) = &slot.work
+            && gather.is_atomic()
+            && !gather.writes()
+        {
+            self.in_flight.repeated_keys.extend(gather.points());
+        }
         if let Some(reply) = slot.requeue(part, &mut self.session) {
             return self.complete(position, reply);
         }
@@ -125,6 +137,18 @@ impl ClientState {
         // off between retries.
         if !self.retry.is_stalled() || slot.is_exclusive() {
             self.retry.refused(now);
+        }
+    }
+
+    /// Whether this read shares a key with an earlier one that is sent again. Repeating it is safe,
+    /// because the client's later writes to its keys are still waiting.
+    #[cold]
+    fn has_overtaken_read(&mut self, position: usize) -> bool {
+        let is_repeated = |point| self.in_flight.repeated_keys.contains(&point);
+        match self.pipeline.slot(position).filter(|slot| !slot.writes()).map(|slot| &slot.work) {
+            Some(Work::One { point, scope: Scope::Key, .. }) => is_repeated(*point),
+            Some(Work::Gather(gather)) => gather.is_atomic() && gather.points().any(is_repeated),
+            _ => false,
         }
     }
 
