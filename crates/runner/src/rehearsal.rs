@@ -33,7 +33,7 @@ use crate::request::{Body, Request};
 use crate::script::Scripts;
 use crate::time_limit::TimeLimit;
 use copies::Copies;
-use misses::Misses;
+use misses::{BOOKKEEPING_BYTES, Misses};
 use staging::{Mark, Staging};
 use view::View;
 
@@ -200,7 +200,9 @@ impl Rehearsal {
 
     /// The memory of the copies, the writes and the replies, in bytes.
     pub fn n_bytes(&self) -> usize {
-        self.copies.n_bytes() + self.staging.n_bytes() + self.reply_bytes()
+        let n_records = self.copies.records.len() + self.staging.n_records();
+        let content_bytes = self.copies.n_bytes() + self.staging.n_bytes() + self.reply_bytes();
+        content_bytes + n_records * BOOKKEEPING_BYTES
     }
 
     /// The ascending indexes of the requests that have declared or missed a key at such a point.
@@ -350,7 +352,7 @@ impl Rehearsal {
             if index > self.n_settled && all.n_bytes + misses.n_bytes > room / 2 {
                 break;
             }
-            self.missed.extend(misses.keys.keys().map(|key| (index, key.point())));
+            self.missed.extend(misses.keys().map(|(key, _)| (index, key.point())));
             all.merge(misses);
         }
         if self.n_rounds >= MAX_BATCH_ROUNDS {

@@ -96,15 +96,15 @@ impl Copies {
 
     /// Whether a run would have been the same with the present copies, and without any miss.
     pub(super) fn confirms(&self, misses: &Misses) -> bool {
-        let is_as_guessed = |(key, extent): (&RecordKey, &Extent)| {
+        let is_as_guessed = |(key, extent): (&RecordKey, Extent)| {
             self.records.get(key).is_some_and(|Copied { record, max_growth }| {
                 *max_growth == Growth::Data
-                    && (*extent == Extent::Nothing || *record == Fetched::Missing)
+                    && (extent == Extent::Nothing || *record == Fetched::Missing)
             })
         };
         let is_zero = |query| self.answers.get(query) == Some(&Reply::Integer(0));
         misses.pages.is_empty()
-            && misses.keys.iter().all(is_as_guessed)
+            && misses.keys().all(is_as_guessed)
             && misses.queries.keys().all(is_zero)
     }
 

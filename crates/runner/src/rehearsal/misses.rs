@@ -5,24 +5,27 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::Id;
-use ring::PageRange;
+use ring::{PageRange, Point};
 use store::RecordKey;
 use transactions::Extent;
 
 use super::Needs;
 
-/// The memory that a copy or a write takes in addition to its key and its value.
-pub(super) const RECORD_BYTES: usize = 128;
+/// What a record counts towards a budget, in addition to its name and its value.
+pub(super) const RECORD_BYTES: usize = 32;
+/// The further memory that it takes in the structures of a rehearsal.
+pub(super) const BOOKKEEPING_BYTES: usize = 160;
 
 #[derive(Debug, Default)]
 pub(super) struct Misses {
-    /// Keys that were taken to be missing, or with [`Extent::Nothing`] were only written.
-    pub(super) keys: BTreeMap<RecordKey, Extent>,
+    /// Keys that were taken to be missing, or with [`Extent::Nothing`] were only written. The
+    /// point spares most comparisons a cache miss.
+    keys: BTreeMap<(Point, RecordKey), Extent>,
     /// For each page, the number of requests that have missed it.
     pub(super) pages: BTreeMap<(PageRange, u64), usize>,
     /// Pub/sub commands, by their frames, whose reply was taken to be 0.
     pub(super) queries: BTreeMap<Bytes, Command>,
-    /// The memory that their copies will take, as far as it is known.
+    /// The size of their copies, as far as it is known.
     pub(super) n_bytes: usize,
 }
 
@@ -31,14 +34,17 @@ impl Misses {
         self.keys.is_empty() && self.pages.is_empty() && self.queries.is_empty()
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = (&RecordKey, Extent)> {
+        self.keys.iter().map(|((_, key), extent)| (key, *extent))
+    }
+
     /// Notes a key. `value_bytes` is `None` if it has no copy at all.
     pub(super) fn add_key(&mut self, key: &RecordKey, extent: Extent, value_bytes: Option<usize>) {
-        if let Some(known) = self.keys.get_mut(key) {
-            *known = extent.max(*known);
-        } else {
+        let known = self.keys.entry((key.point(), key.clone())).or_insert_with(|| {
             self.n_bytes += value_bytes.unwrap_or_else(|| key_bytes(key));
-            self.keys.insert(key.clone(), extent);
-        }
+            extent
+        });
+        *known = extent.max(*known);
     }
 
     pub(super) fn add_page(&mut self, range: PageRange, number: u64, page_bytes: usize) {
@@ -56,8 +62,8 @@ impl Misses {
 
     /// Adds the misses of another request. The size of those that both have counts twice.
     pub(super) fn merge(&mut self, other: &Self) {
-        for (key, extent) in &other.keys {
-            self.add_key(key, *extent, Some(0));
+        for (key, extent) in other.keys() {
+            self.add_key(key, extent, Some(0));
         }
         for (page, n_requests) in &other.pages {
             *self.pages.entry(*page).or_default() += n_requests;
@@ -69,7 +75,7 @@ impl Misses {
     pub(super) fn into_needs(self) -> Needs {
         let pages = self.pages.into_keys().map(|(range, number)| RecordKey::page(range, number));
         Needs {
-            keys: self.keys.into_iter().collect(),
+            keys: self.keys.into_iter().map(|((_, key), extent)| (key, extent)).collect(),
             watched: Vec::new(),
             pages: pages.collect(),
             queries: self.queries.into_values().collect(),
@@ -77,7 +83,7 @@ impl Misses {
     }
 }
 
-/// The memory that a copy of, or a write to, this key takes apart from the value.
+/// The size of a copy of, or a write to, this key, apart from the value.
 pub(super) fn key_bytes(key: &RecordKey) -> usize {
     RECORD_BYTES + key.key().len()
 }

@@ -87,6 +87,10 @@ impl Staging {
         self.n_bytes
     }
 
+    pub(super) const fn n_records(&self) -> usize {
+        self.undo_log.len() + self.messages.len()
+    }
+
     pub(super) const fn request_bytes(&self) -> usize {
         self.n_bytes - self.request_start.n_bytes
     }

@@ -182,7 +182,7 @@ impl<'a> View<'a> {
             }
         });
         let room = self.budget.max_fetched_bytes.saturating_sub(self.copies.n_bytes());
-        let may_go_on = self.n_script_calls <= limit.n_calls && self.misses.n_bytes <= room / 2;
+        let may_go_on = self.n_script_calls <= limit.n_calls && self.misses.n_bytes <= room;
         if may_go_on { Ok(()) } else { Err(CommandError::Interrupted) }
     }
 

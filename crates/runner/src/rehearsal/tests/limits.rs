@@ -19,6 +19,16 @@ fn a_request_that_reads_too_much_is_refused_before_it_fetches() {
 }
 
 #[test]
+fn the_rounds_of_a_script_do_not_shrink_near_the_limit() {
+    for (n_keys, fits) in [(900, true), (1_010, false)] {
+        let mut data = tight();
+        let reply = data.one(script(&format!("for i = 1, {n_keys} do call('DEL', i) end")));
+        assert_eq!(reply == "_", fits, "{reply}");
+        assert!(data.rounds.len() <= 3, "{}", data.rounds.len());
+    }
+}
+
+#[test]
 fn values_of_other_requests_do_not_count_against_the_first() {
     let mut data = Fixture { grant_bytes: 20_000, ..tight() };
     let first = script("return call('EXISTS', 'a', 'b') > 0 and #call('MGET', 'a', 'b')[2]");
