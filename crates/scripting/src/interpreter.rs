@@ -1,11 +1,12 @@
 //! Shell. The Lua interpreter and its cache of compiled scripts.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
 use planted::Bug;
 use resp::redis::Reply;
