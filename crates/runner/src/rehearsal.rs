@@ -47,6 +47,8 @@ const MAX_BATCH_TIME: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: usize = 1_000;
 /// All runs of a request together may take this many times its limit on CPU time.
 const MAX_TIME_FACTOR: u32 = 24;
+/// A round asks for this many missed keys at a time, so that shards serve other clients in between.
+const MAX_PART_KEYS: usize = 8_192;
 /// The limit of [`Rehearsal::run_briefly`]. It is noticed after about twice this time.
 const BRIEF_TIME: Duration = Duration::from_millis(5);
 
@@ -77,7 +79,7 @@ pub struct Needs {
 /// The state of a rehearsal after a pass over its requests.
 #[derive(Debug)]
 pub enum Progress {
-    /// It needs another round.
+    /// It needs another round, or the next part of a large one.
     Needs(Needs),
     /// It can be [finished](Rehearsal::finish).
     Done,
@@ -121,6 +123,8 @@ pub struct Rehearsal {
     seed: u64,
     /// The keys that requests have missed, each with the index of its request.
     missed: Vec<(usize, Point)>,
+    /// The keys that the current round has yet to ask for.
+    unasked: Vec<(RecordKey, Extent)>,
     /// The rounds after the first.
     n_rounds: usize,
     /// The CPU time of the passes that were not brief.
@@ -160,6 +164,7 @@ impl Rehearsal {
             staging: Staging::new(random),
             budget,
             missed: Vec::new(),
+            unasked: Vec::new(),
             n_rounds: 0,
             cpu_time: Duration::ZERO,
             is_slow: false,
@@ -176,8 +181,11 @@ impl Rehearsal {
         self.copies.absorb(lock, grant);
     }
 
-    /// Runs the requests that are not settled. Call it once a whole round has been absorbed.
+    /// Runs the requests that are not settled. Call it once all grants have been absorbed.
     pub fn run(&mut self, scripts: &mut Scripts) -> Progress {
+        if let Some(needs) = self.continue_round() {
+            return Progress::Needs(needs);
+        }
         let started = thread_time();
         loop {
             self.pass(scripts, None);
@@ -191,6 +199,9 @@ impl Rehearsal {
     /// Like [`Self::run`], for a thread that also serves clients. Returns `None` after some
     /// milliseconds of CPU time, and `run` must then take over.
     pub fn run_briefly(&mut self, scripts: &mut Scripts) -> Option<Progress> {
+        if let Some(needs) = self.continue_round() {
+            return Some(Progress::Needs(needs));
+        }
         if self.is_slow {
             return None;
         }
@@ -361,7 +372,21 @@ impl Rehearsal {
             self.discard_from(self.n_active);
         }
         self.copies.read_ahead(&mut all, room / 2);
-        all.into_needs()
+        let needs = all.into_needs();
+        self.unasked = needs.keys;
+        Needs { keys: self.next_keys(), ..needs }
+    }
+
+    fn continue_round(&mut self) -> Option<Needs> {
+        if self.unasked.is_empty() || self.copies.n_bytes() > self.budget.max_fetched_bytes {
+            self.unasked = Vec::new();
+            return None;
+        }
+        Some(Needs { keys: self.next_keys(), ..Needs::default() })
+    }
+
+    fn next_keys(&mut self) -> Vec<(RecordKey, Extent)> {
+        self.unasked.split_off(self.unasked.len().saturating_sub(MAX_PART_KEYS))
     }
 }
 

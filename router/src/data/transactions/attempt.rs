@@ -36,6 +36,8 @@ const ITEM_BYTES: usize = 64;
 const PAGE_BYTES: usize = 1_280;
 /// The memory for a declared key in all the structures of an attempt.
 const KEY_BYTES: usize = 512;
+/// A large rehearsal is expensive to repeat, so it waits longer for a shard.
+const PATIENCE_PER_MIB: Duration = Duration::from_millis(100);
 /// After this many failures, a batch no longer starts over unless it must.
 const MAX_YIELDS: u32 = 4;
 
@@ -285,7 +287,7 @@ impl<'a> Attempt<'a> {
 
     /// Runs one round. It locks nothing if one of its shards is known to be unavailable.
     async fn lock(&self, locks: Locks, rehearsal: &mut Rehearsal) -> Result<(), Setback> {
-        let patience = self.patience();
+        let patience = self.patience() + PATIENCE_PER_MIB * (rehearsal.n_bytes() >> 20) as u32;
         let now = self.service.thread.now();
         for (shard, lock) in &locks {
             let checked = self.routes.peers[*shard as usize].check(patience, now);

@@ -29,6 +29,16 @@ fn the_rounds_of_a_script_do_not_shrink_near_the_limit() {
 }
 
 #[test]
+fn a_large_round_is_asked_for_in_parts() {
+    let mut data = Fixture::new();
+    let numbers: Vec<_> = (0..=MAX_PART_KEYS).map(|number| number.to_string()).collect();
+    data.batch([&format!("RPUSH l {}", numbers.join(" ")), "SET 77 -1"].map(plain));
+    assert_eq!(data.call("SORT l BY * LIMIT 0 1"), "77");
+    let sizes: Vec<_> = data.rounds.iter().map(|lock| lock.keys.len()).collect();
+    assert!(sizes.ends_with(&[MAX_PART_KEYS, 1]), "{sizes:?}");
+}
+
+#[test]
 fn values_of_other_requests_do_not_count_against_the_first() {
     let mut data = Fixture { grant_bytes: 20_000, ..tight() };
     let first = script("return call('EXISTS', 'a', 'b') > 0 and #call('MGET', 'a', 'b')[2]");
