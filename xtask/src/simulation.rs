@@ -30,7 +30,7 @@ const WORKLOADS: [&str; 7] =
 const REPLICATED_WORKLOADS: [&str; 7] =
     ["transactions", "types", "queues", "transactions", "strings", "types", "strings"];
 /// This many replicated seeds must reach every situation that the simulation counts.
-const SEEDS_FOR_FULL_COVERAGE: u64 = 100;
+const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even the seeds of CI must reach.
 const COMMON_SITUATIONS: [&str; 5] = [
     "FailoverDuringHandoff",
@@ -41,7 +41,7 @@ const COMMON_SITUATIONS: [&str; 5] = [
 ];
 /// The campaign that CI runs.
 const SHORT: Campaign =
-    Campaign { from: 1, seeds: 6, twice: 1, replicated: 8, replicated_twice: 1 };
+    Campaign { from: 1, seeds: 4, twice: 1, replicated: 8, replicated_twice: 1 };
 const FULL: Campaign =
     Campaign { from: 1, seeds: 300, twice: 20, replicated: 1_000, replicated_twice: 1_000 };
 

@@ -60,6 +60,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
         Bug::DropWritesDuringCopy | Bug::ExecIgnoresWatch | Bug::ExecChecksFirstCommand
         | Bug::ScriptChecksFirstKey | Bug::ServeMovingTags | Bug::NonAtomicWrites
+        | Bug::LimitKeepsWrites | Bug::WatchMissesRecreation
         | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
         Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
         Bug::AckBeforeCommit | Bug::ClockLimitNotInLog => {
@@ -68,7 +69,6 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable | Bug::UncommittedInTables
         | Bug::WipedReplicaKeepsId => &[Unit("kvnode::replication::storage")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
-        Bug::LimitKeepsWrites | Bug::WatchMissesRecreation => &[Unit("kvnode::executor")],
         Bug::CloseDropsCommands => &[Unit("kvnode::server"), Unit("router")],
         Bug::RenameWithoutLock | Bug::CommitAfterAbort => {
             &[Unit("kvnode::executor"), ModelCheck("rename-twice")]
@@ -82,9 +82,8 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::LeaseLongerThanAnnounced | Bug::TimeoutFromOwnLease | Bug::UnannouncedLeaseIsShort
         | Bug::AnnouncementOutlivesTerm | Bug::NoDriftMargin | Bug::HoldoffNotRestored
-        | Bug::NoticeForAnyTerm | Bug::NoticeBeforeExit => {
-            &[Unit("consensus"), ReplicatedSimulation]
-        }
+        | Bug::NoticeForAnyTerm
+        | Bug::NoticeBeforeExit => &[Unit("consensus"), ReplicatedSimulation],
         Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
             &[ModelCheck("barrier-faults"), Simulation("strings")]
         }
@@ -96,17 +95,19 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
         Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
         | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded
-        | Bug::ReadsNotConfirmed | Bug::SoftLockSurvivesWrite | Bug::TicketSurvivesHandoff
-        | Bug::ResolveKeepsTicket | Bug::IntentsTimeOut | Bug::DecisionForgottenEarly
-        | Bug::StepBeforeDurable | Bug::RetryUnknownCommit | Bug::SnapshotWithDecision
-        | Bug::NoWounding | Bug::BatchIgnoresWatch | Bug::PipelinePassesTransaction => {
-            &[Simulation("transactions")]
+        | Bug::SoftLockSurvivesWrite | Bug::TicketSurvivesHandoff | Bug::IntentsTimeOut
+        | Bug::StepBeforeDurable | Bug::RetryUnknownCommit | Bug::SnapshotWithDecision => {
+            &[ModelCheck("transaction-faults"), Simulation("transactions")]
         }
+        // In the product, the timeouts of tickets and attempts nearly always hide these two.
+        Bug::ResolveKeepsTicket => &[Unit("transactions")],
+        Bug::NoWounding => &[Unit("transactions"), ModelCheck("transaction-contention")],
+        Bug::ReadsNotConfirmed | Bug::DecisionForgottenEarly
+        | Bug::BatchIgnoresWatch | Bug::PipelinePassesTransaction => &[Simulation("transactions")],
         Bug::CollectUnservedPages => &[Unit("kvnode")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
-        Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
-            &[ModelCheck("stream")]
-        }
+        Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync
+        | Bug::StreamUnsynced => &[ModelCheck("stream")],
         Bug::ResumeByPoint | Bug::ConfirmNewestSeen => &[ModelCheck("breaks")],
         Bug::EndBeforeHold | Bug::ApplyAfterDecision | Bug::ReplyByOwnership
         | Bug::TakeBackFrozen => &[ModelCheck("freeze")],
