@@ -45,6 +45,8 @@ const MAX_BATCH_ROUNDS: usize = 12;
 const MAX_BATCH_TIME: Duration = Duration::from_secs(1);
 /// The most rounds for one request. A script needs one for each key in a chain of references.
 const MAX_ROUNDS: usize = 1_000;
+/// From this round on, a request that still misses values gets those of all its declared keys.
+const DECLARED_VALUES_ROUND: usize = 3;
 /// All runs of a request together may take this many times its limit on CPU time.
 const MAX_TIME_FACTOR: u32 = 24;
 /// A round asks for this many missed keys at a time, so that shards serve other clients in between.
@@ -370,6 +372,9 @@ impl Rehearsal {
             // The later requests would be repeated in each further round.
             self.n_active = self.n_settled + 1;
             self.discard_from(self.n_active);
+        }
+        if self.n_rounds >= DECLARED_VALUES_ROUND && !self.has_dropped_values {
+            self.copies.read_values_ahead(self.requests[self.n_settled].keys(), &mut all, room / 2);
         }
         self.copies.read_ahead(&mut all, room / 2);
         let needs = all.into_needs();

@@ -108,6 +108,26 @@ impl Copies {
             && misses.queries.keys().all(is_zero)
     }
 
+    /// If the value of a locked key was missed, adds those of `keys` that fit within `max_bytes`.
+    /// A script that fails on a missing value would otherwise need a round for each.
+    pub(super) fn read_values_ahead(
+        &self,
+        keys: &[RecordKey],
+        misses: &mut Misses,
+        max_bytes: usize,
+    ) {
+        if !misses.keys().any(|(key, _)| self.records.contains_key(key)) {
+            return;
+        }
+        for key in keys {
+            if let Some(Copied { record: Fetched::Header(header), .. }) = self.records.get(key)
+                && misses.n_bytes + header.value_bytes <= max_bytes
+            {
+                misses.add_key(key, Extent::Whole, Some(header.value_bytes));
+            }
+        }
+    }
+
     /// Adds pages near the missed ones, for as long as the total stays within `max_bytes`.
     pub(super) fn read_ahead(&mut self, misses: &mut Misses, max_bytes: usize) {
         for (range, tree) in &mut self.trees {

@@ -51,6 +51,18 @@ fn deleting_the_keys_on_a_list_takes_few_rounds() {
 }
 
 #[test]
+fn a_script_that_needs_all_its_declared_values_takes_few_rounds() {
+    let mut data = Fixture::new();
+    data.call(&format!("MSET {}", elements((0..100).flat_map(|number| [number, 1]))));
+    let text = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('GET', key) end \
+                return n";
+    let keys = elements(0..100);
+    let args: Vec<_> = ["EVAL", text, "100"].into_iter().chain(keys.split(' ')).collect();
+    assert_eq!(data.one(Request::new(HASH, Body::Command(Command::new(&args)), LIMITS)), ":100");
+    assert_eq!(data.rounds.len(), 1 + DECLARED_VALUES_ROUND);
+}
+
+#[test]
 fn time_and_random_numbers_are_the_same_in_each_run() {
     let mut data = Fixture::new();
     data.call("SET a 1");
