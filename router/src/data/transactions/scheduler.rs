@@ -260,9 +260,24 @@ impl<T> Scheduler<T> {
                     }
                 }
             }
+            share_delay(queue, &causes);
             expired.extend(queue.drain(..causes.len()).zip(causes));
         }
         expired
+    }
+}
+
+/// The first requests of `queue` have timed out for these `causes`. Counts their wait for a shard
+/// toward the later requests that need the same shards. Each batch of a deep pipeline would
+/// otherwise take a whole timeout to fail.
+fn share_delay<T>(queue: &mut VecDeque<Entry<T>>, causes: &[Cause]) {
+    if causes.first().is_none_or(|cause| *cause == Cause::Locked) {
+        return;
+    }
+    let since = queue.front().and_then(|first| first.delayed_since);
+    let shards = queue.iter().take(causes.len()).fold(u128::MAX, |shards, it| shards & it.shards);
+    for entry in queue.iter_mut().filter(|entry| shards != 0 && entry.shards & shards == shards) {
+        entry.delayed_since = entry.delayed_since.or(since);
     }
 }
 

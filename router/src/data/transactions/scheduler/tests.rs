@@ -149,6 +149,18 @@ fn only_the_requests_behind_an_obstacle_time_out_and_in_order() {
 }
 
 #[test]
+fn a_pipeline_waits_only_once_for_an_unavailable_shard() {
+    let mut fixture = Fixture::new();
+    let start = fixture.now;
+    fixture.scheduler.obstruct(point(0), Cause::Unavailable("-TRYAGAIN".into()), start);
+    fixture.submit([write(1, &[0, 1]), write(1, &[0, 2]), write(1, &[10, 3]), write(1, &[1, 2])]);
+    assert!(fixture.scheduler.expire(start, |_| TIMEOUT).is_empty());
+    assert_eq!(fixture.scheduler.expire(start + TIMEOUT, |_| TIMEOUT).len(), 2);
+    let delays = fixture.scheduler.queues[&1].iter().map(|entry| entry.delayed_since);
+    assert_eq!(Vec::from_iter(delays), [Some(start), None]);
+}
+
+#[test]
 fn cancelling_spares_the_requests_that_run() {
     let mut fixture = Fixture::new();
     fixture.submit([write(1, &[0])]);
