@@ -145,6 +145,8 @@ impl ClientState {
         if let Work::Gather(gather) = &slot.work
             && gather.is_atomic()
             && gather.in_flight() == 0
+            // A dropped read has a place in the queue for memory, which only `repeat` gives up.
+            && slot.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
             && !ctx.worker.has_one_owner(gather.points())
         {
             slot.widen(None);

@@ -241,3 +241,36 @@ fn transactions_that_exceed_the_memory_budget_together_take_turns() {
     let reply = client.call(&format!("SUNION {}", keys.join(" ")));
     assert_eq!(reply, "-ERR transaction is over the limit of 512 keys; split it");
 }
+
+#[test]
+fn a_read_whose_keys_separate_while_it_waits_for_memory_blocks_no_other() {
+    let world = start(|config| {
+        config.clients_bytes_max = 1 << 20;
+        config.slow_client_grace = TIMEOUT;
+    });
+    let long = key(2);
+    let moving = keys_in(part(2, 3)).nth(1).unwrap();
+    let [mut client, mut copying, mut queuing] = [(); 3].map(|()| world.client());
+    assert_eq!(client.call(&format!("SETRANGE {long} 399999 x")), "400000");
+    assert_eq!(client.call(&format!("SETRANGE {} 199999 x", key(0))), "200000");
+    // These two clients leave no room for the long value.
+    assert_eq!(queuing.call("MULTI"), "OK");
+    assert_eq!(queuing.call_with(&["SET", "k", &"x".repeat(300_000)]), "QUEUED");
+    let copy = format!("COPY {} {}", key(0), key(1));
+    let paused = pause(&mut copying, &copy, &world.shards[1], "COMMIT");
+    let n_runs = |read: &str| world.shards[2].executed().iter().filter(|it| *it == read).count();
+    let get = format!("GET {long}");
+    let mut readers = [&format!("MGET {long} {moving}"), &get].map(|read| {
+        let reader = submit(&world, read);
+        until("the read has run", || n_runs(read) > 0);
+        // This reply arrives once the long one has been dropped.
+        assert_eq!(client.call(&format!("GET {moving}")), "nil");
+        reader
+    });
+    world.hand_off(2, 0, ring::Point::of(moving.as_bytes()).slot(), 2);
+    assert_eq!(client.call(&format!("GET {moving}")), "nil");
+    assert_eq!(queuing.call("DISCARD"), "OK");
+    drop(paused);
+    assert!(readers[0].reply().ends_with("x nil]"));
+    assert!(readers[1].reply().ends_with('x'));
+}
