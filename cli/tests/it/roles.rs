@@ -21,7 +21,7 @@ const USERS: &str = "read read pw-read\nwrite write pw-write\nadmin admin pw-adm
 const SINGLE_PASSWORD: &str = "pw-single";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 
-/// A cluster of one shard, with [`USERS`].
+/// A cluster with [`USERS`], by default of one shard.
 struct Cluster {
     local: LocalCluster,
     dir: TempDir,
@@ -29,12 +29,16 @@ struct Cluster {
 
 impl Cluster {
     fn start(options: &str) -> Self {
+        Self::with_shards(1, options)
+    }
+
+    fn with_shards(n_shards: usize, options: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("users"), USERS).expect("written");
         fs::write(dir.path().join("password"), SINGLE_PASSWORD).expect("written");
         let mut program = isolated(PROGRAM);
         program.env("RUST_LOG", "debug");
-        let options = format!("--shards 1 --users-file users {LIGHT_STORAGE} {options}");
+        let options = format!("--shards {n_shards} --users-file users {LIGHT_STORAGE} {options}");
         let local = LocalCluster::start_with(program, dir.path(), &options).expect("a cluster");
         Self { local, dir }
     }

@@ -37,6 +37,20 @@ fn the_scripts_of_a_reader_read_but_do_not_write() {
 }
 
 #[test]
+fn a_reader_cannot_write_across_shards() {
+    const KEYS: &str = "a b c d e f g h";
+    let cluster = Cluster::with_shards(2, "");
+    let mut reader = cluster.client(Role::Read);
+    let script = "redis.call('MGET',unpack(ARGV));return(redis.call('INCR',KEYS[1]))";
+    for declared in ["1 a", &format!("8 {KEYS}")] {
+        let command = format!("EVAL {script} {declared} {KEYS}");
+        reader.check(&[(&command, READ_ONLY), ("MULTI", "+OK"), (&command, "+QUEUED")]);
+        reader.check(&[("EXEC", &format!("*1 {READ_ONLY}"))]);
+    }
+    reader.check(&[(&format!("MSET {KEYS}"), "-NOPERM"), (&format!("EXISTS {KEYS}"), ":0")]);
+}
+
+#[test]
 fn a_writer_cannot_reach_a_reserved_database() {
     let cluster = Cluster::start("");
     let mut writer = cluster.client(Role::Write);
