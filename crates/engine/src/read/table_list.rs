@@ -205,6 +205,12 @@ impl TableList {
         Ok(None)
     }
 
+    /// Whether any SST may have an entry for a key. This reads no data block.
+    pub(crate) fn may_contain(&self, lookup: Lookup<'_>) -> bool {
+        let mut readers = self.runs.iter().filter_map(|run| run.find(lookup.key));
+        readers.any(|reader| reader.may_contain(lookup))
+    }
+
     /// Returns the blob that the newest entry of a record refers to, if any.
     pub(crate) fn blob_of(&self, key: &[u8]) -> Result<Option<BlobId>, StoreError> {
         Ok(newest(&self.runs, key, ReadMode::Blocking)?.and_then(|it| referenced_blob(&it)))

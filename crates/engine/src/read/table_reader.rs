@@ -116,6 +116,13 @@ impl TableReader {
         Ok(found.map_err(|error| self.error(&error))?.map(|entry| value_of(entry, usize::MAX)))
     }
 
+    /// Whether the SST may have an entry for a key, according to its filter if that fits in memory.
+    pub(super) fn may_contain(&self, lookup: Lookup<'_>) -> bool {
+        self.load_index();
+        let Some(Some(index)) = self.index.get() else { return true };
+        index.may_contain(lookup).unwrap_or(true)
+    }
+
     /// Whether non-blocking reads can succeed.
     pub(crate) fn has_index(&self) -> bool {
         matches!(self.index.get(), Some(Some(_)))

@@ -14,6 +14,8 @@ use crate::memtable::{Entries, Key, Memtable};
 use crate::packing::{
     BlobId, MAX_BLOB_KEY_BYTES, bare_reference, blob_key, pack, pack_blob, reference,
 };
+use crate::read::row_cache::Lookup;
+use crate::read::table_list::Tree;
 use crate::{ColumnFamily, StoreError, Summary};
 
 /// Minimum number of entries for which a flush uses a second thread.
@@ -53,13 +55,14 @@ impl Tables {
         let mut wait_for_wal = Some(wait_for_wal);
         self.write(|| {
             for cf in ColumnFamily::FLUSH_ORDER {
-                let (tree, number) = (&self.trees[cf as usize].lsm, self.seqnos.next());
+                let tree = &self.trees[cf as usize];
+                let number = self.seqnos.next();
                 let tables = memtable.with_entries(cf, |entries| {
                     let layout = match cf {
                         ColumnFamily::Records => self.write_blobs(entries, number)?,
                         _ => Layout::Verbatim,
                     };
-                    write_entries(tree, entries, layout, number, parallel)
+                    write_entries(tree, cf, entries, layout, number, parallel)
                 })?;
                 wait_for_wal.take().map_or(Ok(()), |wait| wait())?;
                 self.register(cf, &tables)?;
@@ -163,7 +166,8 @@ pub(super) fn entry(key: &[u8], value: Option<Bytes>, number: SeqNo) -> Internal
 }
 
 fn write_entries(
-    tree: &AnyTree,
+    tree: &Tree,
+    cf: ColumnFamily,
     entries: &Entries,
     layout: Layout,
     number: SeqNo,
@@ -171,10 +175,15 @@ fn write_entries(
 ) -> lsm_tree::Result<Vec<Table>> {
     let write = |start: usize, end: usize| {
         let part = entries.iter().enumerate().take(end).skip(start);
-        let stored = part.map(|(position, (key, value))| {
+        // Memtables are flushed in order, so a tombstone can hide only what is in the SSTs. The
+        // tombstones of short-lived records, such as intents, would just slow down scans.
+        let needed = part.filter(|(_, (key, value))| {
+            value.is_some() || tree.tables().may_contain(Lookup::new(cf, &key.bytes))
+        });
+        let stored = needed.map(|(position, (key, value))| {
             entry(&key.bytes, value.as_deref().map(|it| layout.stored(position, key, it)), number)
         });
-        write_tables(tree, stored)
+        write_tables(&tree.lsm, stored)
     };
     let (middle, end) = (entries.len() / 2, entries.len());
     if !parallel || end < MIN_PARALLEL_ENTRIES {

@@ -125,6 +125,15 @@ fn a_parallel_flush_produces_one_sorted_run() {
     assert_eq!(found, expected);
 }
 
+#[test]
+fn a_flush_keeps_only_the_tombstones_that_hide_something() {
+    let (_dir, tables) = overlapping(1, &["a", "old", "z"], "value");
+    flush_memtable(&tables, &[put("brief", "value"), remove("brief"), remove("old")]);
+    let list = tables.list(ColumnFamily::Records);
+    assert_eq!(list.tables().map(|it| it.table.tombstone_count()).sum::<u64>(), 1);
+    assert_eq!(Vec::from_iter(all_of(&tables).map(|(key, _)| key)), ["a", "z"]);
+}
+
 /// Flushes `n_tables` SSTs with the same keys.
 fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
     let (dir, tables) = new_tables();
