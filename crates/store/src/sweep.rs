@@ -162,7 +162,8 @@ impl Sweeper {
             Ok(header) => Ok(header.is_some_and(|header| header.expiry_ms == Some(expiry_ms))),
             Err(error @ StoreError::Corrupt(_)) => {
                 tracing::warn!(?key, %error, "cannot expire a corrupt record");
-                Ok(false)
+                // After a restart, only this entry keeps the slot of a damaged intent closed.
+                Ok(expiry_ms == TRANSACTION_EXPIRY_MS)
             }
             // Keep the entry of an unreadable record, and continue with the following ones.
             Err(error) if !error.is_fatal() => Ok(true),

@@ -1,6 +1,7 @@
 //! Tests of the expiry index and the sweeper.
 
 use super::*;
+use crate::{TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind};
 
 fn put(store: &Store, key: &RecordKey, expiry_ms: u64) {
     store.commit(&[Op::Put(key.clone(), expiring(1, "v", Some(expiry_ms)))]).unwrap();
@@ -51,6 +52,18 @@ fn a_damaged_record_does_not_stop_the_sweep() {
     assert_eq!(due(&store, 9, 9).keys, [intact]);
     let error = store.get(&damaged).unwrap_err();
     assert!(!error.is_fatal() && error.to_string().contains("damaged"), "{error}");
+}
+
+#[test]
+fn pruning_does_not_hide_a_damaged_intent() {
+    let (engine, store) = new_memory_store(Durability::EverySec);
+    let slot = ring::Point::MIN;
+    let intent = TransactionRecord { kind: TransactionRecordKind::Intent, id: 7, slot };
+    put(&store, &intent.key(), TRANSACTION_EXPIRY_MS);
+    engine.corrupt(intent.key().as_bytes(), b"?").unwrap();
+    let mut sweeper = Sweeper::new(store.clone());
+    while sweeper.prune(1_000).unwrap() {}
+    assert_eq!(Vec::from_iter(store.transaction_records(slot.slot()).flatten()), [intent]);
 }
 
 #[test]
