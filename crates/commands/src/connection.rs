@@ -10,8 +10,9 @@ use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
 
-/// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked.
-const MAX_BLOCKED_RANGES: usize = 64;
+/// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
+/// in which a command waits for a lock takes one.
+const MAX_BLOCKED_RANGES: usize = 1_024;
 
 /// The state of one connection to this shard.
 #[derive(Clone, Debug)]

@@ -82,9 +82,9 @@ fn a_rejected_range_stays_blocked_until_resumed() {
 fn blocked_ranges_are_bounded() {
     let mut session = session();
     let range = |n: u128| RingRange::new(Point(n * 10), Point(n * 10 + 1)).expect("a range");
-    (0..64).for_each(|n| session.block(range(n)));
-    assert_eq!(session.blocked_ranges().len(), 64);
-    session.block(range(64));
+    (0..1_024).for_each(|n| session.block(range(n)));
+    assert_eq!(session.blocked_ranges().len(), 1_024);
+    session.block(range(1_024));
     assert_eq!(*session.blocked_ranges(), RangeSet::full());
     session.resume(RingRange::FULL);
     assert!(session.blocked_ranges().is_empty());
