@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::cluster::{LocalCluster, SETTLE_TIMEOUT, binary};
-use crate::network::Party;
+use crate::network::{Network, Party};
 use crate::process::{Signal, send};
 use crate::wait;
 
@@ -52,9 +52,13 @@ impl Upgrade {
         Ok(Self { link, hosts: Vec::new() })
     }
 
-    /// Upgrades the next host, if there is one, and waits until all replicas are in sync. The last
-    /// host must turn on transactions across shards.
-    pub(super) async fn advance(&mut self, cluster: &LocalCluster) -> anyhow::Result<()> {
+    /// Upgrades the next host, if there is one, and waits until all replicas are in sync. After the
+    /// last host, restarts the cluster, which must turn on transactions across shards.
+    pub(super) async fn advance(
+        &mut self,
+        cluster: &mut LocalCluster,
+        network: &Network,
+    ) -> anyhow::Result<()> {
         let names = cluster.wait_settled(cluster.options.shards.into()).await?.names();
         let Some(host) = names.get(self.hosts.len()) else { return Ok(()) };
         self.restart(cluster, &Party::Host(host.clone())).await?;
@@ -62,13 +66,17 @@ impl Upgrade {
         if self.hosts.len() == HOSTS_BEFORE_ROUTER {
             self.restart(cluster, &Party::Router).await?;
         }
-        let expected = if self.hosts.len() == names.len() { "0" } else { "-CROSSSLOT" };
-        wait::until("transactions are on only after the last host", SETTLE_TIMEOUT, async || {
-            let reply = cluster.client().await?.words("SINTERCARD 4 a b c d").await?;
-            ensure!(reply.starts_with(expected), "expected {expected}, got {reply}");
-            Ok(())
-        })
-        .await
+        wait_for_reply_across_shards(cluster, "-CROSSSLOT").await?;
+        if self.hosts.len() < names.len() {
+            return Ok(());
+        }
+        // A supervisor that may start another release never considers the rollout complete.
+        cluster.stop().await?;
+        cluster.options.extra_args.retain(|argument| !argument.starts_with("--child-program="));
+        cluster.launch()?;
+        network.set_supervisor(cluster.process_of(&Party::Coordinator)?);
+        cluster.wait_ready().await?;
+        wait_for_reply_across_shards(cluster, "0").await
     }
 
     async fn restart(&self, cluster: &LocalCluster, party: &Party) -> anyhow::Result<()> {
@@ -87,4 +95,13 @@ impl Upgrade {
         .await?;
         cluster.wait_settled(cluster.options.shards.into()).await.map(drop)
     }
+}
+
+async fn wait_for_reply_across_shards(cluster: &LocalCluster, start: &str) -> anyhow::Result<()> {
+    wait::until(&format!("a command across shards gets {start}"), SETTLE_TIMEOUT, async || {
+        let reply = cluster.client().await?.words("SINTERCARD 4 a b c d").await?;
+        ensure!(reply.starts_with(start), "{reply}");
+        Ok(())
+    })
+    .await
 }

@@ -94,7 +94,7 @@ pub(super) async fn drive(
     let mut outages = Vec::new();
     if let Some(upgrade) = &mut ctx.injector.upgrade {
         let from_ms = unix_ms();
-        upgrade.advance(ctx.cluster).await?;
+        upgrade.advance(ctx.cluster, &ctx.injector.network).await?;
         ctx.timeline.log(&format!("upgraded: {:?}", upgrade.hosts));
         let until_ms = unix_ms() + as_ms(GRACE_PERIOD);
         outages.push(Outage { victim: outage::Victim::Everything, from_ms, until_ms });
