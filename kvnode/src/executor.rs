@@ -130,6 +130,7 @@ impl Executor {
                 waiters: Waiters::default(),
                 written_points: None,
                 supports_collections: false,
+                supports_redis_7_4: false,
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,

@@ -109,6 +109,7 @@ fn range_table() -> RangeTable {
         ring_epoch: 2,
         hash_tags: HashTags::On,
         supports_collections: true,
+        supports_redis_7_4: true,
         ranges: (0..N_RANGES).filter_map(range).collect(),
         ..RangeTable::waiting("")
     }

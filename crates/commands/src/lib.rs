@@ -89,6 +89,8 @@ pub trait Keyspace {
     fn new_generation(&mut self) -> u64;
     /// Whether every replica of the cluster can store trees, and every slot has a single owner.
     fn supports_collections(&self) -> bool;
+    /// See [`ring::RingDocument::supports_redis_7_4`].
+    fn supports_redis_7_4(&self) -> bool;
     /// Returns 64 random bits.
     fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.

@@ -39,6 +39,7 @@ fn are_interchangeable(one: &RingDocument, other: &RingDocument) -> bool {
         && one.supports_collections() == other.supports_collections()
         && one.supports_store_format_13() == other.supports_store_format_13()
         && one.supports_transactions() == other.supports_transactions()
+        && one.supports_redis_7_4() == other.supports_redis_7_4()
         && one.colocated_databases == other.colocated_databases
         && one.closed_databases == other.closed_databases
 }

@@ -6,7 +6,8 @@ use handoff::{Incarnation, Shard};
 use ring::{
     COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DocumentError, FIRST_FORMAT,
     HashTags, MIGRATING_FORMAT, Move, RESTORING_FORMAT, Ring, RingDocument, SUMMARIES_FORMAT,
-    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
+    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT,
+    TRANSACTIONS_RESTORING_FORMAT,
 };
 use shard_api::{Count, ShardState};
 
@@ -207,11 +208,18 @@ pub(crate) fn first_document(
     let preferred: &[u32] = match (config.restoring, config.hash_tags) {
         (true, _) => &[
             RESTORING_FORMAT,
+            TRANSACTIONS_RESTORING_FORMAT,
             SUMMARIES_RESTORING_FORMAT,
             COLLECTIONS_RESTORING_FORMAT,
             TAGGED_RESTORING_FORMAT,
         ],
-        (false, true) => &[DEFAULT_FORMAT, SUMMARIES_FORMAT, COLLECTIONS_FORMAT, TAGGED_FORMAT],
+        (false, true) => &[
+            DEFAULT_FORMAT,
+            TRANSACTIONS_FORMAT,
+            SUMMARIES_FORMAT,
+            COLLECTIONS_FORMAT,
+            TAGGED_FORMAT,
+        ],
         (false, false) => &[],
     };
     let format = preferred.iter().copied().find(|format| Some(*format) <= readable);

@@ -24,7 +24,7 @@ pub use document::{
     FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VIRTUAL_NODES,
     MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement, RESTORING_FORMAT, RingDocument,
     SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
-    is_valid_name,
+    TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, colocated_slot, database_of};

@@ -54,6 +54,8 @@ pub struct Request {
     /// The reply to an invalid request.
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
+    /// See [`ring::RingDocument::supports_redis_7_4`]. True unless the router clears it.
+    pub supports_redis_7_4: bool,
 }
 
 impl Request {
@@ -68,6 +70,7 @@ impl Request {
             body,
             error: None,
             avoided_slots: Vec::new(),
+            supports_redis_7_4: true,
         };
         if let Err(error) = request.parse_commands() {
             request.keys.clear();

@@ -54,6 +54,9 @@ pub struct ShardState {
     /// Whether the persisted ring document allows transactions across shards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_transactions: bool,
+    /// Whether the persisted ring document allows the features of Redis 7.4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_redis_7_4: bool,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -114,6 +117,7 @@ impl ShardState {
             supports_transactions: decisions
                 .ring()
                 .is_some_and(RingDocument::supports_transactions),
+            supports_redis_7_4: decisions.ring().is_some_and(RingDocument::supports_redis_7_4),
             admitted,
             admission_error: None,
             read_error: None,

@@ -26,6 +26,7 @@ impl Executor {
         match request {
             ControlRequest::Publish { range_table, applied } => {
                 self.data.supports_collections = range_table.supports_collections;
+                self.data.supports_redis_7_4 = range_table.supports_redis_7_4;
                 self.publish(range_table);
                 let _ = applied.send(self.data.writer.last_batch());
                 return true;

@@ -33,6 +33,8 @@ pub(crate) struct RangeTable {
     pub(crate) supports_store_format_13: bool,
     /// Whether routers may run transactions across shards.
     pub(crate) supports_transactions: bool,
+    /// See [`ring::RingDocument::supports_redis_7_4`].
+    pub(crate) supports_redis_7_4: bool,
     /// The colocated databases, according to that document.
     pub(crate) colocated: DatabaseSet,
     /// The databases whose keys are not served, because their placement is changing.
@@ -61,6 +63,7 @@ impl RangeTable {
             supports_collections: false,
             supports_store_format_13: false,
             supports_transactions: false,
+            supports_redis_7_4: false,
             colocated: DatabaseSet::EMPTY,
             closed: DatabaseSet::EMPTY,
             ranges: RangeMap::default(),

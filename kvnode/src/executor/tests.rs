@@ -206,6 +206,7 @@ fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
     range_table.supports_collections = true;
+    range_table.supports_redis_7_4 = true;
     range_table.ranges.insert(RingRange::FULL, RangeClaim { epoch: 1, frozen: false });
     range_table
 }

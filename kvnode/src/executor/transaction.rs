@@ -72,6 +72,8 @@ pub(super) struct ShardData {
     pub(super) written_points: Option<Vec<Point>>,
     /// Follows the range table.
     pub(super) supports_collections: bool,
+    /// Follows the range table.
+    pub(super) supports_redis_7_4: bool,
     /// The generator behind commands such as SPOP.
     pub(super) random: SplitMix64,
 }

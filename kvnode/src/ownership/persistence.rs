@@ -22,8 +22,13 @@ struct Wrapper {
     generation: Generation,
 }
 
-/// Newest first. Intents are ordinary records, so transactions need no generation of their own.
-const WRAPPERS: [Wrapper; 3] = [
+/// Newest first. Features that only add records need no generation of their own.
+const WRAPPERS: [Wrapper; 4] = [
+    Wrapper {
+        prefix: br#"{"with_redis_7_4":"#,
+        applies: RingDocument::supports_redis_7_4,
+        generation: Generation::Summaries,
+    },
     Wrapper {
         prefix: br#"{"with_transactions":"#,
         applies: RingDocument::supports_transactions,

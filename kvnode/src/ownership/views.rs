@@ -30,6 +30,7 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
             .ring()
             .is_some_and(RingDocument::supports_store_format_13),
         supports_transactions: decisions.ring().is_some_and(RingDocument::supports_transactions),
+        supports_redis_7_4: decisions.ring().is_some_and(RingDocument::supports_redis_7_4),
         hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
         colocated: decisions.ring().map(|ring| ring.colocated_databases).unwrap_or_default(),
         closed: decisions.ring().map(|ring| ring.closed_databases).unwrap_or_default(),

@@ -46,6 +46,8 @@ pub(crate) struct Thread {
     pub(crate) supports_databases: Cell<bool>,
     /// Whether the cluster runs transactions across shards. Presumed until the first table arrives.
     pub(crate) supports_transactions: Cell<bool>,
+    /// See [`ring::RingDocument::supports_redis_7_4`].
+    pub(crate) supports_redis_7_4: Cell<bool>,
     /// Whether the newest table says that the cluster is being restored.
     pub(crate) is_restoring: Cell<bool>,
     /// The bytes that a client may use without asking the budget.
@@ -79,6 +81,7 @@ impl Thread {
             key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
             supports_databases: Cell::new(true),
             supports_transactions: Cell::new(true),
+            supports_redis_7_4: Cell::new(true),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),
             is_draining: Cell::new(false),

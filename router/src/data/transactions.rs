@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::redis::Reply;
-use ring::Point;
-use runner::{Hints, Limits, Request, Scripts};
+use ring::{KeyHash, Point};
+use runner::{Body, Hints, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::RecordKey;
 use tokio::sync::Notify;
@@ -108,9 +108,11 @@ impl Transactions {
         })
     }
 
-    /// The limits of one request.
-    pub(crate) fn limits(&self) -> Limits {
-        memory::limits(&self.thread.config)
+    /// Parses a request for the database of `hash`, under this router's limits.
+    pub(crate) fn request(&self, hash: KeyHash, body: Body) -> Request {
+        let mut request = Request::new(hash, body, memory::limits(&self.thread.config));
+        request.supports_redis_7_4 = self.thread.supports_redis_7_4.get();
+        request
     }
 
     /// Queues a request. Those of one client take effect in the order of their submission.

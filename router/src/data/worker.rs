@@ -140,6 +140,7 @@ impl Worker {
     pub(crate) fn install(&self, table: Arc<Table>) {
         let document = table.document.as_ref();
         self.thread.supports_transactions.set(document.is_none_or(|it| it.supports_transactions()));
+        self.thread.supports_redis_7_4.set(document.is_none_or(|it| it.supports_redis_7_4()));
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
         self.messaging.install(&table);

@@ -148,6 +148,10 @@ impl Keyspace for Records {
         self.counter
     }
 
+    fn supports_redis_7_4(&self) -> bool {
+        true
+    }
+
     fn supports_collections(&self) -> bool {
         true
     }

@@ -1,4 +1,7 @@
-use ring::{COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, SUMMARIES_FORMAT, TAGGED_FORMAT};
+use ring::{
+    COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, SUMMARIES_FORMAT, TAGGED_FORMAT,
+    TRANSACTIONS_FORMAT,
+};
 use shard_api::Change;
 
 use super::*;
@@ -98,6 +101,8 @@ fn the_status_names_the_owner_of_the_slot() {
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
     for (readable, restoring, expected) in [
+        (12, false, 11),
+        (12, true, 12),
         (10, false, 9),
         (10, true, 10),
         (8, false, 7),
@@ -128,7 +133,12 @@ fn an_older_ring_names_what_prevents_colocation() {
 
 #[test]
 fn the_format_is_upgraded_only_once_every_process_is() {
-    for (format, readable) in [(TAGGED_FORMAT, 4), (COLLECTIONS_FORMAT, 6), (SUMMARIES_FORMAT, 8)] {
+    for (format, readable) in [
+        (TAGGED_FORMAT, 4),
+        (COLLECTIONS_FORMAT, 6),
+        (SUMMARIES_FORMAT, 8),
+        (TRANSACTIONS_FORMAT, 10),
+    ] {
         let mut world = converged(format);
         assert_eq!(world.document.format, format, "the rollout is not complete");
         world.desired.is_rolled_out = true;
@@ -150,7 +160,8 @@ fn an_upgrade_that_one_shard_has_recorded_is_completed() {
     for (format, next) in [
         (TAGGED_FORMAT, COLLECTIONS_FORMAT),
         (COLLECTIONS_FORMAT, SUMMARIES_FORMAT),
-        (SUMMARIES_FORMAT, DEFAULT_FORMAT),
+        (SUMMARIES_FORMAT, TRANSACTIONS_FORMAT),
+        (TRANSACTIONS_FORMAT, DEFAULT_FORMAT),
     ] {
         let mut world = converged(format);
         let shard = world.shards["kv-0"].shard().clone();
@@ -162,7 +173,7 @@ fn an_upgrade_that_one_shard_has_recorded_is_completed() {
 
 #[test]
 fn superseding_another_proposal_does_not_upgrade_the_format() {
-    for format in [COLLECTIONS_FORMAT, SUMMARIES_FORMAT] {
+    for format in [COLLECTIONS_FORMAT, SUMMARIES_FORMAT, TRANSACTIONS_FORMAT] {
         let mut world = converged(format);
         let shard = world.shards["kv-0"].shard().clone();
         let epoch = world.document.epoch + 1;

@@ -19,11 +19,15 @@ pub const COLLECTIONS_RESTORING_FORMAT: u32 = 6;
 pub const SUMMARIES_FORMAT: u32 = 7;
 /// Like [`RESTORING_FORMAT`], for a ring that continues in [`SUMMARIES_FORMAT`].
 pub const SUMMARIES_RESTORING_FORMAT: u32 = 8;
-/// The format version used for new rings, which allows transactions across shards.
-pub const DEFAULT_FORMAT: u32 = 9;
+/// The format version that allows transactions across shards.
+pub const TRANSACTIONS_FORMAT: u32 = 9;
+/// Like [`RESTORING_FORMAT`], for a ring that continues in [`TRANSACTIONS_FORMAT`].
+pub const TRANSACTIONS_RESTORING_FORMAT: u32 = 10;
+/// The format version used for new rings, which allows the features of Redis 7.4.
+pub const DEFAULT_FORMAT: u32 = 11;
 /// The format version of a new ring until its cluster has been restored from a backup. Routers
 /// serve no clients meanwhile. The fields are those of [`DEFAULT_FORMAT`].
-pub const RESTORING_FORMAT: u32 = 10;
+pub const RESTORING_FORMAT: u32 = 12;
 /// The newest format version that this release reads.
 pub const NEWEST_FORMAT: u32 = RESTORING_FORMAT;
 
@@ -39,6 +43,7 @@ impl RingDocument {
                 TAGGED_RESTORING_FORMAT => TAGGED_FORMAT,
                 COLLECTIONS_RESTORING_FORMAT => COLLECTIONS_FORMAT,
                 SUMMARIES_RESTORING_FORMAT => SUMMARIES_FORMAT,
+                TRANSACTIONS_RESTORING_FORMAT => TRANSACTIONS_FORMAT,
                 _ => DEFAULT_FORMAT,
             };
             Ok(())
@@ -51,7 +56,8 @@ impl RingDocument {
         match self.format {
             TAGGED_FORMAT => Some(COLLECTIONS_FORMAT),
             COLLECTIONS_FORMAT => Some(SUMMARIES_FORMAT),
-            SUMMARIES_FORMAT => Some(DEFAULT_FORMAT),
+            SUMMARIES_FORMAT => Some(TRANSACTIONS_FORMAT),
+            TRANSACTIONS_FORMAT => Some(DEFAULT_FORMAT),
             _ => None,
         }
     }
@@ -84,6 +90,13 @@ impl RingDocument {
     /// release that respects their locks and intents, and hash tags are on.
     #[must_use]
     pub const fn supports_transactions(&self) -> bool {
+        self.format >= TRANSACTIONS_FORMAT
+    }
+
+    /// Whether clients may use hash-field TTLs, functions, keyspace notifications and client
+    /// tracking. If so, every replica and router knows their records and feed messages.
+    #[must_use]
+    pub const fn supports_redis_7_4(&self) -> bool {
         self.format >= DEFAULT_FORMAT
     }
 
@@ -93,6 +106,7 @@ impl RingDocument {
         matches!(
             self.format,
             RESTORING_FORMAT
+                | TRANSACTIONS_RESTORING_FORMAT
                 | SUMMARIES_RESTORING_FORMAT
                 | COLLECTIONS_RESTORING_FORMAT
                 | TAGGED_RESTORING_FORMAT

@@ -4,7 +4,7 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 10] = [
+const FIXTURES: [(u32, &str); 12] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
@@ -15,6 +15,8 @@ const FIXTURES: [(u32, &str); 10] = [
     (8, include_str!("../../fixtures/ring-document-8.json")),
     (9, include_str!("../../fixtures/ring-document-9.json")),
     (10, include_str!("../../fixtures/ring-document-10.json")),
+    (11, include_str!("../../fixtures/ring-document-11.json")),
+    (12, include_str!("../../fixtures/ring-document-12.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -43,7 +45,7 @@ fn fixtures_round_trip_unchanged() {
         let document = RingDocument::from_json(fixture.as_bytes()).unwrap();
         let tag_migration = (format == 3).then_some(TagMigration { done: 17, moving: true });
         let mut expected = RingDocument { format, tag_migration, ..sample(3) };
-        if matches!(format, 5 | 7 | 9) {
+        if matches!(format, 5 | 7 | 9 | 11) {
             expected.colocated_databases = DatabaseSet::from_iter([2, 15]);
             expected.closed_databases = DatabaseSet::from_iter([3]);
         }
@@ -86,7 +88,9 @@ fn hash_tag_migration_proceeds_part_by_part() {
     assert!(document.supports_collections() && !document.supports_store_format_13());
     document = document.upgraded().unwrap();
     assert!(document.supports_store_format_13() && !document.supports_transactions());
-    assert!(new.supports_transactions());
+    document = document.upgraded().unwrap();
+    assert!(document.supports_transactions() && !document.supports_redis_7_4());
+    assert!(new.supports_redis_7_4());
     assert_eq!(document.upgraded().unwrap(), RingDocument { epoch: document.epoch + 1, ..new });
     assert_eq!(n_documents, u32::from(MIGRATION_PARTS) + 3);
 }
@@ -105,6 +109,7 @@ fn finishing_a_restore_changes_only_the_format() {
         (TAGGED_RESTORING_FORMAT, TAGGED_FORMAT),
         (COLLECTIONS_RESTORING_FORMAT, COLLECTIONS_FORMAT),
         (SUMMARIES_RESTORING_FORMAT, SUMMARIES_FORMAT),
+        (TRANSACTIONS_RESTORING_FORMAT, TRANSACTIONS_FORMAT),
     ] {
         assert_eq!(RingDocument { format, ..plain.clone() }.restored().unwrap().format, restored);
     }
@@ -113,21 +118,21 @@ fn finishing_a_restore_changes_only_the_format() {
 
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 11, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(11));
+    let error = RingDocument::from_json(br#"{"format": 13, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(13));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
 
 #[test]
 fn invalid_documents_are_rejected() {
-    check_invalid(|document| document.format = 11, "format 11");
+    check_invalid(|document| document.format = 13, "format 13");
     let two = DatabaseSet::from_iter([2]);
     check_invalid(|it| (it.format, it.colocated_databases) = (2, two), "cannot have colocated");
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 9 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 11 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");

@@ -64,6 +64,10 @@ impl Keyspace for Transaction<'_> {
         self.data.supports_collections
     }
 
+    fn supports_redis_7_4(&self) -> bool {
+        self.data.supports_redis_7_4
+    }
+
     /// The operating system's generator would cost a system call for each element.
     fn random(&mut self) -> u64 {
         self.data.random.next_u64()

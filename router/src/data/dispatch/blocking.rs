@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use resp::redis::{RESTORING, Reply};
 use ring::Point;
-use runner::{Body, Request};
+use runner::Body;
 use shard_api::router_protocol::alone;
 use shard_api::router_protocol::attempt::{self, Mode};
 
@@ -99,7 +99,7 @@ impl ClientState {
         points().try_for_each(|point| connection(worker, point, false).map(drop))?;
         blocking.path = Path::Transaction;
         let body = Body::Attempt(mode, blocking.command.clone());
-        self.submit(position, Request::new(hash, body, worker.transactions.limits()), ctx);
+        self.submit(position, worker.transactions.request(hash, body), ctx);
         Ok(())
     }
 

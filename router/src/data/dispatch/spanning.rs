@@ -129,7 +129,7 @@ impl ClientState {
             ClientRequest::Transaction(transaction) => Body::Exec(transaction),
         };
         let hash = KeyHash { database: slot.database, ..self.key_hash };
-        Some(Request::new(hash, body, ctx.worker.transactions.limits()))
+        Some(ctx.worker.transactions.request(hash, body))
     }
 
     /// Sends the request at this position to the shard that owns all its keys, which needs no

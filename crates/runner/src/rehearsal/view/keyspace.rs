@@ -180,6 +180,10 @@ impl Keyspace for View<'_> {
         true
     }
 
+    fn supports_redis_7_4(&self) -> bool {
+        self.request.supports_redis_7_4
+    }
+
     fn random(&mut self) -> u64 {
         self.random.next_u64()
     }
