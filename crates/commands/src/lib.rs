@@ -389,6 +389,9 @@ fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore | Id::ZRevRange
         | Id::ZRevRangeByLex | Id::ZRevRangeByScore | Id::ZRevRank | Id::ZScan | Id::ZScore
         | Id::ZUnion | Id::ZUnionStore => sorted_set::run(id, ctx),
+        Id::GeoAdd | Id::GeoDist | Id::GeoHash | Id::GeoPos | Id::GeoRadius | Id::GeoRadiusByMember
+        | Id::GeoRadiusByMemberRo | Id::GeoRadiusRo | Id::GeoSearch | Id::GeoSearchStore
+        => sorted_set::run(id, ctx),
         Id::XAck | Id::XAdd | Id::XAutoClaim | Id::XClaim | Id::XDel | Id::XGroup | Id::XInfo
         | Id::XLen | Id::XPending | Id::XRange | Id::XRead | Id::XReadGroup | Id::XRevRange
         | Id::XSetId | Id::XTrim => stream::run(id, ctx),

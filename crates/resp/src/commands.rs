@@ -175,6 +175,8 @@ impl CommandSpec {
             _ if first == 0 => (None, 0..0),
             Id::ZDiffStore | Id::ZInterStore | Id::ZUnionStore => (Some(1), first..end),
             Id::Sort => (Some(1), sort_destination(command)),
+            Id::GeoRadius => (Some(1), geo_destination(command, 6)),
+            Id::GeoRadiusByMember => (Some(1), geo_destination(command, 5)),
             Id::XRead | Id::XReadGroup => (None, stream_keys(command)),
             _ => (None, first..end),
         };
@@ -200,6 +202,19 @@ fn sort_destination(command: &Command) -> Range<usize> {
         }
         let has_argument = is("STORE") || is("BY") || is("GET");
         index += if is("LIMIT") { 3 } else { 1 + usize::from(has_argument) };
+    }
+    destination
+}
+
+/// The position of the key after the last STORE or STOREDIST among the options from `index` on.
+fn geo_destination(command: &Command, mut index: usize) -> Range<usize> {
+    let mut destination = 0..0;
+    while index + 1 < command.len() {
+        if command.arg_is(index, "STORE") || command.arg_is(index, "STOREDIST") {
+            destination = index + 1..index + 2;
+            index += 1;
+        }
+        index += 1;
     }
     destination
 }

@@ -4,6 +4,8 @@
 use super::{File, PURE_CRATES, Violations};
 
 const MAX_FILE_LINES: usize = 500;
+/// This file is one sorted list, which splitting would only make harder to search.
+const COMMAND_TABLE: &str = "crates/resp/src/commands/table.rs";
 /// Counted from the `fn` line to the closing brace.
 const MAX_FUNCTION_LINES: usize = 70;
 const MAX_LINE_CHARS: usize = 100;
@@ -55,7 +57,7 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
 
 fn check_lines(file: &File, violations: &mut Violations) {
     let lines = file.text.lines().count();
-    if lines > MAX_FILE_LINES {
+    if lines > MAX_FILE_LINES && file.path != COMMAND_TABLE {
         violations.add(file, 0, format!("{lines} lines; the limit is {MAX_FILE_LINES}"));
     }
     for (number, line) in (1..).zip(file.text.lines()) {

@@ -1,23 +1,16 @@
-//! Pure. The Redis 7.0 commands that ringkv does not support, grouped by feature.
+//! Pure. The Redis 7.4 commands that ringkv does not support, grouped by feature.
 
 /// Each feature, and the names of its commands separated by spaces.
 pub(super) const MISSING: &[(&str, &str)] = &[
-    (
-        "geospatial indexes",
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-         georadiusbymember_ro geosearch geosearchstore",
-    ),
-    ("functions", "fcall fcall_ro function"),
     ("swapping databases", "swapdb"),
-    ("the Redis Cluster protocol", "asking cluster restore-asking"),
-    ("key migration by clients", "migrate"),
+    ("key migration by clients", "migrate restore-asking"),
     ("the Redis replication protocol", "failover psync replconf replicaof slaveof sync"),
     ("RDB and AOF files", "bgrewriteaof bgsave lastsave save"),
     ("shutdown by clients", "shutdown"),
-    ("diagnostic commands", "debug latency lolwut monitor pfdebug pfselftest"),
+    ("diagnostic commands", "debug lolwut pfdebug pfselftest"),
 ];
 
-/// Returns the feature, such as `functions`, that an unsupported Redis 7.0 command belongs to.
+/// Returns the feature, such as `swapping databases`, that an unsupported Redis 7.4 command belongs to.
 /// Returns `None` for supported commands and for names unknown to Redis. Ignores ASCII case.
 pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
     let is_named = |command: &str| command.as_bytes().eq_ignore_ascii_case(name);

@@ -36,6 +36,8 @@ commands! {
         "subcommand [argument]...";
     Append "append" 3 [1 1 1] Write One Write "2.0.0" "Adds bytes to the end of a string."
         "key value";
+    Asking "asking" 1 [0 0 0] Connection One Read "3.0.0"
+        "Has no effect, because clients are never redirected." "";
     Auth "auth" -2 [0 0 0] Connection One Read "1.0.0" "Logs in with a password."
         "[username] password";
     BitCount "bitcount" -2 [1 1 1] Read One Read "2.6.0" "Counts the 1 bits of a string."
@@ -70,6 +72,8 @@ commands! {
         "key... timeout";
     Client "client" -2 [0 0 0] Connection One Admin "2.4.0"
         "Inspects or configures client connections." "subcommand [argument]...";
+    Cluster "cluster" -2 [0 0 0] Server One Read "3.0.0"
+        "Describes one primary that owns all slots." "subcommand [argument]...";
     Command "command" -1 [0 0 0] Server One Read "2.8.13" "Describes the supported commands."
         "[subcommand] [argument]...";
     Config "config" -2 [0 0 0] Server One Admin "2.0.0" "Shows settings under their Redis names."
@@ -107,10 +111,51 @@ commands! {
         "Makes a key expire at a Unix time in seconds." "key unix-time-seconds [NX|XX|GT|LT]";
     ExpireTime "expiretime" 2 [1 1 1] Read One Read "7.0.0"
         "Shows when a key expires, in Unix seconds." "key";
+    FCall "fcall" -3 [3 0 1] Write Together Read "7.0.0"
+        "Runs a function of a loaded library atomically."
+        "function number-of-keys [key]... [argument]...";
+    FCallRo "fcall_ro" -3 [3 0 1] Read Together Read "7.0.0"
+        "Like FCALL, for a function that does not write."
+        "function number-of-keys [key]... [argument]...";
     FlushAll "flushall" -1 [0 0 0] Range Ok Admin "1.0.0" "Empties every database on all shards."
         "[ASYNC|SYNC]";
     FlushDb "flushdb" -1 [0 0 0] Range Ok Admin "1.0.0"
         "Empties the selected database on all shards." "[ASYNC|SYNC]";
+    Function "function" -2 [0 0 0] Server One Admin "7.0.0"
+        "Loads, lists or deletes libraries of Lua functions." "subcommand [argument]...";
+    GeoAdd "geoadd" -5 [1 1 1] Write One Write "3.2.0"
+        "Puts members into a sorted set, scored by their positions."
+        "key [NX|XX] [CH] (longitude latitude member)...";
+    GeoDist "geodist" -4 [1 1 1] Read One Read "3.2.0" "Gives the distance between two members."
+        "key member1 member2 [M|KM|FT|MI]";
+    GeoHash "geohash" -2 [1 1 1] Read One Read "3.2.0"
+        "Gives the positions of members as geohashes." "key [member]...";
+    GeoPos "geopos" -2 [1 1 1] Read One Read "3.2.0" "Gives the coordinates of members."
+        "key [member]...";
+    GeoRadius "georadius" -6 [1 0 1] Write Together Write "3.2.0"
+        "Finds the members within a distance of a position."
+        "key longitude latitude radius (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
+         count [ANY]] [ASC|DESC] [STORE destination|STOREDIST destination]";
+    GeoRadiusRo "georadius_ro" -6 [1 1 1] Read One Read "3.2.10"
+        "Like GEORADIUS, but without STORE."
+        "key longitude latitude radius (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
+         count [ANY]] [ASC|DESC]";
+    GeoRadiusByMember "georadiusbymember" -5 [1 0 1] Write Together Write "3.2.0"
+        "Like GEORADIUS, but around a member."
+        "key member radius (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] \
+         [ASC|DESC] [STORE destination|STOREDIST destination]";
+    GeoRadiusByMemberRo "georadiusbymember_ro" -5 [1 1 1] Read One Read "3.2.10"
+        "Like GEORADIUSBYMEMBER, but without STORE."
+        "key member radius (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] \
+         [ASC|DESC]";
+    GeoSearch "geosearch" -7 [1 1 1] Read One Read "6.2.0"
+        "Finds the members within a circle or a box."
+        "key (FROMMEMBER member|FROMLONLAT longitude latitude) (BYRADIUS radius|BYBOX width \
+         height) (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]";
+    GeoSearchStore "geosearchstore" -8 [1 2 1] Write Together Write "6.2.0"
+        "Like GEOSEARCH, but writes the result to a key."
+        "destination source (FROMMEMBER member|FROMLONLAT longitude latitude) (BYRADIUS \
+         radius|BYBOX width height) (M|KM|FT|MI) [ASC|DESC] [COUNT count [ANY]] [STOREDIST]";
     Get "get" 2 [1 1 1] Read One Read "1.0.0" "Reads a string." "key";
     GetBit "getbit" 3 [1 1 1] Read One Read "2.2.0" "Reads one bit of a string." "key offset";
     GetDel "getdel" 2 [1 1 1] Write One Write "6.2.0" "Reads a string and removes its key." "key";
@@ -128,8 +173,21 @@ commands! {
         "Selects RESP2 or RESP3, and optionally logs in."
         "[protocol] [AUTH username password] [SETNAME name]";
     HExists "hexists" 3 [1 1 1] Read One Read "2.0.0" "Checks a hash for a field." "key field";
+    HExpire "hexpire" -6 [1 1 1] Write One Write "7.4.0" "Gives hash fields a TTL in seconds."
+        "key seconds [NX|XX|GT|LT] FIELDS number-of-fields field...";
+    HExpireAt "hexpireat" -6 [1 1 1] Write One Write "7.4.0"
+        "Makes hash fields expire at a Unix time in seconds."
+        "key unix-time-seconds [NX|XX|GT|LT] FIELDS number-of-fields field...";
+    HExpireTime "hexpiretime" -5 [1 1 1] Read One Read "7.4.0"
+        "Shows when hash fields expire, in Unix seconds." "key FIELDS number-of-fields field...";
     HGet "hget" 3 [1 1 1] Read One Read "2.0.0" "Reads one hash field." "key field";
     HGetAll "hgetall" 2 [1 1 1] Read One Read "2.0.0" "Reads a whole hash." "key";
+    HGetDel "hgetdel" -5 [1 1 1] Write One Write "8.0.0" "Reads hash fields and removes them."
+        "key FIELDS number-of-fields field...";
+    HGetEx "hgetex" -5 [1 1 1] Write One Write "8.0.0"
+        "Reads hash fields and optionally changes their TTLs."
+        "key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT \
+         unix-time-milliseconds|PERSIST] FIELDS number-of-fields field...";
     HIncrBy "hincrby" 4 [1 1 1] Write One Write "2.0.0" "Adds an integer to a hash field."
         "key field increment";
     HIncrByFloat "hincrbyfloat" 4 [1 1 1] Write One Write "2.6.0"
@@ -139,6 +197,20 @@ commands! {
     HMGet "hmget" -3 [1 1 1] Read One Read "2.0.0" "Reads several hash fields." "key field...";
     HMSet "hmset" -4 [1 1 1] Write One Write "2.0.0" "Like HSET, but replies OK."
         "key (field value)...";
+    HPersist "hpersist" -5 [1 1 1] Write One Write "7.4.0" "Clears the TTLs of hash fields."
+        "key FIELDS number-of-fields field...";
+    HPExpire "hpexpire" -6 [1 1 1] Write One Write "7.4.0"
+        "Gives hash fields a TTL in milliseconds."
+        "key milliseconds [NX|XX|GT|LT] FIELDS number-of-fields field...";
+    HPExpireAt "hpexpireat" -6 [1 1 1] Write One Write "7.4.0"
+        "Makes hash fields expire at a Unix time in milliseconds."
+        "key unix-time-milliseconds [NX|XX|GT|LT] FIELDS number-of-fields field...";
+    HPExpireTime "hpexpiretime" -5 [1 1 1] Read One Read "7.4.0"
+        "Shows when hash fields expire, in Unix milliseconds."
+        "key FIELDS number-of-fields field...";
+    HPTtl "hpttl" -5 [1 1 1] Read One Read "7.4.0"
+        "Shows the remaining TTLs of hash fields in milliseconds."
+        "key FIELDS number-of-fields field...";
     HRandField "hrandfield" -2 [1 1 1] Read One Read "6.2.0" "Picks fields of a hash at random."
         "key [count [WITHVALUES]]";
     HScan "hscan" -3 [1 1 1] Read One Read "2.8.0"
@@ -146,10 +218,17 @@ commands! {
         "key cursor [MATCH pattern] [COUNT count]";
     HSet "hset" -4 [1 1 1] Write One Write "2.0.0" "Writes hash fields and counts the new ones."
         "key (field value)...";
+    HSetEx "hsetex" -6 [1 1 1] Write One Write "8.0.0"
+        "Writes hash fields, with an optional condition and TTL."
+        "key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT \
+         unix-time-milliseconds|KEEPTTL] FIELDS number-of-fields (field value)...";
     HSetNx "hsetnx" 4 [1 1 1] Write One Write "2.0.0" "Writes a hash field unless it is present."
         "key field value";
     HStrLen "hstrlen" 3 [1 1 1] Read One Read "3.2.0" "Gives a hash field's size in bytes."
         "key field";
+    HTtl "httl" -5 [1 1 1] Read One Read "7.4.0"
+        "Shows the remaining TTLs of hash fields in seconds."
+        "key FIELDS number-of-fields field...";
     HVals "hvals" 2 [1 1 1] Read One Read "2.0.0" "Lists a hash's values without their names."
         "key";
     Incr "incr" 2 [1 1 1] Write One Write "1.0.0" "Adds 1 to a counter." "key";
@@ -161,6 +240,8 @@ commands! {
         "[section]...";
     Keys "keys" 2 [0 0 0] Range Elements Read "1.0.0"
         "Lists the keys on all shards that fit a glob." "pattern";
+    Latency "latency" -2 [0 0 0] Server One Admin "2.8.13" "Shows the latencies of commands."
+        "subcommand [argument]...";
     Lcs "lcs" -3 [1 2 1] Read Together Read "7.0.0"
         "Compares two strings for their longest common subsequence."
         "key1 key2 [LEN] [IDX] [MINMATCHLEN minimum] [WITHMATCHLEN]";
@@ -196,6 +277,8 @@ commands! {
     MGet "mget" -2 [1 -1 1] Read Elements Read "1.0.0" "Reads several strings." "key...";
     Module "module" -2 [0 0 0] Server One Admin "4.0.0"
         "Replies with an empty list: ringkv has no modules." "subcommand [argument]...";
+    Monitor "monitor" 1 [0 0 0] Server One Admin "1.0.0"
+        "Streams the commands that all routers receive." "";
     Move "move" 3 [1 1 1] Write One Write "1.0.0" "Transfers a key to a database that lacks it."
         "key database";
     MSet "mset" -3 [1 -1 2] Write Ok Write "1.0.1" "Writes several strings." "(key value)...";
@@ -307,6 +390,8 @@ commands! {
         "Like SDIFF, but writes the result to a key." "destination key...";
     Select "select" 2 [0 0 0] Connection One Read "1.0.0" "Switches this connection to a database."
         "database";
+    Sentinel "sentinel" -2 [0 0 0] Server One Read "2.8.4"
+        "Names the router as the primary of any service." "subcommand [argument]...";
     Set "set" -3 [1 1 1] Write One Write "1.0.0"
         "Writes a string, with an optional condition and TTL."
         "key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|\
@@ -375,6 +460,9 @@ commands! {
         "Cancels every WATCH of this connection." "";
     Wait "wait" 3 [0 0 0] Server One Read "3.0.0"
         "Counts the followers known to have all earlier writes." "numreplicas timeout";
+    WaitAof "waitaof" 4 [0 0 0] Server One Read "7.2.0"
+        "Counts the replicas known to have synced all earlier writes."
+        "numlocal numreplicas timeout";
     Watch "watch" -2 [1 -1 1] Read Versions Read "2.2.0"
         "Makes the next EXEC abort if one of the keys changes first." "key...";
     XAck "xack" -4 [1 1 1] Write One Write "5.0.0"

@@ -48,6 +48,8 @@ fn key_positions_lists_the_keys_of_a_command() {
     check("zunion 0 a", &[2]);
     check("sort a by store limit 0 1", &[1]);
     check("sort a store b alpha", &[1, 3]);
+    check("georadius a 1 2 3 m count 1 storedist b", &[1, 9]);
+    check("georadiusbymember a store 3 m asc", &[1]);
     check("xread count 1 streams a b 0 0", &[4, 5]);
     check("xreadgroup group streams streams streams a >", &[5]);
     check("ping a", &[]);
@@ -92,19 +94,19 @@ fn the_unknown_command_error_matches_redis() {
 
 #[test]
 fn an_unsupported_command_names_the_missing_feature() {
-    for (name, feature) in [("GEOADD", "geospatial indexes"), ("fCall", "functions")] {
+    for (name, feature) in [("SWAPDB", "swapping databases"), ("bgSave", "RDB and AOF files")] {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
     }
-    for name in ["get", "", "fcal", "fcall fcall_ro", "json.get"] {
+    for name in ["get", "", "swap", "bgsave lastsave", "json.get"] {
         assert_eq!(missing_feature(name.as_bytes()), None, "{name}");
     }
 }
 
 #[test]
 fn every_command_of_redis_is_either_present_or_missing() {
-    /// What `COMMAND COUNT` returns in Redis 7.0.15.
-    const REDIS_COMMANDS: usize = 240;
+    /// The 250 commands of Redis 7.4, and HGETDEL, HGETEX, HSETEX and SENTINEL.
+    const REDIS_COMMANDS: usize = 254;
     let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.starts_with("ringkv."));
     let missing = MISSING.iter().flat_map(|(_, commands)| commands.split(' '));
     let all: Vec<&str> = present.chain(missing).collect();
