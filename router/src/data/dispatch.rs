@@ -7,10 +7,7 @@ use bytes::Bytes;
 use planted::Bug;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{
-    Blocking, CommandResult, DATABASES, PasswordCheck, RESTORING, Reply, Transaction, Unlisted,
-    execute_acl, execute_server_command,
-};
+use resp::redis::{Blocking, DATABASES, RESTORING, Reply, Transaction};
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::MARKER_DATABASE;
@@ -26,6 +23,7 @@ use crate::data::worker::Worker;
 use crate::routing::wait_reason::WaitReason;
 
 mod blocking;
+mod local;
 mod plan;
 mod pubsub;
 mod send;
@@ -391,38 +389,6 @@ impl ClientState {
         }
     }
 
-    fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
-        if spec.id == Id::Reset {
-            self.unsubscribe_all(worker);
-        }
-        let outcome = match spec.kind {
-            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
-                self.thread.metrics.blocked_clients.unblock(command)
-            }
-            Kind::Server if spec.id == Id::SlowLog => {
-                self.thread.metrics.slow_log.lock().execute(command)
-            }
-            Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
-            // A data command is local only if it asks for HELP.
-            Kind::Server | Kind::Read | Kind::Write => {
-                execute_server_command(spec.id, command, &worker.server_info())
-            }
-            _ => self.execute_connection_command(spec.id, command),
-        };
-        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
-    }
-
-    fn handle_unlisted(&mut self, command: &Command) {
-        match self.session.handle_unlisted(command) {
-            Unlisted::Reply(reply) => self.reply_with(&reply, false),
-            Unlisted::Close(reply) => {
-                let client = self.session.client_address();
-                tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
-                self.reply_with(&reply, true);
-            }
-        }
-    }
-
     /// Queues a reply. If `closes` is set, accepts no further commands from the client.
     fn reply_with(&mut self, reply: &Reply, closes: bool) {
         let protocol = self.session.protocol();
@@ -430,25 +396,6 @@ impl ClientState {
         if closes {
             self.connection.discard_input();
         }
-    }
-
-    fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
-        let was_locked = self.session.is_locked();
-        let mut refused_name = None;
-        let check = |name: &[u8], given: &[u8]| {
-            let result = self.thread.accounts.check(name, given);
-            refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
-            result
-        };
-        let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
-        if let Some(name) = refused_name {
-            let user = self.thread.accounts.existing(&name);
-            self.thread.metrics.failed_logins.record("RESP", self.session.client_address(), user);
-        }
-        if self.session.is_locked() != was_locked {
-            self.connection.set_limits(self.thread.limits_for(&self.session));
-        }
-        outcome
     }
 }
 
