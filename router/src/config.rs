@@ -91,6 +91,9 @@ pub struct Config {
     pub drain_timeout: Duration,
     /// The pause between checks of the cluster's health. With `None`, only requests cause checks.
     pub health_interval: Option<Duration>,
+    /// Whether the router connects to the shard that passes messages between routers. Only tests
+    /// that count or intercept the connections to shards turn this off.
+    pub joins_relay: bool,
 }
 
 impl Config {
@@ -123,6 +126,7 @@ impl Config {
             drain_delay: Duration::ZERO,
             drain_timeout: Duration::from_secs(8),
             health_interval: Some(Duration::from_secs(5)),
+            joins_relay: true,
         }
     }
 
@@ -153,6 +157,11 @@ impl Config {
     /// The size of the largest reply, which fits into the part of the budget that requests leave.
     pub(crate) const fn reply_bytes_max(&self) -> usize {
         self.clients_bytes_max / 2
+    }
+
+    /// How long a worker waits for the response of another worker or router.
+    pub(crate) fn peer_timeout(&self) -> Duration {
+        self.shard_timeout / 2
     }
 
     /// The size of the script cache, in bytes.

@@ -16,6 +16,7 @@ mod http;
 mod kubernetes;
 mod memory;
 mod metrics;
+mod peers;
 mod routing;
 mod shard_connection;
 #[cfg(feature = "simulation")]

@@ -8,6 +8,7 @@ mod cursor;
 mod errors;
 mod glob;
 mod info;
+mod latency;
 mod login;
 mod pubsub;
 mod reply;
@@ -27,13 +28,16 @@ use std::borrow::Cow;
 
 pub use crate::number::parse_integer;
 pub use blocking::{Awaited, Blocking, latest_id_arguments};
-pub use connection::{DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database};
+pub use connection::{
+    ConnectionStatus, DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database,
+};
 pub use cursor::{cursor_at, last_point_with_cursor_of, parse_cursor};
 pub use errors::{
     ErrorKind, NO_SUCH_KEY, NOT_AN_INTEGER, OUTCOME_UNKNOWN, RESTORING, SYNTAX_ERROR, TLS_REQUIRED,
     TOO_MANY_CLIENTS,
 };
 pub use glob::Glob;
+pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use pubsub::{
     MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,
@@ -43,7 +47,9 @@ pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};
 pub use server::{execute_acl, execute_server_command, subcommand_help, time_reply};
-pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
+pub use server_info::{
+    CommandLatency, CommandStats, InfoFields, ProcessUsage, Sampler, ServerInfo,
+};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, may_be_queued};

@@ -12,6 +12,7 @@ mod world;
 mod access;
 mod batches;
 mod console;
+mod diagnostics;
 mod drain;
 mod handoffs;
 mod health;

@@ -62,6 +62,7 @@ fn config(source: Source) -> Config {
         drain_timeout: TIMEOUT,
         // Tests count the requests that reach the shards.
         health_interval: None,
+        joins_relay: false,
         ..Config::new(any_port(), any_port(), source)
     }
 }

@@ -155,6 +155,7 @@ impl Pipeline {
             partial_bytes: 0,
             work,
             timing,
+            drops_reply: false,
             ran_at: None,
             wait: None,
         });

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use resp::commands::{COMMANDS, Id, Kind};
-use resp::redis::{SCRIPT_DATABASE, Session};
+use resp::redis::{CommandResult, SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{alone, in_database, parse_in, routing_key};
@@ -38,6 +39,8 @@ pub(crate) struct PipelineSlot {
     pub(crate) partial_bytes: usize,
     pub(crate) work: Work,
     pub(crate) timing: Timing,
+    /// Whether CLIENT REPLY has turned off the reply.
+    pub(crate) drops_reply: bool,
     /// The high bits of the point of a command that has finished before an earlier one.
     pub(super) ran_at: Option<u32>,
     /// Boxed to keep slots cheap to move, since most commands never wait.
@@ -83,6 +86,10 @@ pub(crate) enum Scope {
     Trial(Fingerprint),
 }
 
+/// Computes a reply in a task of its own. It starts once all earlier commands have their replies,
+/// and later commands and messages wait for it. It must end within a bounded time.
+pub(crate) type DeferredReply = LocalBoxFuture<'static, CommandResult>;
+
 pub(crate) enum Work {
     Done(Rope),
     /// A request for one shard.
@@ -105,6 +112,8 @@ pub(crate) enum Work {
     Blocking(Box<BlockingCommand>),
     /// A command such as SUBSCRIBE. Holds `None` while the shards are being told.
     Subscription(Id, Option<Box<Command>>),
+    /// A command such as CLIENT LIST, which involves other workers. Holds `None` once started.
+    Deferred(Option<DeferredReply>),
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
@@ -140,6 +149,7 @@ impl PipelineSlot {
             Work::Walk(walk) => walk.rehash(),
             Work::Blocking(blocking) => blocking.rehash(hash),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Spanning(_) => {}
+            Work::Deferred(_) => {}
         }
     }
 
@@ -233,6 +243,7 @@ impl PipelineSlot {
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
             Work::Blocking(blocking) => Some(blocking.command.clone()),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
+            Work::Deferred(_) => None,
         }
     }
 
@@ -250,6 +261,7 @@ impl PipelineSlot {
             Work::Gather(gather) | Work::Lookup { gather, .. } => !gather.unsent().is_empty(),
             Work::Walk(walk) => walk.next_start().is_some(),
             Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
+            Work::Deferred(reply) => reply.is_some(),
             Work::Blocking(_) => true,
         }
     }
@@ -279,6 +291,7 @@ impl PipelineSlot {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
             Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => false,
+            Work::Deferred(_) => false,
             Work::One { point, writes, scope: Scope::Key, .. } => {
                 in_flight.conflicts(*point, *writes)
             }
@@ -302,13 +315,13 @@ impl PipelineSlot {
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
-            Work::Blocking(_) | Work::Subscription(..) => true,
+            Work::Blocking(_) | Work::Subscription(..) | Work::Deferred(_) => true,
         }
     }
 
     pub(crate) fn writes(&self) -> bool {
         match &self.work {
-            Work::Done(_) | Work::Subscription(..) => false,
+            Work::Done(_) | Work::Subscription(..) | Work::Deferred(_) => false,
             Work::Blocking(_) => true,
             Work::One { writes, .. } => *writes,
             Work::Spanning(spanning) => spanning.writes,
@@ -358,7 +371,9 @@ impl PipelineSlot {
         session: &mut Session,
     ) -> Option<Rope> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) => return Some(reply),
+            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Deferred(_) => {
+                return Some(reply);
+            }
             Work::Blocking(blocking) => {
                 // A reply that does not end the wait is one line, and so one piece.
                 blocking.on_reply(reply.pieces().first()?.clone())?;
@@ -384,6 +399,7 @@ impl PipelineSlot {
     pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Rope> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
+            Work::Deferred(_) => {}
             Work::One { sent, .. } => *sent = false,
             Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
