@@ -2,6 +2,7 @@
 //! that wait for written keys.
 
 pub(super) mod broker;
+mod relay;
 pub(super) mod waiters;
 
 use commands::{CommandError, Session};
@@ -96,6 +97,13 @@ impl Executor {
                 waiters.expire(since_boot());
             }
             Request::Cancel(number) => waiters.remove(WaiterId { feed, number }),
+            Request::Join(router) => {
+                let events = broker.relay.join(feed, router);
+                broker.send_all(events);
+            }
+            Request::Relay { to, payload } => {
+                broker.send_all(broker.relay.forward(feed, to, payload))
+            }
         }
         self.wake_waiters();
     }

@@ -245,6 +245,8 @@ impl Messaging {
             Event::Ended(predecessor) => {
                 feed.coverage.borrow_mut().on_ended(predecessor, self.deadline());
             }
+            // Only the feed of `peers::link` joins the relay.
+            Event::Routers(_) | Event::Relayed { .. } => {}
         }
     }
 

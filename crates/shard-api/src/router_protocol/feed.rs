@@ -12,6 +12,9 @@ use ring::Point;
 pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
     and router has been upgraded; finish the upgrade";
 
+/// Maximum size of a message from one router to another, in bytes.
+pub const MAX_RELAYED_BYTES: usize = 16 << 20;
+
 /// The point whose owner executes a pub/sub command. It is the same for every PUBLISH, which gives
 /// those messages one order. SPUBLISH spreads its channels over the ring instead.
 pub fn point_of(id: Id, command: &Command) -> Point {
@@ -62,6 +65,15 @@ pub enum Request {
     Sync(u64),
     /// The waiter with this number no longer waits.
     Cancel(u64),
+    /// Makes this feed the way to the router with this ID. Needs ring format 11.
+    Join(u64),
+    /// Passes a message to another router, if both have joined. Needs ring format 11.
+    Relay {
+        /// The ID of the other router.
+        to: u64,
+        /// At most [`MAX_RELAYED_BYTES`], which the shard does not interpret.
+        payload: Bytes,
+    },
 }
 
 impl Request {
@@ -74,6 +86,8 @@ impl Request {
             Self::Start(after) => frame("START", after.map(Predecessor::number).as_slice(), &[]),
             Self::Sync(number) => frame("SYNC", &[*number], &[]),
             Self::Cancel(waiter) => frame("CANCEL", &[*waiter], &[]),
+            Self::Join(router) => frame("JOIN", &[*router], &[]),
+            Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
         }
     }
 
@@ -90,6 +104,11 @@ impl Request {
             (b"START", 2) => Self::Start(Some(Predecessor::from_number(number(1)?))),
             (b"SYNC", 2) => Self::Sync(number(1)?),
             (b"CANCEL", 2) => Self::Cancel(number(1)?),
+            (b"JOIN", 2) => Self::Join(number(1)?),
+            (b"RELAY", 3) => {
+                let payload = command.arg_bytes(2).filter(|it| it.len() <= MAX_RELAYED_BYTES)?;
+                Self::Relay { to: number(1)?, payload }
+            }
             _ => return None,
         })
     }
@@ -116,6 +135,15 @@ pub enum Event {
     Wake(u64),
     /// The process has sent its last message. Its successor must have this predecessor.
     Ended(Predecessor),
+    /// The IDs of the routers that have joined. Each of them is told of every change.
+    Routers(Vec<u64>),
+    /// The message of a [`Request::Relay`].
+    Relayed {
+        /// The ID of the router that has sent it.
+        from: u64,
+        /// The content.
+        payload: Bytes,
+    },
 }
 
 impl Event {
@@ -131,6 +159,8 @@ impl Event {
             }
             Self::Wake(waiter) => frame("WAKE", &[*waiter], &[]),
             Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
+            Self::Routers(routers) => frame("ROUTERS", routers, &[]),
+            Self::Relayed { from, payload } => frame("RELAYED", &[*from], &[payload]),
         }
     }
 
@@ -149,6 +179,10 @@ impl Event {
             b"SYNCED" => Self::Synced { number: number(1)?, owns_ranges: number(2)? == 1 },
             b"WAKE" => Self::Wake(number(1)?),
             b"ENDED" => Self::Ended(Predecessor::from_number(number(1)?)),
+            b"ROUTERS" => {
+                Self::Routers((1..value.as_slice()?.len()).map(number).collect::<Option<_>>()?)
+            }
+            b"RELAYED" => Self::Relayed { from: number(1)?, payload: arg(2)?.clone() },
             _ => return None,
         })
     }

@@ -17,6 +17,8 @@ use shard_api::router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
 
+use super::relay::Relay;
+
 /// The backlog is dropped once it is larger than this.
 const MAX_BACKLOG_BYTES: usize = 32 << 20;
 /// The backlog is dropped this long after its first message.
@@ -72,6 +74,7 @@ struct Backlog {
 /// The feeds of one shard, and their subscriptions.
 pub(crate) struct Broker {
     pub(crate) succession: Succession,
+    pub(super) relay: Relay,
     feeds: BTreeMap<u64, Feed>,
     /// For each topic, the number of subscribers behind each feed.
     index: SubscriberIndex<u64>,
@@ -87,6 +90,7 @@ impl Default for Broker {
     fn default() -> Self {
         Self {
             succession: Succession::default(),
+            relay: Relay::default(),
             feeds: BTreeMap::new(),
             index: SubscriberIndex::default(),
             backlog: Some(Backlog::default()),
@@ -119,6 +123,8 @@ impl Broker {
             backlog.former_feeds.insert(id);
         }
         self.index.remove_all(id);
+        let events = self.relay.leave(id);
+        self.send_all(events);
     }
 
     pub(crate) fn set_count(&mut self, id: u64, topic: &Topic, count: u64) {
@@ -169,6 +175,11 @@ impl Broker {
     /// Sends an event once `batch` is released, unless the feed has not started.
     pub(crate) fn send(&self, id: u64, batch: BatchNo, event: &Event) {
         self.send_frame(id, batch, event.encode());
+    }
+
+    /// Sends events that depend on no write, each to the feed with its ID.
+    pub(super) fn send_all(&self, events: impl IntoIterator<Item = (u64, Event)>) {
+        events.into_iter().for_each(|(id, event)| self.send(id, 0, &event));
     }
 
     fn send_frame(&self, id: u64, batch: BatchNo, frame: Bytes) {
