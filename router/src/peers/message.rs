@@ -1,0 +1,141 @@
+//! Pure. The requests and responses that workers exchange. Between routers, they travel as JSON.
+
+use serde::{Deserialize, Serialize};
+
+use super::filter::ClientFilter;
+
+/// Maximum size of the reply to CLIENT LIST, in bytes. JSON at most doubles it, which stays within
+/// the size of a relayed message.
+pub(crate) const MAX_LIST_BYTES: usize = 8_000_000;
+/// The memory that a queued request is charged in addition to its content, in bytes.
+const REQUEST_OVERHEAD_BYTES: usize = 512;
+
+/// What a worker asks of other workers.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Passes a message to one client. The response counts 1 if the client has accepted it.
+    Deliver { client: u64, message: ClientMessage },
+    /// Describes the matching clients.
+    List(ClientFilter),
+    /// Disconnects and counts the matching clients. The caller first gets its reply.
+    Kill { filter: ClientFilter, caller: u64 },
+    /// Starts or continues to send all commands to a monitor. The response counts the workers that
+    /// have failed to do so.
+    Monitor { client: u64 },
+}
+
+/// A message for the worker of one client.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ClientMessage {
+    /// Has no effect, and so only tells whether the client is connected.
+    Probe,
+    /// Ends the client's blocking command, with an error or as if it had timed out.
+    Unblock { is_error: bool },
+    /// Encoded output of MONITOR.
+    MonitorLines(String),
+}
+
+impl Request {
+    /// The client whose worker gets the request, or `None` if all workers do.
+    pub(super) const fn client(&self) -> Option<u64> {
+        if let Self::Deliver { client, .. } = self { Some(*client) } else { None }
+    }
+
+    /// The approximate memory that the request takes in a mailbox, in bytes.
+    pub(super) fn n_bytes(&self) -> usize {
+        let content_bytes = match self {
+            Self::Deliver { message, .. } => message.n_bytes(),
+            Self::List(filter) | Self::Kill { filter, .. } => filter.n_bytes(),
+            Self::Monitor { .. } => 0,
+        };
+        REQUEST_OVERHEAD_BYTES + content_bytes
+    }
+}
+
+impl ClientMessage {
+    fn n_bytes(&self) -> usize {
+        match self {
+            Self::Probe | Self::Unblock { .. } => 0,
+            Self::MonitorLines(lines) => lines.len(),
+        }
+    }
+}
+
+/// The merged responses of any number of workers.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Response {
+    /// What is counted depends on the request.
+    pub(crate) count: usize,
+    /// The lines of CLIENT LIST. `None` once they have exceeded [`MAX_LIST_BYTES`].
+    pub(crate) lines: Option<String>,
+    /// Whether some worker has not responded. It may still have executed the request.
+    pub(crate) is_partial: bool,
+}
+
+impl Default for Response {
+    fn default() -> Self {
+        Self::count(0)
+    }
+}
+
+impl Response {
+    pub(crate) const fn count(count: usize) -> Self {
+        Self { count, lines: Some(String::new()), is_partial: false }
+    }
+
+    /// Stands in for a response that has not arrived.
+    pub(super) fn missing() -> Self {
+        Self { is_partial: true, ..Self::default() }
+    }
+
+    /// Appends lines, or drops all of them if they exceed the limit.
+    pub(crate) fn push_lines(&mut self, more: &str) {
+        self.lines.take_if(|lines| lines.len() + more.len() > MAX_LIST_BYTES);
+        if let Some(lines) = &mut self.lines {
+            lines.push_str(more);
+        }
+    }
+
+    pub(super) fn merge(mut self, other: &Self) -> Self {
+        self.count = self.count.saturating_add(other.count);
+        self.is_partial |= other.is_partial;
+        match &other.lines {
+            Some(lines) => self.push_lines(lines),
+            None => self.lines = None,
+        }
+        self
+    }
+
+    /// The outcome of a [`Request::Deliver`].
+    pub(crate) const fn receipt(&self) -> Receipt {
+        match (self.count, self.is_partial) {
+            (1.., _) => Receipt::Delivered,
+            (0, false) => Receipt::NoSuchClient,
+            (0, true) => Receipt::Unknown,
+        }
+    }
+}
+
+/// The outcome of sending a message to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Receipt {
+    Delivered,
+    /// No client with this ID is connected, or it is not in a state to accept the message.
+    NoSuchClient,
+    /// The message may or may not have arrived: its router is unreachable, or a mailbox is full.
+    Unknown,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_exceeds_the_limit_stays_too_long() {
+        let lines = |n_bytes| Response { lines: Some("x".repeat(n_bytes)), ..Response::count(1) };
+        let full = lines(1).merge(&lines(MAX_LIST_BYTES - 1));
+        assert_eq!(full.lines.as_ref().map(String::len), Some(MAX_LIST_BYTES));
+        let too_long = full.merge(&lines(1));
+        assert_eq!(lines(1).merge(&too_long), Response { lines: None, ..Response::count(4) });
+    }
+}
