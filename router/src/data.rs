@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::future::join3;
+use futures_util::future::join4;
 use net::{Acceptor, StdListener, TcpListener};
 use resp::Command;
 use shell::drain::DrainToken;
@@ -20,6 +20,7 @@ use self::stall_clock::TICK_INTERVAL;
 use self::thread::Thread;
 use self::worker::Worker;
 use crate::memory::{Account, MAX_ALLOWANCE_BYTES, Usage};
+use crate::peers;
 use crate::routing::table::Table;
 
 mod admission;
@@ -29,7 +30,9 @@ mod client_task;
 mod dispatch;
 #[cfg(feature = "testing")]
 pub mod hot_paths;
+mod inbox;
 mod messaging;
+mod monitors;
 mod output;
 mod rename;
 mod script_store;
@@ -66,11 +69,16 @@ impl DataThread {
         let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
         let worker = Worker::new(thread, rename::spawn, dispatch::deliver);
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
-        let table_task = spawn_local(follow_tables(tables, Rc::clone(&worker)));
+        let table_task = spawn_local(follow_tables(tables.clone(), Rc::clone(&worker)));
+        let inbox = worker.thread.take_inbox().context("the worker has no inbox")?;
+        let inbox_task = spawn_local(inbox::serve(inbox, Rc::clone(&worker)));
         let background_task = new_scripts.map(|new| {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
             let transactions = Rc::clone(&worker.transactions).recover_all();
-            spawn_local(join3(scripts, rename::recover_all(Rc::clone(&worker)), transactions))
+            let Thread { metrics, config, .. } = &*worker.thread;
+            let relay = peers::link::run(Arc::clone(&metrics.peers), Arc::clone(config), tables);
+            let renames = rename::recover_all(Rc::clone(&worker));
+            spawn_local(join4(scripts, renames, transactions, relay))
         });
         let batching_task = spawn_local(Rc::clone(&worker.transactions).run());
         spawn_local(tick(Rc::clone(&worker)));
@@ -113,6 +121,7 @@ impl DataThread {
         }
         // The thread may be shared and outlive the router, so stop our tasks explicitly.
         table_task.abort();
+        inbox_task.abort();
         batching_task.abort();
         background_task.inspect(|background_task| background_task.abort());
         worker.close_upstreams();

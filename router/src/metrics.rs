@@ -12,14 +12,16 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
-use resp::redis::SlowLog;
+use resp::redis::{LatencyMonitor, SlowLog};
 use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
 use shard_api::router_protocol::RangeRefusal;
 use shell::rng::{OsRng, Rng as _};
 
+use self::calls::CallCounters;
 use self::errors::ErrorCounters;
+use self::info::Baseline;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
 use self::logins::FailedLogins;
 use self::transactions::{TransactionActivity, TransactionCounters};
@@ -27,9 +29,12 @@ use crate::commands::blocked_clients::BlockedClients;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
 use crate::memory::Budget;
+use crate::peers::Peers;
 use crate::routing::table::Table;
 
+mod calls;
 mod errors;
+mod info;
 mod latency;
 mod logins;
 pub(crate) mod transactions;
@@ -85,6 +90,7 @@ pub(crate) struct Counters {
     pub(crate) output_bytes: LocalCounter,
     /// The latency of the commands that went to shards.
     pub(crate) latencies: CommandLatencies,
+    pub(crate) calls: CallCounters,
     pub(crate) transactions: TransactionCounters,
     frozen: LocalCounter,
     moved: LocalCounter,
@@ -149,6 +155,7 @@ pub(crate) struct Metrics {
     /// Number of those that are served in plaintext.
     pub(crate) plaintext_clients: AtomicU64,
     pub(crate) blocked_clients: BlockedClients,
+    pub(crate) peers: Arc<Peers>,
     /// The memory budget shared by all clients.
     pub(crate) clients_memory: Arc<Budget>,
     /// Locked only to record a write that had to wait, or to read the histogram.
@@ -156,6 +163,8 @@ pub(crate) struct Metrics {
     pause_buckets: Buckets,
     /// The latest slow commands. Locked only to add one, or to read them.
     pub(crate) slow_log: Mutex<SlowLog>,
+    pub(crate) latency_monitor: Mutex<LatencyMonitor>,
+    baseline: Mutex<Baseline>,
     /// What the shards report about themselves. The control thread replaces it.
     statistics: Mutex<Arc<Statistics>>,
     /// Used only by the control thread.
@@ -169,16 +178,20 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(threads: usize, clients_memory: Arc<Budget>) -> anyhow::Result<Self> {
+        let run_id = OsRng.next_u128();
         Ok(Self {
-            run_id: OsRng.next_u128(),
+            run_id,
             threads: (0..threads).map(|_| Arc::default()).collect(),
             clients: AtomicU64::new(0),
             plaintext_clients: AtomicU64::new(0),
             blocked_clients: BlockedClients::default(),
+            peers: Arc::new(Peers::new(threads, run_id as u64)),
             clients_memory,
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),
             slow_log: Mutex::default(),
+            latency_monitor: Mutex::default(),
+            baseline: Mutex::default(),
             statistics: Mutex::default(),
             history: Mutex::default(),
             transactions: Mutex::default(),

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::task::Waker;
 
 use parking_lot::Mutex;
-use resp::Command;
-use resp::commands::arity_error;
-use resp::redis::{CommandResult, NOT_AN_INTEGER, Reply, parse_integer};
+use resp::redis::Reply;
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
@@ -40,22 +38,13 @@ impl BlockedClients {
         self.0.lock().remove(&id);
     }
 
-    /// Executes CLIENT UNBLOCK.
-    pub(crate) fn unblock(&self, command: &Command) -> CommandResult {
-        let reply = match command.len() {
-            3 => Reply::NullArray,
-            4 if command.arg_is(3, "TIMEOUT") => Reply::NullArray,
-            4 if command.arg_is(3, "ERROR") => Reply::Error(UNBLOCKED.into()),
-            4 => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
-            _ => return Err(arity_error("client|unblock").into()),
-        };
-        let id = command.arg(2).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
+    /// Ends a client's wait, with an error or as a timeout would. Returns whether it was blocked.
+    pub(crate) fn unblock(&self, id: u64, is_error: bool) -> bool {
         let mut clients = self.0.lock();
-        let Some(entry) = u64::try_from(id).ok().and_then(|id| clients.get_mut(&id)) else {
-            return Ok(Reply::flag(false));
-        };
-        entry.reply = Some(reply);
+        let Some(entry) = clients.get_mut(&id) else { return false };
+        entry.reply =
+            Some(if is_error { Reply::Error(UNBLOCKED.into()) } else { Reply::NullArray });
         entry.waker.wake_by_ref();
-        Ok(Reply::flag(true))
+        true
     }
 }

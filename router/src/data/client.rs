@@ -27,16 +27,19 @@ use crate::data::thread::Thread;
 use crate::memory::Usage;
 use crate::routing::wait_reason::WaitReason;
 
+mod activity;
 mod connection;
 mod in_flight;
 mod memory;
 mod outcome;
 mod pipeline;
 mod replies;
+mod reply_mode;
 mod retry;
 mod slot;
 mod submitted;
 
+use activity::Activity;
 use connection::Connection;
 pub(crate) use connection::Sink;
 use in_flight::InFlight;
@@ -44,8 +47,9 @@ use memory::Memory;
 use pipeline::Pipeline;
 use replies::Arrivals;
 pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
+pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
-pub(crate) use slot::{PipelineSlot, Scope, Timing, Work, tag_with_database};
+pub(crate) use slot::{DeferredReply, PipelineSlot, Scope, Timing, Work, tag_with_database};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
@@ -102,6 +106,8 @@ pub(crate) struct ClientState {
     pub(crate) waiter: Option<Waiter>,
     pub(crate) memory: Memory,
     pub(crate) arrivals: Arrivals,
+    pub(crate) activity: Activity,
+    pub(crate) reply_mode: ReplyMode,
 }
 
 /// Where a blocked client is registered.
@@ -117,10 +123,11 @@ pub(crate) struct Disconnected;
 impl Client {
     pub(crate) fn new(sink: Sink, thread: &Rc<Thread>) -> Rc<Self> {
         let (peer, local) = sink.addresses();
-        let mut session =
-            Session::new(thread.next_client_id(), peer, local, thread.clock.unix_ms());
+        let is_stream = matches!(sink, Sink::Stream(_));
+        let id = if is_stream { thread.next_connection_id() } else { thread.next_client_id() };
+        let mut session = Session::new(id, peer, local, thread.clock.unix_ms());
         // Only RESP clients log in here; the HTTP layer authenticates its own clients.
-        if matches!(sink, Sink::Stream(_)) && thread.accounts.are_required() {
+        if is_stream && thread.accounts.are_required() {
             session = session.locked();
         }
         if matches!(sink, Sink::Pipeline(_)) {
@@ -141,9 +148,17 @@ impl Client {
             waiter: None,
             memory: Memory::new(thread.metrics.clients_memory.account(), thread.allowance.get()),
             arrivals: Arrivals::default(),
+            activity: Activity::new(thread.now()),
+            reply_mode: ReplyMode::On,
         };
         let waker = RefCell::new(Waker::noop().clone());
         Rc::new(Self { state: RefCell::new(state), waker, is_flush_queued: Cell::new(false) })
+    }
+
+    /// Whether the client has a RESP connection that has not closed.
+    pub(crate) fn is_connected(&self) -> bool {
+        let connection = &self.state.borrow().connection;
+        connection.is_stream() && !connection.is_closed()
     }
 
     pub(crate) fn wake(&self) {
@@ -165,10 +180,12 @@ impl Client {
             state.finish_reply(sequence, is_retried);
         }
         let has_room = was_full && !state.is_at_limit();
-        if state.may_retry() || has_room {
+        let has_output = !state.connection.output.is_empty();
+        // After a dropped reply there is no flush, which would notice that the client is finished.
+        if state.may_retry() || has_room || (!has_output && state.pipeline.is_empty()) {
             self.wake();
         }
-        !state.connection.output.is_empty() && !self.is_flush_queued.replace(true)
+        has_output && !self.is_flush_queued.replace(true)
     }
 
     /// Queues a published message, or disconnects the client if it reads too slowly.
@@ -242,9 +259,11 @@ impl Client {
         let Some(command) = state.pipeline.slot(position).and_then(|slot| slot.command()) else {
             return;
         };
+        let finished_at = Duration::from_millis(state.thread.clock.unix_ms());
+        state.thread.metrics.latency_monitor.lock().record(finished_at, duration);
         state.thread.metrics.slow_log.lock().record(SlowCommand {
             id: (state.session.id(), sequence),
-            finished_at: Duration::from_millis(state.thread.clock.unix_ms()),
+            finished_at,
             duration,
             command,
             client: state.session.client_address().to_owned(),
@@ -277,15 +296,20 @@ impl Client {
 
 impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
-    pub(crate) fn complete(&mut self, position: usize, reply: Rope) {
-        if let Some(slot) = self.pipeline.slot(position)
-            && let Timing { command: Some(command), read_at_micros } = slot.timing
-        {
+    pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
+        let Some(slot) = self.pipeline.slot(position) else { return };
+        let PipelineSlot { timing: Timing { command, read_at_micros }, drops_reply, .. } = *slot;
+        let counters = &self.thread.counters;
+        if let Some(command) = command {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
-            self.thread.counters.latencies.record(command, micros);
+            counters.latencies.record(command, micros);
         }
         if reply.start().starts_with(b"-") && !self.is_internal() {
-            self.thread.counters.errors.observe(reply.start());
+            counters.errors.observe(reply.start());
+            command.into_iter().for_each(|command| counters.calls.record_failure(command));
+        }
+        if drops_reply {
+            reply = Bytes::new().into();
         }
         self.pipeline.complete(position, reply, &mut self.connection.output);
     }
@@ -311,6 +335,9 @@ impl ClientState {
             writer(out);
             errors.observe(out.get(start..).unwrap_or_default());
         };
+        if self.reply_mode.drops_next() {
+            return writer(&mut BytesMut::new());
+        }
         if self.pipeline.is_empty() {
             return self.connection.output.write(writer);
         }

@@ -144,6 +144,7 @@ fn poll(
         let state = &mut *client.state.borrow_mut();
         state.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {
+            state.activity.last_input_at = now;
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
         let was_full = state.is_full();

@@ -23,6 +23,7 @@ use crate::data::worker::Worker;
 use crate::routing::wait_reason::WaitReason;
 
 mod blocking;
+mod diagnostics;
 mod local;
 mod plan;
 mod pubsub;
@@ -165,7 +166,10 @@ impl ClientState {
         }
         // Checking here also covers a command that arrived before the first routing table. The
         // restore itself writes through `POST /pipeline`.
-        let error = if self.thread.is_restoring.get() && !self.connection.is_pipeline() {
+        let error = if self.thread.is_restoring.get()
+            && !self.connection.is_pipeline()
+            && !matches!(slot.work, Work::Deferred(_))
+        {
             Some(RESTORING.to_owned())
         } else if let Some(wait) = &slot.wait
             && wait.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
@@ -250,11 +254,15 @@ impl ClientState {
     pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
         // The router polls the markers, which must not look like traffic.
         self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
+        ctx.worker.monitors.observe(&self.session, &command);
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
                 return self.accept_exec(transaction, ctx);
             }
             if let Some(reply) = self.session.intercept(&command) {
+                if let Reply::Error(_) = reply {
+                    self.record_rejection(&command);
+                }
                 return self.reply_with(&reply, false);
             }
         }
@@ -273,9 +281,12 @@ impl ClientState {
                 return self.accept_pubsub(spec, command, ctx);
             }
             Route::Local(spec) if spec.id != Id::Script => {
-                return self.execute_locally(spec, &command, ctx.worker);
+                return self.execute_locally(spec, &command, ctx);
             }
-            Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
+            Route::Refuse(error) => {
+                self.record_rejection(&command);
+                return self.push_reply(|out| encode::error(out, &error));
+            }
             Route::Unlisted => return self.handle_unlisted(&command),
             // Over HTTP, a blocking command is a single attempt, as inside MULTI.
             Route::One { spec, .. } | Route::Spanning(spec)
@@ -287,7 +298,7 @@ impl ClientState {
                     BlockingCommand::new(spec, &command, hash, blocking.timeout, ctx.now);
                 // Its latency is not recorded, because it is mostly waiting.
                 let work = Work::Blocking(Box::new(blocking));
-                return self.enqueue(None, hash.database, len, work, ctx);
+                return self.enqueue_untimed(spec.id, hash.database, len, work, ctx);
             }
             Route::One { point, writes, spec } if !spec.is_script() => {
                 let is_multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
@@ -325,8 +336,18 @@ impl ClientState {
         {
             return self.reply_with(&reply, false);
         }
+        for spec in transaction.commands.iter().filter_map(|command| lookup(command.name())) {
+            self.thread.counters.calls.record_untimed(spec.id);
+        }
         self.accept_script_request(Id::Exec, ClientRequest::Transaction(transaction), None, ctx);
         self.connection.awaits_exec = self.is_collecting || self.in_flight.count() > 0;
+    }
+
+    #[cold]
+    fn record_rejection(&self, command: &Command) {
+        if let Some(spec) = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal) {
+            self.thread.counters.calls.record_rejection(spec.id);
+        }
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -338,6 +359,20 @@ impl ClientState {
     /// The hash function for the keys of the next command.
     fn key_hash(&self) -> KeyHash {
         KeyHash { database: self.session.database(), ..self.key_hash }
+    }
+
+    /// Like [`Self::enqueue`], but only counts the call.
+    fn enqueue_untimed(
+        &mut self,
+        command: Id,
+        database: u8,
+        len: usize,
+        work: Work,
+        ctx: &DispatchContext,
+    ) {
+        self.thread.counters.calls.record_untimed(command);
+        self.enqueue(None, database, len, work, ctx);
+        self.activity.last_command = Some(command);
     }
 
     /// Appends work to the pipeline and tries to send it. Its latency counts for `command`.
@@ -365,6 +400,13 @@ impl ClientState {
         let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
+        self.activity.last_command = command;
+        if self.reply_mode.drops_next()
+            && let Some(slot) = self.pipeline.slot(self.pipeline.len() - 1)
+        {
+            // Confirmations are messages, not replies.
+            slot.drops_reply = !matches!(slot.work, Work::Subscription(..));
+        }
         if self.is_collecting {
             self.collect(self.pipeline.len() - 1, ctx);
         } else if let SendResult::Stalled | SendResult::Advanced =

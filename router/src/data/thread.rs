@@ -19,6 +19,8 @@ use crate::commands::scripts::SharedScripts;
 use crate::data::busy_poll::BusyPoll;
 use crate::data::stall_clock::StallClock;
 use crate::metrics::{Counters, Metrics};
+use crate::peers::Inbox;
+use crate::peers::message::{ClientMessage, Receipt, Request, Response};
 
 /// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
 /// that its client gets a reply before the router exits.
@@ -53,6 +55,8 @@ pub(crate) struct Thread {
     /// The bytes that a client may use without asking the budget.
     pub(crate) allowance: Cell<usize>,
     next_client: Cell<u64>,
+    /// Held during a CLIENT LIST, because each can take much memory before it has a reply.
+    pub(crate) client_list_turn: tokio::sync::Mutex<()>,
     pub(crate) is_draining: Cell<bool>,
 }
 
@@ -84,6 +88,7 @@ impl Thread {
             supports_redis_7_4: Cell::new(true),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),
+            client_list_turn: tokio::sync::Mutex::default(),
             is_draining: Cell::new(false),
         }
     }
@@ -117,11 +122,38 @@ impl Thread {
         Limits { max_reply_bytes: usize::MAX, ..Limits::default() }
     }
 
+    /// The ID for a RESP connection, which is unique across the routers of the cluster.
+    pub(crate) fn next_connection_id(&self) -> u64 {
+        self.metrics.peers.next_connection_id(self.number)
+    }
+
+    /// The ID for a client without a connection, which is unique only within the router.
     pub(crate) fn next_client_id(&self) -> u64 {
         let id = self.next_client.get();
         self.next_client.set(id + 1);
         // Striding keeps IDs unique across threads without synchronization.
         id * self.config.threads as u64 + self.number as u64 + 1
+    }
+
+    /// Takes the requests of other workers. Only the first call returns them.
+    pub(crate) fn take_inbox(&self) -> Option<Inbox> {
+        self.metrics.peers.take_inbox(self.number)
+    }
+
+    /// Sends a request to the workers that it concerns, on any router, and merges their responses.
+    pub(crate) fn request(&self, request: Request) -> impl Future<Output = Response> + use<> {
+        self.metrics.peers.request(request, Instant::now() + self.config.peer_timeout())
+    }
+
+    /// Sends a message to the worker of a client on any router. It is queued before this returns,
+    /// behind this thread's earlier messages to that client, even if the receipt is not awaited.
+    pub(crate) fn deliver(
+        &self,
+        client: u64,
+        message: ClientMessage,
+    ) -> impl Future<Output = Receipt> + use<> {
+        let response = self.request(Request::Deliver { client, message });
+        async { response.await.receipt() }
     }
 
     /// Counts a new client. Returns false if the client limit has been reached.

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use crate::console::statistics;
 use crate::data::client::Client;
 use crate::data::messaging::Messaging;
+use crate::data::monitors::Monitors;
 use crate::data::thread::Thread;
 use crate::data::transactions::{Deliver, Transactions};
 use crate::data::upstream::{Destination, Upstream};
@@ -40,6 +41,7 @@ pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     pub(crate) spawn_rename: SpawnRename,
     pub(crate) messaging: Rc<Messaging>,
+    pub(crate) monitors: Rc<Monitors>,
     pub(crate) transactions: Rc<Transactions>,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
@@ -57,6 +59,7 @@ impl Worker {
         let thread = Rc::new(thread);
         Rc::new(Self {
             messaging: Messaging::new(Rc::clone(&thread)),
+            monitors: Monitors::new(Rc::clone(&thread)),
             transactions: Transactions::new(Rc::clone(&thread), deliver),
             thread,
             spawn_rename,
@@ -239,6 +242,16 @@ impl Worker {
         self.client_gone.notify_one();
     }
 
+    /// The client with this ID, if it has a RESP connection that has not closed.
+    pub(crate) fn connection(&self, id: u64) -> Option<Rc<Client>> {
+        self.clients.borrow().get(&id).filter(|client| client.is_connected()).cloned()
+    }
+
+    /// The clients whose RESP connections have not closed, oldest first.
+    pub(crate) fn connections(&self) -> Vec<Rc<Client>> {
+        self.clients.borrow().values().filter(|client| client.is_connected()).cloned().collect()
+    }
+
     pub(crate) async fn wait_for_clients(&self) {
         while !self.clients.borrow().is_empty() {
             self.client_gone.notified().await;
@@ -264,17 +277,22 @@ impl Worker {
         let table = self.table.borrow();
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
         let Thread { config, metrics, clock, .. } = &*self.thread;
-        let (stored, lookups) = statistics::totals(&metrics.statistics());
+        let (stored, _) = statistics::totals(&metrics.statistics());
+        let totals = metrics.totals();
         let run_id = format!("{:040x}", metrics.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
         let mut stats = vec![
-            ("total_error_replies", metrics.total_errors().to_string()),
-            ("total_net_input_bytes", metrics.sum(|of| &of.input_bytes).to_string()),
-            ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
+            (
+                "total_error_replies",
+                totals.errors().map(|(_, count)| count).sum::<u64>().to_string(),
+            ),
+            ("total_net_input_bytes", totals.input_bytes.to_string()),
+            ("total_net_output_bytes", totals.output_bytes.to_string()),
+            ("acl_access_denied_auth", totals.failed_logins.to_string()),
         ];
         stats.extend(metrics.transaction_counts().map(|(field, count)| (field, count.to_string())));
         let has_transactions = table.document.as_ref().is_some_and(|it| it.supports_transactions());
-        let errors = metrics.errors().filter(|(_, count)| *count > 0);
+        let errors = totals.errors().filter(|(_, count)| *count > 0);
         let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
         let cluster = vec![
             ("ringkv_servers", table.shards.len().to_string()),
@@ -291,23 +309,27 @@ impl Worker {
             blocked_clients: metrics.blocked_clients.count(),
             topics: TopicKind::ALL.map(|kind| metrics.sum(|of| &of.topics[kind as usize])),
             max_clients: config.clients_max as u64,
-            total_connections: metrics.sum(|of| &of.clients_accepted),
-            total_commands: metrics.sum(|of| &of.commands),
+            total_connections: totals.connections,
+            total_commands: totals.commands,
             max_value_bytes: config.value_bytes_max as u64,
             keyspace: stored.databases,
             is_loading: table.is_restoring,
             stored_bytes: stored.bytes,
-            rejected_connections: metrics.sum(|of| &of.clients_refused),
-            evicted_clients: metrics.sum(|of| &of.clients_disconnected),
-            keyspace_hits: lookups.hits,
-            keyspace_misses: lookups.misses,
-            expired_keys: lookups.expired,
+            rejected_connections: totals.rejected_connections,
+            evicted_clients: totals.evicted_clients,
+            keyspace_hits: totals.keyspace_hits,
+            keyspace_misses: totals.keyspace_misses,
+            expired_keys: totals.expired_keys,
             followers: table.replication.followers,
             quorum_followers: table.replication.quorum_followers,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
             extra_fields: vec![
                 ("server", server),
+                (
+                    "memory",
+                    vec![("mem_clients_normal", metrics.clients_memory.bytes().to_string())],
+                ),
                 ("stats", stats),
                 ("errorstats", errors),
                 ("cluster", cluster),

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use resp::commands::{COMMANDS, Id};
+use resp::redis::CommandLatency;
 
 use super::LocalCounter;
 
@@ -68,14 +69,28 @@ pub(crate) struct Distribution {
     sum_micros: u64,
 }
 
+impl Default for Distribution {
+    fn default() -> Self {
+        Self { counts: [0; BUCKETS], sum_micros: 0 }
+    }
+}
+
 impl Distribution {
     /// The latencies of all commands since the router started.
     pub(super) fn of_all<'a>(threads: impl Iterator<Item = &'a CommandLatencies>) -> Self {
         Self::of(threads.flat_map(|thread| &thread.0))
     }
 
+    /// The latencies of one command since the router started.
+    pub(super) fn of_command<'a>(
+        threads: impl Iterator<Item = &'a CommandLatencies>,
+        command: Id,
+    ) -> Self {
+        Self::of(threads.filter_map(|thread| thread.0.get(command as usize)))
+    }
+
     fn of<'a>(histograms: impl Iterator<Item = &'a OnceLock<Box<Histogram>>>) -> Self {
-        let mut total = Self { counts: [0; BUCKETS], sum_micros: 0 };
+        let mut total = Self::default();
         for histogram in histograms.filter_map(OnceLock::get) {
             total.sum_micros += histogram.sum_micros.get();
             for (total, count) in total.counts.iter_mut().zip(&histogram.counts) {
@@ -95,7 +110,7 @@ impl Distribution {
         recent
     }
 
-    fn count(&self) -> u64 {
+    pub(super) fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
@@ -112,6 +127,23 @@ impl Distribution {
             (lower, rank) = (upper, rank - count);
         }
         (self.count() > 0).then_some(lower / 1e3)
+    }
+
+    /// The figures for INFO and LATENCY HISTOGRAM, or `None` if there are no commands.
+    pub(super) fn summary(&self) -> Option<CommandLatency> {
+        let count = Some(self.count()).filter(|count| *count > 0)?;
+        let micros = |percentile: f64| self.quantile_ms(percentile / 100.0).unwrap_or(0.0) * 1e3;
+        let used = BOUNDS.into_iter().zip(self.counts).filter(|(_, count)| *count > 0);
+        let buckets = used.scan(0, |total, (bound, count)| {
+            *total += count;
+            Some((bound, *total))
+        });
+        Some(CommandLatency {
+            count,
+            sum_micros: self.sum_micros,
+            percentiles: CommandLatency::PERCENTILES.map(micros),
+            buckets: buckets.collect(),
+        })
     }
 
     /// The upper bound in seconds and the count of each exported bucket.
@@ -134,10 +166,9 @@ pub(super) struct ByCommand(Vec<(&'static str, Distribution)>);
 
 impl ByCommand {
     pub(super) fn read<'a>(threads: &(impl Iterator<Item = &'a CommandLatencies> + Clone)) -> Self {
-        let all = COMMANDS.iter().map(|spec| {
-            let histograms = threads.clone().filter_map(|thread| thread.0.get(spec.id as usize));
-            (spec.name, Distribution::of(histograms))
-        });
+        let all = COMMANDS
+            .iter()
+            .map(|spec| (spec.name, Distribution::of_command(threads.clone(), spec.id)));
         Self(all.filter(|(_, distribution)| distribution.count() > 0).collect())
     }
 }

@@ -42,12 +42,13 @@ impl CommandSpec {
     pub const fn open_subcommands(&self) -> &'static [&'static str] {
         match self.id {
             Id::Acl => &["help", "whoami"],
-            // These concern only the caller's connection. LIST does not show any other.
+            // These concern only the caller's connection. LIST also shows others of the same user.
             Id::Client => &[
                 "getname", "getredir", "help", "id", "info", "list", "no-evict", "no-touch",
                 "reply", "setinfo", "setname",
             ],
             Id::Config => &["get", "help"],
+            Id::Latency => &["help"],
             Id::Module => &["help", "list"],
             Id::Script => &["exists", "help", "load"],
             Id::SlowLog => &["help"],
@@ -59,8 +60,9 @@ impl CommandSpec {
     /// a subcommand that needs a higher role from one that does not exist.
     pub const fn restricted_subcommands(&self) -> &'static [&'static str] {
         match self.id {
-            Id::Client => &["unblock"],
+            Id::Client => &["kill", "unblock"],
             Id::Config => &["resetstat", "rewrite", "set"],
+            Id::Latency => &["doctor", "histogram", "history", "latest", "reset"],
             Id::Script => &["flush", "kill"],
             Id::SlowLog => &["get", "len", "reset"],
             _ => &[],

@@ -1,11 +1,13 @@
 //! Pure. Per-connection state, and the commands that use it, such as AUTH, HELLO and SELECT.
 
 mod client;
+pub(super) mod monitor;
 
 use crate::commands::{Id, Role, arity_error, lookup};
 use crate::{Command, Limits, Protocol, is_keyword};
 use bytes::Bytes;
 
+pub use self::client::ConnectionStatus;
 use self::client::check_printable;
 use super::login::{DEFAULT_USER, Login, PasswordCheck, User};
 use super::pubsub::{Subscriptions, reply_in_subscriber_mode};
@@ -63,8 +65,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates the state of a new connection. `id` is unique within the process, and `connected_ms`
-    /// is the Unix time of the connection in milliseconds.
+    /// Creates the state of a new connection. `connected_ms` is the Unix time of the connection in
+    /// milliseconds.
     pub fn new(id: u64, client_address: String, local_address: String, connected_ms: u64) -> Self {
         Self {
             login: Login::Open,
@@ -202,7 +204,7 @@ impl Session {
         }
     }
 
-    /// The connection ID, which is unique within the process.
+    /// The connection ID. It is unique across the routers of a cluster, or within one shard.
     pub const fn id(&self) -> u64 {
         self.id
     }
@@ -215,6 +217,16 @@ impl Session {
     /// The client's address, for logging.
     pub fn client_address(&self) -> &str {
         &self.client_address
+    }
+
+    /// The address to which the client has connected.
+    pub fn local_address(&self) -> &str {
+        &self.local_address
+    }
+
+    /// How long the client has been connected at the Unix time `now_ms`.
+    pub const fn age_seconds(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.connected_ms) / 1_000
     }
 
     /// The selected database.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::{Command, is_keyword};
 
-use super::server_info::ServerInfo;
+use super::server_info::{CommandLatency, CommandStats, ServerInfo};
 use super::{DATABASES, REDIS_VERSION, Reply};
 
 /// Section, name and value.
@@ -26,19 +26,42 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Persistence", "aof_rewrite_in_progress", "0"),
     ("Persistence", "aof_rewrite_scheduled", "0"),
     ("Persistence", "aof_last_bgrewrite_status", "ok"),
+    ("Persistence", "rdb_last_bgsave_time_sec", "-1"),
+    ("Persistence", "rdb_current_bgsave_time_sec", "-1"),
+    ("Persistence", "rdb_last_cow_size", "0"),
+    ("Persistence", "aof_last_rewrite_time_sec", "-1"),
+    ("Persistence", "aof_current_rewrite_time_sec", "-1"),
+    ("Persistence", "aof_last_cow_size", "0"),
+    ("Persistence", "aof_pending_rewrite", "0"),
+    ("Persistence", "module_fork_in_progress", "0"),
+    ("Persistence", "module_fork_last_cow_size", "0"),
     // A failed write terminates the process.
     ("Persistence", "aof_last_write_status", "ok"),
     ("Stats", "evicted_keys", "0"),
     ("Stats", "latest_fork_usec", "0"),
     ("Stats", "total_forks", "0"),
+    ("Stats", "migrate_cached_sockets", "0"),
+    ("Stats", "active_defrag_hits", "0"),
+    ("Stats", "active_defrag_misses", "0"),
+    ("Stats", "active_defrag_key_hits", "0"),
+    ("Stats", "active_defrag_key_misses", "0"),
     // As in ROLE: there is no Redis replication stream.
     ("Replication", "master_repl_offset", "0"),
+    ("Replication", "second_repl_offset", "-1"),
+    ("Replication", "repl_backlog_size", "0"),
+    ("Replication", "repl_backlog_first_byte_offset", "0"),
+    ("Replication", "repl_backlog_histlen", "0"),
+    ("Memory", "mem_clients_slaves", "0"),
+    ("Stats", "sync_full", "0"),
+    ("Stats", "sync_partial_ok", "0"),
+    ("Stats", "sync_partial_err", "0"),
+    ("Stats", "slave_expires_tracked_keys", "0"),
     ("Replication", "repl_backlog_active", "0"),
     ("Cluster", "cluster_enabled", "0"),
 ];
 
 /// The sections of INFO, in output order.
-const SECTIONS: [&str; 10] = [
+const SECTIONS: [&str; 12] = [
     "Server",
     "Clients",
     "Memory",
@@ -46,18 +69,20 @@ const SECTIONS: [&str; 10] = [
     "Stats",
     "Replication",
     "CPU",
+    "Commandstats",
     "Errorstats",
+    "Latencystats",
     "Cluster",
     "Keyspace",
 ];
 
 pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
-    let every = ["all", "default", "everything"];
+    let asks_for = |name: &str| command.args().skip(1).any(|word| is_keyword(word, name));
+    let asks_for_all = asks_for("all") || asks_for("everything");
+    let asks_for_default = command.len() == 1 || asks_for("default");
     let is_requested = |section: &&str| {
-        let names = |word: &[u8]| {
-            is_keyword(word, section) || every.iter().any(|name| is_keyword(word, name))
-        };
-        command.len() == 1 || command.args().skip(1).any(names)
+        let is_default = !matches!(*section, "Commandstats" | "Latencystats");
+        asks_for_all || (asks_for_default && is_default) || asks_for(section)
     };
     let common =
         [measured_lines(server_info), process_lines(server_info), constant_lines()].concat();
@@ -73,8 +98,30 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
         for (name, value) in lines.chain(own) {
             let _ = write!(text, "{name}:{value}\r\n");
         }
+        let commands = server_info.command_stats.iter();
+        match *section {
+            "Commandstats" => text.extend(commands.map(commandstats_line)),
+            "Latencystats" => text.extend(commands.filter_map(latencystats_line)),
+            _ => {}
+        }
     }
     Reply::Verbatim(text)
+}
+
+fn commandstats_line(stats: &CommandStats) -> String {
+    let CommandStats { name, calls, rejected_calls, failed_calls, latency } = stats;
+    let micros = latency.as_ref().map_or(0, |latency| latency.sum_micros);
+    let per_call = micros as f64 / (*calls).max(1) as f64;
+    format!(
+        "cmdstat_{name}:calls={calls},usec={micros},usec_per_call={per_call:.2},\
+         rejected_calls={rejected_calls},failed_calls={failed_calls}\r\n"
+    )
+}
+
+fn latencystats_line(stats: &CommandStats) -> Option<String> {
+    let percentiles = CommandLatency::PERCENTILES.iter().zip(stats.latency.as_ref()?.percentiles);
+    let fields: Vec<_> = percentiles.map(|(rank, micros)| format!("p{rank}={micros:.3}")).collect();
+    Some(format!("latency_percentiles_usec_{}:{}\r\n", stats.name, fields.join(",")))
 }
 
 fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {

@@ -57,12 +57,47 @@ pub struct ServerInfo {
     /// How many followers are guaranteed to have a write once it is acknowledged, as the minimum
     /// across shards.
     pub quorum_followers: u8,
+    /// The commands that have been used. Only routers count them, and only INFO needs them.
+    pub command_stats: Vec<CommandStats>,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
     /// Reads resource usage from the operating system. A function, so that only INFO pays for it.
     pub process_usage: Option<fn() -> Option<ProcessUsage>>,
     /// Additional INFO fields specific to routers or shards, grouped by section.
     pub extra_fields: Vec<(&'static str, InfoFields)>,
+}
+
+/// The statistics of one command.
+#[derive(Clone, Debug)]
+pub struct CommandStats {
+    /// The command's name, in lower case.
+    pub name: &'static str,
+    /// How often it has run, including the failed calls.
+    pub calls: u64,
+    /// How often it was refused before it could run.
+    pub rejected_calls: u64,
+    /// How often it has run and returned an error.
+    pub failed_calls: u64,
+    /// `None` if no call was timed.
+    pub latency: Option<CommandLatency>,
+}
+
+/// The latency of a command's timed calls. All times are in microseconds.
+#[derive(Clone, Debug)]
+pub struct CommandLatency {
+    /// The number of timed calls.
+    pub count: u64,
+    /// Their total time.
+    pub sum_micros: u64,
+    /// The estimate for each of [`Self::PERCENTILES`].
+    pub percentiles: [f64; 3],
+    /// Ascending bounds, each with the number of calls that took at most that long.
+    pub buckets: Vec<(u64, u64)>,
+}
+
+impl CommandLatency {
+    /// The percentiles that INFO reports, which are Redis' defaults.
+    pub const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
 }
 
 /// The resources that a process uses.

@@ -1,4 +1,5 @@
 mod cursor;
+mod diagnostics;
 mod glob;
 mod pubsub;
 mod server;

@@ -1,39 +1,98 @@
 //! Shell. Executes the commands that need no shard.
 
+use std::borrow::Cow;
+
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
-    CommandResult, PasswordCheck, Reply, Unlisted, execute_acl, execute_server_command,
+    CommandResult, PasswordCheck, Reply, ServerInfo, Unlisted, execute_acl, execute_server_command,
 };
 
-use crate::data::client::ClientState;
-use crate::data::worker::Worker;
+use super::DispatchContext;
+use crate::data::client::{ClientState, DeferredReply, ReplyMode, Work};
 
 impl ClientState {
     pub(super) fn execute_locally(
         &mut self,
         spec: &'static CommandSpec,
         command: &Command,
-        worker: &Worker,
+        ctx: &DispatchContext,
     ) {
-        if spec.id == Id::Reset {
-            self.unsubscribe_all(worker);
+        self.activity.record(spec, command);
+        let outcome = match self.plan_deferred(spec.id, command, ctx) {
+            Some(Ok(reply)) => {
+                let work = Work::Deferred(Some(reply));
+                return self.enqueue_untimed(spec.id, 0, command.raw().len(), work, ctx);
+            }
+            Some(Err(error)) => Err(error),
+            None => self.execute_immediately(spec, command, ctx),
+        };
+        self.thread.counters.calls.record_untimed(spec.id);
+        if outcome.is_err() {
+            self.thread.counters.calls.record_failure(spec.id);
         }
-        let outcome = match spec.kind {
-            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
-                self.thread.metrics.blocked_clients.unblock(command)
+        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
+    }
+
+    /// Plans a command that involves other workers. Returns `None` for any other command.
+    fn plan_deferred(
+        &self,
+        id: Id,
+        command: &Command,
+        ctx: &DispatchContext,
+    ) -> Option<Result<DeferredReply, Cow<'static, str>>> {
+        Some(match id {
+            Id::Client if command.arg_is(1, "KILL") => self.kill_clients(command),
+            Id::Client if command.arg_is(1, "LIST") => self.list_clients(command),
+            Id::Client if command.arg_is(1, "UNBLOCK") => self.unblock_client(command),
+            Id::Monitor => self.start_monitor(ctx.client),
+            _ => return None,
+        })
+    }
+
+    fn execute_immediately(
+        &mut self,
+        spec: &CommandSpec,
+        command: &Command,
+        ctx: &DispatchContext,
+    ) -> CommandResult {
+        if spec.id == Id::Reset {
+            self.unsubscribe_all(ctx.worker);
+            self.activity.monitor = None;
+            self.reply_mode = ReplyMode::On;
+        }
+        let metrics = &self.thread.metrics;
+        let is_subcommand = |name| command.len() == 2 && command.arg_is(1, name);
+        match spec.id {
+            Id::Acl => execute_acl(command, self.session.user_name()),
+            Id::Client if is_subcommand("INFO") => Ok(Reply::Verbatim(self.describe())),
+            // Over HTTP, every command needs its reply.
+            Id::Client
+                if let Some(mode) = ReplyMode::parse(command)
+                    && self.connection.is_stream() =>
+            {
+                self.reply_mode = self.reply_mode.change_to(mode);
+                Ok(Reply::Ok)
             }
-            Kind::Server if spec.id == Id::SlowLog => {
-                self.thread.metrics.slow_log.lock().execute(command)
+            Id::Config if is_subcommand("RESETSTAT") => {
+                metrics.reset_statistics();
+                Ok(Reply::Ok)
             }
-            Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
+            Id::Info => {
+                let command_stats = metrics.command_stats();
+                let server_info = ServerInfo { command_stats, ..ctx.worker.server_info() };
+                execute_server_command(spec.id, command, &server_info)
+            }
+            Id::Latency => {
+                metrics.latency_monitor.lock().execute(command, &metrics.command_stats())
+            }
+            Id::SlowLog => metrics.slow_log.lock().execute(command),
             // A data command is local only if it asks for HELP.
-            Kind::Server | Kind::Read | Kind::Write => {
-                execute_server_command(spec.id, command, &worker.server_info())
+            _ if matches!(spec.kind, Kind::Server | Kind::Read | Kind::Write) => {
+                execute_server_command(spec.id, command, &ctx.worker.server_info())
             }
             _ => self.execute_connection_command(spec.id, command),
-        };
-        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
+        }
     }
 
     pub(super) fn handle_unlisted(&mut self, command: &Command) {

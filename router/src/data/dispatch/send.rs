@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use resp::Protocol;
+use resp::redis::Reply;
 use ring::RingRange;
 
 use super::DispatchContext;
 use crate::commands::merge::Gather;
 use crate::commands::walk::Walk;
-use crate::data::client::{ClientState, PipelineSlot, Scope, Work, tag_with_database};
+use crate::data::client::{
+    ClientState, DeferredReply, PipelineSlot, RequestOutcome, Scope, Work, tag_with_database,
+};
 use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::ResolvedOwner;
 use crate::routing::table::ShardIndex;
@@ -29,7 +33,7 @@ impl ClientState {
         let for_reads = self.in_flight.choose_read_connections(slot.writes());
         let is_independent = self.in_flight.count() == 0;
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let PipelineSlot { work, wait, database, .. } = slot;
+        let PipelineSlot { work, wait, database, protocol, .. } = slot;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
         }
@@ -53,6 +57,13 @@ impl ClientState {
                 if let Some(command) = command.take() {
                     (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
                     self.in_flight.add();
+                }
+            }
+            Work::Deferred(reply) => {
+                if let Some(reply) = reply.take() {
+                    tokio::task::spawn_local(complete_later(reply, *protocol, to(0)));
+                    self.in_flight.add();
+                    self.pipeline.hold_messages_behind(position);
                 }
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
@@ -86,6 +97,14 @@ impl ClientState {
             }
         }
         Ok(())
+    }
+}
+
+async fn complete_later(reply: DeferredReply, protocol: Protocol, to: Destination) {
+    let mut encoded = BytesMut::new();
+    reply.await.unwrap_or_else(Reply::Error).encode(&mut encoded, protocol);
+    if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(encoded.freeze().into())) {
+        to.client.flush();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Pure. The subcommands of CLIENT that concern only the caller's connection.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -18,16 +19,45 @@ ID
     Return the ID of the current connection.
 INFO
     Return information about the current connection.
-LIST
-    Return information about the current connection; others are not shown.
+KILL <ip:port>
+KILL <ID|TYPE|USER|ADDR|LADDR|MAXAGE|SKIPME> <value> [...]
+    Close the connections that match all filters, on every router.
+LIST [TYPE <NORMAL|PUBSUB>] [ID <id> ...]
+    Return information about the connections of every router. Only admins see other users.
+REPLY <ON|OFF|SKIP>
+    Control whether the current connection gets replies.
 SETNAME <name>
     Assign the name <name> to the current connection.
 SETINFO <LIB-NAME|LIB-VER> <value>
     Set the name or version of the client library.
 UNBLOCK <id> [TIMEOUT|ERROR]
-    End the blocking command of a client of this router.
+    End the blocking command of a client.
 HELP
     Print this help.";
+
+/// CLIENT LIST shows only this many bytes of a name, so that no client can make the list too long.
+const MAX_SHOWN_NAME_BYTES: usize = 1_024;
+
+/// What CLIENT LIST shows about a connection in addition to its [`Session`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionStatus {
+    /// The time since the client last sent anything.
+    pub idle: Duration,
+    /// The name of the client's last command.
+    pub command: Option<&'static str>,
+    /// The name of that command's subcommand.
+    pub subcommand: Option<&'static str>,
+    /// Whether the client waits in a blocking command.
+    pub is_blocked: bool,
+    /// Whether the client has sent MONITOR.
+    pub is_monitor: bool,
+    /// The size of the input that has not been decoded, in bytes.
+    pub input_bytes: usize,
+    /// The size of the commands that have no reply yet, in bytes.
+    pub command_bytes: usize,
+    /// The size of the replies that have not been written, in bytes.
+    pub output_bytes: usize,
+}
 
 impl Session {
     pub(super) fn client(&mut self, command: &Command, now_ms: u64) -> CommandResult {
@@ -41,7 +71,11 @@ impl Session {
             (b"getname", 2) => Ok(Reply::Bulk(self.name.clone())),
             (b"setname", 3) => self.set_name(arg(2)),
             (b"setinfo", 4) => self.set_info(arg(2), arg(3)),
-            (b"info", 2) | (b"list", 2..) => Ok(Reply::Verbatim(self.describe(now_ms))),
+            // Routers answer these themselves. A shard shows only the caller.
+            (b"info", 2) | (b"list", 2..) => {
+                let status = ConnectionStatus { command: Some("client"), ..Default::default() };
+                Ok(Reply::Verbatim(self.describe(now_ms, &status)))
+            }
             (b"getredir", 2) => Ok(Reply::Integer(-1)),
             (b"no-evict" | b"no-touch", 3) if on_off(2) => Ok(Reply::Ok),
             (b"reply", 3) if is_keyword(arg(2), "ON") => Ok(Reply::Ok),
@@ -79,26 +113,53 @@ impl Session {
         Ok(Reply::Ok)
     }
 
-    fn describe(&self, now_ms: u64) -> String {
-        let age = now_ms.saturating_sub(self.connected_ms) / 1000;
-        let text = String::from_utf8_lossy;
+    /// The connection's line in CLIENT LIST, at the Unix time `now_ms`. Client libraries require
+    /// some fields for buffers that ringkv does not have, which are 0.
+    pub fn describe(&self, now_ms: u64, status: &ConnectionStatus) -> String {
+        let ConnectionStatus { input_bytes, command_bytes, output_bytes, .. } = *status;
+        let shown = |name: &Bytes| {
+            String::from_utf8_lossy(name.get(..MAX_SHOWN_NAME_BYTES).unwrap_or(name)).into_owned()
+        };
         let [sub, psub, ssub] = TopicKind::ALL.map(|kind| self.subscriptions.count(kind));
-        let flags = if sub + psub + ssub > 0 { 'P' } else { 'N' };
         let queued = self.is_in_multi().then_some(self.transaction.commands.len());
         let queued = queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
+        let subcommand = status.subcommand.map(|name| format!("|{name}")).unwrap_or_default();
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={age} idle=0 flags={flags} db={} sub={sub} \
-             psub={psub} ssub={ssub} multi={queued} user={} resp={} lib-name={} lib-ver={}\n",
-            self.id,
-            self.client_address,
-            self.local_address,
-            text(&self.name),
-            self.database,
-            self.user_name(),
-            protocol_number(self.protocol),
-            text(&self.library_name),
-            text(&self.library_version),
+            "id={id} addr={addr} laddr={laddr} fd=-1 name={name} age={age} idle={idle} \
+             flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi={queued} watch={watch} \
+             qbuf={input_bytes} qbuf-free=0 argv-mem={command_bytes} multi-mem={multi_bytes} rbs=0 \
+             rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={total_bytes} events=r \
+             cmd={command}{subcommand} user={user} redir=-1 resp={resp} lib-name={library} \
+             lib-ver={version}\n",
+            id = self.id,
+            addr = self.client_address,
+            laddr = self.local_address,
+            name = shown(&self.name),
+            age = self.age_seconds(now_ms),
+            idle = status.idle.as_secs(),
+            flags = self.flags(status),
+            db = self.database,
+            watch = self.transaction.watched.len(),
+            multi_bytes = self.transaction.n_bytes(),
+            total_bytes = input_bytes + command_bytes + output_bytes + self.queued_bytes(),
+            command = status.command.unwrap_or("NULL"),
+            user = self.user_name(),
+            resp = protocol_number(self.protocol),
+            library = shown(&self.library_name),
+            version = shown(&self.library_version),
         )
+    }
+
+    fn flags(&self, status: &ConnectionStatus) -> String {
+        let flags = [
+            ('O', status.is_monitor),
+            ('P', self.subscriptions.n_bytes() > 0),
+            ('x', self.is_in_multi()),
+            ('b', status.is_blocked),
+        ];
+        let set: String =
+            flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();
+        if set.is_empty() { "N".to_owned() } else { set }
     }
 }
 

@@ -52,7 +52,8 @@ fn info_has_sections() {
     for line in ["# Server\r\n", "\r\n\r\n# Clients\r\n", "\r\ntcp_port:6379\r\n"] {
         assert!(all.contains(line), "{line:?} in {all}");
     }
-    assert_eq!(all, info("INFO everything"));
+    assert_eq!(all, info("INFO default"));
+    assert!(!all.contains("Commandstats") && info("INFO everything").contains("# Commandstats"));
     assert_eq!(info("INFO cluster"), "# Cluster\r\ncluster_enabled:0\r\nringkv_arcs:5\r\n");
     assert_eq!(
         info("INFO KeySpace"),

@@ -97,8 +97,9 @@ fn client_metadata_is_stored_and_reset_clears_the_name() {
     );
     let (info, _) = respond(&mut session, "CLIENT INFO");
     let expected = "id=7 addr=10.0.0.1:5000 laddr=10.0.0.2:6379 fd=-1 name=me age=60 idle=0 \
-                    flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 user=default resp=2 lib-name=tester \
-                    lib-ver=1.2";
+                    flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 watch=0 qbuf=0 qbuf-free=0 \
+                    argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
+                    cmd=client user=default redir=-1 resp=2 lib-name=tester lib-ver=1.2";
     assert!(info.contains(expected), "{info}");
     check(
         &mut session,

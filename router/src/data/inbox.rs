@@ -1,0 +1,77 @@
+//! Shell. Executes the requests that a worker gets from the workers of this and other routers.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use resp::commands::Role;
+
+use crate::data::client::Client;
+use crate::data::worker::Worker;
+use crate::peers::Inbox;
+use crate::peers::filter::ClientFilter;
+use crate::peers::message::{ClientMessage, Request, Response};
+
+/// Runs until the task is aborted.
+pub(super) async fn serve(mut inbox: Inbox, worker: Rc<Worker>) {
+    while let Some(envelope) = inbox.recv().await {
+        // The sender may have stopped waiting.
+        let _ = envelope.respond_to.send(execute(&envelope.request, &worker));
+    }
+}
+
+fn execute(request: &Request, worker: &Worker) -> Response {
+    match request {
+        Request::Deliver { client, message } => {
+            let client = worker.connection(*client);
+            Response::count(client.is_some_and(|client| accept(&client, message, worker)).into())
+        }
+        Request::List(filter) => {
+            let mut response = Response::default();
+            for client in matching(filter, worker) {
+                response.push_lines(&client.state.borrow().describe());
+            }
+            response
+        }
+        Request::Kill { filter, caller } => {
+            let clients = matching(filter, worker);
+            clients.iter().for_each(|client| kill(client, *caller));
+            Response::count(clients.len())
+        }
+        Request::Monitor { client } => Response::count((!worker.monitors.renew(*client)).into()),
+    }
+}
+
+/// Passes a message to its client. Returns false if it does not apply to the client's state.
+fn accept(client: &Client, message: &ClientMessage, worker: &Worker) -> bool {
+    match message {
+        ClientMessage::Probe => true,
+        ClientMessage::Unblock { is_error } => {
+            let id = client.state.borrow().session.id();
+            worker.thread.metrics.blocked_clients.unblock(id, *is_error)
+        }
+        ClientMessage::MonitorLines(lines) => {
+            let is_monitor = client.state.borrow().activity.monitor.is_some();
+            let may_monitor = is_monitor && client.state.borrow().session.role() == Role::Admin;
+            if may_monitor {
+                client.deliver(&Bytes::copy_from_slice(lines.as_bytes()).into());
+            }
+            may_monitor
+        }
+    }
+}
+
+fn matching(filter: &ClientFilter, worker: &Worker) -> Vec<Rc<Client>> {
+    let now_ms = worker.thread.clock.unix_ms();
+    let mut clients = worker.connections();
+    clients.retain(|client| filter.matches(&client.state.borrow().session, now_ms));
+    clients
+}
+
+fn kill(client: &Client, caller: u64) {
+    if client.state.borrow().session.id() == caller {
+        // The connection closes after the reply to CLIENT KILL.
+        client.state.borrow_mut().connection.discard_input();
+    } else {
+        client.disconnect();
+    }
+}
