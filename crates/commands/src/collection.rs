@@ -348,10 +348,10 @@ impl Collection {
         if self.is_changed { self.write(ctx.keyspace).map(drop) } else { Ok(()) }
     }
 
-    /// Saves the result of a command such as SUNIONSTORE at the command's first key.
+    /// Saves the result of a command such as SUNIONSTORE.
     pub(crate) fn save_result(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         // Deleting a missing key would abort the transactions that watch it.
-        if ctx.replaced_version(ctx.key)?.is_some() || !self.is_empty() {
+        if ctx.replaced_version(&self.key)?.is_some() || !self.is_empty() {
             self.save(ctx)
         } else {
             Ok(())

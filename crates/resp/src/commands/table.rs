@@ -544,8 +544,8 @@ commands! {
     ZRangeStore "zrangestore" -5 [1 2 1] Write Together Write "6.2.0"
         "Like ZRANGE, but writes the result to a key."
         "destination source min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]";
-    ZRank "zrank" 3 [1 1 1] Read One Read "2.0.0"
-        "Gives a member's position, counting from the lowest score." "key member";
+    ZRank "zrank" -3 [1 1 1] Read One Read "2.0.0"
+        "Gives a member's position, counting from the lowest score." "key member [WITHSCORE]";
     ZRem "zrem" -3 [1 1 1] Write One Write "1.2.0" "Deletes members from a sorted set."
         "key member...";
     ZRemRangeByLex "zremrangebylex" 4 [1 1 1] Write One Write "2.8.9"
@@ -560,8 +560,8 @@ commands! {
         "Same as ZRANGE with BYLEX and REV." "key max min [LIMIT offset count]";
     ZRevRangeByScore "zrevrangebyscore" -4 [1 1 1] Read One Read "2.2.0"
         "Same as ZRANGE with BYSCORE and REV." "key max min [WITHSCORES] [LIMIT offset count]";
-    ZRevRank "zrevrank" 3 [1 1 1] Read One Read "2.0.0"
-        "Gives a member's position, counting from the highest score." "key member";
+    ZRevRank "zrevrank" -3 [1 1 1] Read One Read "2.0.0"
+        "Gives a member's position, counting from the highest score." "key member [WITHSCORE]";
     ZScan "zscan" -3 [1 1 1] Read One Read "2.8.0"
         "Lists the members and scores of a sorted set, one page per call."
         "key cursor [MATCH pattern] [COUNT count]";
