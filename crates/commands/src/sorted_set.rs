@@ -1,6 +1,7 @@
 //! Pure. The sorted set commands. This file has those that read members by name or at random.
 
 mod combine;
+mod geo;
 mod interval;
 pub(crate) mod layout;
 mod range;
@@ -11,14 +12,15 @@ mod update;
 use std::ops::Range;
 
 use btree::Corrupt;
-use resp::commands::Id;
+use resp::commands::{Id, arity_error};
 use store::{Kind, RecordKey};
 
 use crate::collection::Direction::{Backward, Forward};
 use crate::collection::{Collection, Cursor, Direction, Operation, Sorter, random_ranks};
 use crate::set::random_count;
-use crate::{CommandError, CommandResult, Context, Reply, not_a_command};
+use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR, not_a_command};
 use combine::Output;
+use geo::Syntax;
 use interval::By;
 use layout::{BY_NAME, Member, decode_score, encode_score, n_members, name_key, score_key};
 
@@ -59,6 +61,16 @@ pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         Id::ZInterCard => combine::run(ctx, Operation::Intersection, Output::Count),
         Id::ZDiff => combine::run(ctx, Operation::Difference, Output::Reply),
         Id::ZDiffStore => combine::run(ctx, Operation::Difference, Output::Store),
+        Id::GeoAdd => geo::add(ctx),
+        Id::GeoDist => geo::distance(ctx),
+        Id::GeoHash => geo::hashes(ctx),
+        Id::GeoPos => geo::positions(ctx),
+        Id::GeoRadius => geo::search(ctx, Syntax::Radius { may_store: true }),
+        Id::GeoRadiusRo => geo::search(ctx, Syntax::Radius { may_store: false }),
+        Id::GeoRadiusByMember => geo::search(ctx, Syntax::RadiusByMember { may_store: true }),
+        Id::GeoRadiusByMemberRo => geo::search(ctx, Syntax::RadiusByMember { may_store: false }),
+        Id::GeoSearch => geo::search(ctx, Syntax::Search),
+        Id::GeoSearchStore => geo::search(ctx, Syntax::SearchStore),
         other => Err(not_a_command(other)),
     }
 }
@@ -119,7 +131,7 @@ fn copy_members(
     copy.finish(ctx)
 }
 
-/// Saves a new set at the command's first key, and replies with the number of its members.
+/// Saves a new set, and replies with the number of its members.
 fn store(ctx: &mut Context<'_>, set: Collection) -> CommandResult {
     let reply = integer(n_members(&set));
     set.save_result(ctx).map(|()| reply)
@@ -161,13 +173,23 @@ fn scores(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 fn rank(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {
-    let (set, name) = (open(ctx)?, ctx.arg(2));
-    let Some(score) = score_of(&set, ctx, name)? else { return Ok(Reply::Null) };
+    let with_score = match ctx.command.len() {
+        3 => false,
+        4 if ctx.command.arg_is(3, "WITHSCORE") => true,
+        4 => return Err(SYNTAX_ERROR.into()),
+        _ => return Err(arity_error(&String::from_utf8_lossy(ctx.arg(0)).to_lowercase()).into()),
+    };
+    let set = open(ctx)?;
+    let name = ctx.arg(2);
+    let Some(score) = score_of(&set, ctx, name)? else {
+        return Ok(if with_score { Reply::NullArray } else { Reply::Null });
+    };
     let rank = set.find(ctx, &score_key(score, name))?.rank;
-    Ok(integer(match direction {
+    let rank = integer(match direction {
         Forward => rank,
         Backward => n_members(&set).saturating_sub(rank + 1),
-    }))
+    });
+    Ok(if with_score { Reply::Array(vec![rank, double(score)]) } else { rank })
 }
 
 fn random_members(ctx: &mut Context<'_>) -> CommandResult {

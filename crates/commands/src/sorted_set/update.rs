@@ -12,14 +12,14 @@ use crate::collection::{Batch, Collection, Direction};
 use crate::list::{MultiPop, NOT_POSITIVE, at_least};
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
-/// The options of ZADD.
+/// The options of ZADD and GEOADD.
 #[derive(Debug, Default)]
-struct Options {
-    only_absent: bool,
-    only_present: bool,
+pub(super) struct Options {
+    pub(super) only_absent: bool,
+    pub(super) only_present: bool,
     only_greater: bool,
     only_less: bool,
-    count_updated: bool,
+    pub(super) count_updated: bool,
     increment: bool,
 }
 
@@ -93,9 +93,17 @@ pub(super) fn add(ctx: &mut Context<'_>, increment: bool) -> CommandResult {
         Ok(Member { name: ctx.value(index + 1)?, score })
     });
     let members = members.collect::<Result<Vec<_>, CommandError>>()?;
+    add_members(ctx, &options, &members)
+}
+
+pub(super) fn add_members(
+    ctx: &mut Context<'_>,
+    options: &Options,
+    members: &[Member],
+) -> CommandResult {
     let mut set = open(ctx)?;
     let (mut n_added, mut n_changed, mut last_score) = (0, 0, None);
-    for member in &members {
+    for member in members {
         last_score = options.new_score(&set, ctx, member)?;
         if let Some(score) = last_score {
             let outcome = set_score(&mut set, ctx, &member.name, score)?;

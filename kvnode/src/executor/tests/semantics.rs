@@ -15,6 +15,7 @@ macro_rules! scripts {
 mod bits;
 mod dump;
 mod expiry;
+mod geo;
 mod hash;
 mod hyperloglog;
 mod keys;
@@ -41,10 +42,13 @@ pub(super) fn show(reply: &Reply) -> String {
         Reply::Array(values) => {
             format!("[{}]", values.iter().map(show).collect::<Vec<_>>().join(", "))
         }
-        Reply::Status(text) => String::from_utf8_lossy(text).into_owned(),
+        Reply::Status(text) | Reply::Double(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::PairMap(pairs) => {
             let pair = |(key, value)| Reply::Array(vec![key, value]);
             show(&Reply::Array(pairs.iter().cloned().map(pair).collect()))
+        }
+        Reply::Map(pairs) => {
+            show(&Reply::Array(pairs.iter().cloned().flat_map(<[Reply; 2]>::from).collect()))
         }
         Reply::NullArray => "(nil array)".to_owned(),
         other => panic!("unexpected reply to a key command: {other:?}"),

@@ -8,6 +8,18 @@ fn fill(fixture: &mut Fixture, key: &str, n_members: usize) {
     assert_eq!(fixture.call(&format!("ZADD {key}{pairs}")), n_members.to_string());
 }
 
+scripts! {
+    a_rank_can_come_with_its_score r#"
+        ZADD z 1.5 a 2 b -> 2
+        ZRANK z a WITHSCORE -> [0, 1.5]
+        ZREVRANK z a withscore -> [1, 1.5]
+        ZRANK z x WITHSCORE -> (nil array)
+        ZRANK z x -> (nil)
+        ZRANK z a WITHSCORES -> ERR syntax error
+        ZREVRANK z a WITHSCORE x -> ERR wrong number of arguments for 'zrevrank' command
+    "#
+}
+
 #[test]
 fn a_command_over_a_limit_changes_nothing() {
     let mut fixture = Fixture::at(1_000_000);
