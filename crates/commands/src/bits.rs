@@ -96,19 +96,17 @@ fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
 }
 
 pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
-    let Some(entry) = ctx.get_string()? else { return Ok(Reply::Integer(0)) };
-    let bits = match ctx.command.len() {
-        2 => 0..entry.value.len() * 8,
-        4 | 5 => {
-            let (start, end) = (ctx.integer(2)?, ctx.integer(3)?);
-            if start < 0 && end < 0 && start > end {
-                return Ok(Reply::Integer(0));
-            }
-            bits_between(entry.value.len(), start, end, is_in_bits(ctx.command.arg(4))?)
-        }
+    let [start, end] = match ctx.command.len() {
+        2 => [0, -1],
+        4 | 5 => [ctx.integer(2)?, ctx.integer(3)?],
         _ => return Err(SYNTAX_ERROR.into()),
     };
-    Ok(Reply::count(count_ones(&entry.value, bits)))
+    let in_bits = is_in_bits(ctx.command.arg(4))?;
+    let (value, _) = ctx.get_string_or("")?;
+    if start < 0 && end < 0 && start > end {
+        return Ok(Reply::Integer(0));
+    }
+    Ok(Reply::count(count_ones(&value, bits_between(value.len(), start, end, in_bits))))
 }
 
 pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
@@ -117,16 +115,16 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> CommandResult {
         1 => true,
         _ => return Err("ERR The bit argument must be 1 or 0.".into()),
     };
-    let Some(entry) = ctx.get_string()? else {
-        return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
-    };
-    let (value, n_args) = (entry.value, ctx.command.len());
+    let n_args = ctx.command.len();
     if n_args > 6 {
         return Err(SYNTAX_ERROR.into());
     }
     let start = if n_args > 3 { ctx.integer(3)? } else { 0 };
     let in_bits = is_in_bits(ctx.command.arg(5))?;
     let end = if n_args > 4 { ctx.integer(4)? } else { -1 };
+    let Some(value) = ctx.get_string()?.map(|entry| entry.value) else {
+        return Ok(Reply::Integer(if wanted { -1 } else { 0 }));
+    };
     let bits = bits_between(value.len(), start, end, in_bits);
     let Range { start, end } = bits;
     // Skip whole bytes that cannot contain the requested bit.

@@ -104,6 +104,15 @@ pub(super) fn at_least(min: u64, word: &[u8], error: &'static str) -> Result<u64
     Ok(number.filter(|number| *number >= min).ok_or(error)?)
 }
 
+/// Rejects the one integer whose negation overflows.
+pub(super) fn negatable(number: i64) -> Result<i64, CommandError> {
+    let max = i64::MAX;
+    if number >= -max {
+        return Ok(number);
+    }
+    Err(format!("ERR value is out of range, value must between -{max} and {max}").into())
+}
+
 /// Converts elements into replies. Fails if together they exceed the reply size limit.
 pub(super) fn bulks(ctx: &Context<'_>, elements: Vec<Bytes>) -> Result<Vec<Reply>, CommandError> {
     ctx.check_reply(elements.iter().map(Bytes::len).sum(), "elements")?;
@@ -364,7 +373,7 @@ fn position(ctx: &mut Context<'_>) -> CommandResult {
     for index in (3..ctx.command.len()).step_by(2) {
         let (option, value) = (ctx.arg(index), ctx.command.arg(index + 1).ok_or(SYNTAX_ERROR)?);
         if is_keyword(option, "RANK") {
-            let rank = ctx.integer(index + 1)?;
+            let rank = negatable(ctx.integer(index + 1)?)?;
             search.n_skipped = rank.unsigned_abs().checked_sub(1).ok_or(ZERO_RANK)?;
             search.from = End::of_sign(rank);
         } else if is_keyword(option, "COUNT") {

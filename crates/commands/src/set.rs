@@ -10,7 +10,7 @@ use store::RecordKey;
 use super::collection::{
     Batch, Collection, Direction, Operation, member_key, member_of, random_ranks,
 };
-use super::list::{NOT_POSITIVE, at_least, bulks, check_elements, length};
+use super::list::{NOT_POSITIVE, at_least, bulks, check_elements, length, negatable};
 use super::{
     CommandError, CommandResult, Context, Kind, Reply, SYNTAX_ERROR, not_a_command, parse_integer,
 };
@@ -126,16 +126,11 @@ pub(super) fn random_count(
     if ctx.command.len() < 3 {
         return Ok(None);
     }
-    let (count, max) = (ctx.integer(2)?, i64::MAX);
-    if count < -max {
-        return Err(
-            format!("ERR value is out of range, value must between -{max} and {max}").into()
-        );
-    }
+    let count = negatable(ctx.integer(2)?)?;
     match ctx.command.len() {
         3 => Ok(Some((count, false))),
         4 if !ctx.command.arg_is(3, values_keyword) => Err(SYNTAX_ERROR.into()),
-        4 if count.abs() > max / 2 => Err("ERR value is out of range".into()),
+        4 if count.abs() > i64::MAX / 2 => Err("ERR value is out of range".into()),
         4 => Ok(Some((count, true))),
         _ => Err(SYNTAX_ERROR.into()),
     }

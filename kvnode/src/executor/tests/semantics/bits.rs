@@ -36,6 +36,8 @@ scripts! {
         BITCOUNT k -5 -6 -> 0
         BITCOUNT k 0 -> ERR syntax error
         BITCOUNT none -> 0
+        BITCOUNT none 0 -> ERR syntax error
+        BITPOS none 0 x -> ERR value is not an integer or out of range
         BITPOS k 1 -> 1
         BITPOS k 0 -> 0
         BITPOS k 1 2 -> 17

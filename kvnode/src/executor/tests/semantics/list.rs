@@ -23,3 +23,11 @@ fn a_list_needs_a_cluster_that_supports_collections() {
     assert!(fixture.call("LPUSH l a").contains("finish the upgrade"));
     check(&mut fixture, "EXISTS l -> 0\nLLEN l -> 0\nLPOP l -> (nil)\nLTRIM l 0 1 -> OK");
 }
+
+#[test]
+fn the_rank_of_a_search_must_have_a_negation() {
+    let mut fixture = Fixture::at(1_000_000);
+    assert_eq!(fixture.call(&format!("LPOS l a RANK {}", -i64::MAX)), "(nil)");
+    let refusal = fixture.call(&format!("LPOS l a RANK {}", i64::MIN));
+    assert!(refusal.starts_with("ERR value is out of range"), "{refusal}");
+}
