@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::batch::Batch;
-use super::group::Group;
+use super::group::{Contact, Group, check_name};
 use super::id::StreamId;
 use super::layout::{Delivery, Progress};
 use super::{Stream, entry_reply, quoted};
@@ -36,6 +36,7 @@ impl Claim {
     fn parse(ctx: &Context<'_>, command: &str) -> Result<Self, CommandError> {
         let min_idle_ms = parse_integer(ctx.arg(4))
             .ok_or_else(|| format!("ERR Invalid min-idle-time argument for {command}"))?;
+        check_name(ctx.arg(3))?;
         Ok(Self {
             consumer: ctx.command.arg_bytes(3).unwrap_or_default(),
             min_idle_ms: u64::try_from(min_idle_ms).unwrap_or(0),
@@ -105,9 +106,6 @@ impl Claim {
         if !previous.map_or(self.is_forced, |last| last.idle_ms(now_ms) >= self.min_idle_ms) {
             return Ok(());
         }
-        if self.claimed.is_empty() {
-            group.touch(ctx, stream, &self.consumer)?;
-        }
         let n_before = previous.map_or(1, |last| last.count);
         let count =
             self.n_deliveries.unwrap_or(n_before.saturating_add((!self.wants_only_ids).into()));
@@ -116,6 +114,18 @@ impl Claim {
         let reply = if self.wants_only_ids { id.reply() } else { entry_reply(ctx, id, &fields)? };
         self.claimed.push(reply);
         Ok(())
+    }
+
+    /// Records that the consumer was seen, and saves the stream.
+    fn finish(
+        &self,
+        ctx: &mut Context<'_>,
+        mut stream: Stream,
+        group: &Group,
+    ) -> Result<(), CommandError> {
+        let contact = if self.claimed.is_empty() { Contact::Poll } else { Contact::Delivery };
+        group.touch(ctx, &mut stream, &self.consumer, contact)?;
+        stream.save(ctx)
     }
 }
 
@@ -133,7 +143,7 @@ pub(super) fn claim(ctx: &mut Context<'_>) -> CommandResult {
         let fields = stream.entry(ctx, id)?;
         claim.attempt(ctx, &mut stream, &group, id, fields, previous.as_ref())?;
     }
-    stream.save(ctx)?;
+    claim.finish(ctx, stream, &group)?;
     Ok(Reply::Array(claim.claimed))
 }
 
@@ -168,6 +178,6 @@ pub(super) fn auto_claim(ctx: &mut Context<'_>) -> CommandResult {
         }
         claim.attempt(ctx, &mut stream, &group, id, fields, Some(&previous))?;
     }
-    stream.save(ctx)?;
+    claim.finish(ctx, stream, &group)?;
     Ok(Reply::Array(vec![cursor.reply(), Reply::Array(claim.claimed), Reply::Array(claim.deleted)]))
 }

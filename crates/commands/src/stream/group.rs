@@ -6,12 +6,26 @@ use btree::Corrupt;
 use bytes::Bytes;
 
 use super::id::StreamId;
-use super::layout::{Delivery, Prefix, Progress, encode_time};
+use super::layout::{Activity, Delivery, Prefix, Progress};
 use super::{
     ALL_IDS, MAX_NAME_BYTES, Stream, integer, quoted, subcommand, subcommand_syntax_error,
 };
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, Reply};
+
+/// A consumer that finds nothing is recorded as seen at most this often, because that is a write.
+const POLL_RECORDING_INTERVAL_MS: u64 = 1_000;
+
+/// Why a consumer is recorded as seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    /// It has read or claimed entries that it did not have.
+    Delivery,
+    /// It has tried to, but there were none.
+    Poll,
+    /// It was created, or has read its pending entries.
+    Other,
+}
 
 /// A consumer group. Its methods keep its pending entries and those of its consumers in step.
 #[derive(Debug)]
@@ -72,10 +86,25 @@ impl Group {
         ctx: &mut Context<'_>,
         stream: &mut Stream,
         consumer: &[u8],
+        contact: Contact,
     ) -> Result<(), CommandError> {
         check_name(consumer)?;
-        let now = encode_time(ctx.keyspace.now_ms());
-        stream.tree.insert(ctx, self.consumer(consumer).key(), &now).map(drop)
+        let consumer = self.consumer(consumer);
+        let now_ms = ctx.keyspace.now_ms();
+        let mut activity = Activity { seen_ms: now_ms, active_ms: Some(now_ms) };
+        if contact != Contact::Delivery {
+            let stored = stream.tree.get(ctx, consumer.key())?;
+            let previous = stored.as_deref().map(Activity::decode).transpose()?;
+            let is_recent = |it: Activity| now_ms.abs_diff(it.seen_ms) < POLL_RECORDING_INTERVAL_MS;
+            if contact == Contact::Poll && previous.is_some_and(is_recent) {
+                return Ok(());
+            }
+            // Earlier releases know only one time.
+            if ctx.keyspace.supports_redis_7_4() {
+                activity.active_ms = previous.and_then(|it| it.active_ms);
+            }
+        }
+        stream.tree.insert(ctx, consumer.key(), &activity.encode()).map(drop)
     }
 
     /// Returns the state of an entry, if it is pending.
@@ -108,7 +137,7 @@ impl Group {
         found.into_iter().map(decode).collect()
     }
 
-    /// Makes an entry pending, or changes its state. The consumer must exist.
+    /// Makes an entry pending, or changes its state. The caller must also touch the consumer.
     pub(super) fn deliver(
         &self,
         ctx: &mut Context<'_>,
@@ -150,7 +179,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> String {
     format!("NOGROUP No such key {} or consumer group {}", quoted(key), quoted(group))
 }
 
-fn check_name(name: &[u8]) -> Result<(), CommandError> {
+pub(super) fn check_name(name: &[u8]) -> Result<(), CommandError> {
     if name.len() <= MAX_NAME_BYTES {
         return Ok(());
     }
@@ -248,7 +277,7 @@ fn create_consumer(ctx: &mut Context<'_>, stream: &mut Stream, _: &Options) -> C
     let (group, name) = (Group::of_subcommand(ctx, stream)?, ctx.arg(4));
     let is_new = stream.tree.get(ctx, group.consumer(name).key())?.is_none();
     if is_new {
-        group.touch(ctx, stream, name)?;
+        group.touch(ctx, stream, name, Contact::Other)?;
     }
     Ok(Reply::flag(is_new))
 }

@@ -33,6 +33,10 @@ impl StreamId {
         (self.ms as u128) << 64 | self.sequence as u128
     }
 
+    pub(super) fn previous(self) -> Option<Self> {
+        self.to_bits().checked_sub(1).map(Self::from_bits)
+    }
+
     pub(super) fn next(self) -> Option<Self> {
         self.to_bits().checked_add(1).map(Self::from_bits)
     }
@@ -72,8 +76,8 @@ impl StreamId {
         let Some(excluded) = word.strip_prefix(b"(") else {
             return Self::parse_bound(word, u64::MAX);
         };
-        let previous = Self::parse_or(excluded, u64::MAX)?.to_bits().checked_sub(1);
-        Ok(Self::from_bits(previous.ok_or("ERR invalid end ID for the interval")?))
+        let previous = Self::parse_or(excluded, u64::MAX)?.previous();
+        Ok(previous.ok_or("ERR invalid end ID for the interval")?)
     }
 
     pub(super) fn reply(self) -> Reply {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::group::Group;
 use super::lag::Extent;
-use super::layout::{Prefix, decode_time};
+use super::layout::{Activity, Prefix};
 use super::trim::BLOCK_ENTRIES;
 use super::{
     ALL_IDS, NO_SUCH_KEY, Stream, UNLIMITED, integer, subcommand, subcommand_syntax_error,
@@ -14,6 +14,8 @@ use crate::{CommandError, CommandResult, Context, Reply};
 
 /// The length of the lists in the reply to XINFO STREAM FULL without a COUNT option.
 const DEFAULT_COUNT: u64 = 10;
+/// Stands for the time of something that has not happened.
+const NEVER: Reply = Reply::Integer(-1);
 
 type Describe = fn(&mut Context<'_>, &Stream) -> CommandResult;
 
@@ -69,10 +71,13 @@ fn consumers(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
     let group = Group::of_subcommand(ctx, stream)?;
     list(ctx, stream, &group.prefix.consumers(), |ctx, name, stored| {
         let n_pending = stream.count(ctx, &group.consumer(&name).pending())?;
+        let Activity { seen_ms, active_ms } = Activity::decode(stored)?;
+        let since = |time_ms| integer(ctx.keyspace.now_ms().saturating_sub(time_ms));
         Ok(map([
             ("name", Reply::Bulk(name)),
             ("pending", integer(n_pending)),
-            ("idle", integer(ctx.keyspace.now_ms().saturating_sub(decode_time(stored)?))),
+            ("idle", since(seen_ms)),
+            ("inactive", active_ms.map_or(NEVER, since)),
         ]))
     })
 }
@@ -143,9 +148,11 @@ fn group_details(
         Ok(Reply::Array(rows))
     };
     let consumers = list(ctx, stream, &group.prefix.consumers(), |ctx, name, stored| {
+        let Activity { seen_ms, active_ms } = Activity::decode(stored)?;
         Ok(map([
             ("name", Reply::Bulk(name.clone())),
-            ("seen-time", integer(decode_time(stored)?)),
+            ("seen-time", integer(seen_ms)),
+            ("active-time", active_ms.map_or(NEVER, integer)),
             ("pel-count", integer(stream.count(ctx, &group.consumer(&name).pending())?)),
             ("pending", pending(ctx, Some(&name))?),
         ]))

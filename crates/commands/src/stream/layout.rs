@@ -6,7 +6,7 @@
 //! | 0, ID | The fields and values of an entry; see [`encode_fields`] |
 //! | 1, group | [`Progress`] |
 //! | 1, group, 1, ID | [`Delivery`] |
-//! | 1, group, 2, consumer | When the consumer was last seen; see [`encode_time`] |
+//! | 1, group, 2, consumer | [`Activity`] |
 //! | 1, group, 2, consumer, 1, ID | Nothing; indexes the pending entries of the consumer |
 //!
 //! Numbers are big-endian. A name ends with two zero bytes, and a zero byte within it is followed
@@ -212,12 +212,37 @@ impl Delivery {
     }
 }
 
-/// Encodes the value of a consumer: when it was last seen, in Unix milliseconds.
+/// When a consumer has last used its group, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Activity {
+    /// Its last attempt to read or claim entries.
+    pub(crate) seen_ms: u64,
+    /// The last attempt that gave it new entries. It is stored only if it differs from `seen_ms`.
+    pub(crate) active_ms: Option<u64>,
+}
+
+impl Activity {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = encode_time(self.seen_ms).to_vec();
+        if self.active_ms != Some(self.seen_ms) {
+            bytes.put_u64(self.active_ms.unwrap_or(u64::MAX));
+        }
+        bytes
+    }
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, Corrupt> {
+        let seen_ms = take_u64(&mut bytes)?;
+        let active_ms = if bytes.is_empty() { seen_ms } else { take_u64(&mut bytes)? };
+        Ok(Self { seen_ms, active_ms: (active_ms != u64::MAX).then_some(active_ms) })
+    }
+}
+
+/// Encodes the [`Activity`] of a consumer that was last seen and active at the same time.
 pub(crate) const fn encode_time(time_ms: u64) -> [u8; 8] {
     time_ms.to_be_bytes()
 }
 
-/// The inverse of [`encode_time`].
+/// Decodes only [`Activity::seen_ms`].
 pub(crate) fn decode_time(mut bytes: &[u8]) -> Result<u64, Corrupt> {
     take_u64(&mut bytes)
 }

@@ -9,19 +9,16 @@ use bytes::Bytes;
 use resp::redis::parse_timeout_ms;
 
 use super::batch::Batch;
-use super::group::{Group, no_key_or_group};
+use super::group::{Contact, Group, no_key_or_group};
 use super::id::StreamId;
 use super::lag::Extent;
 use super::layout::{Delivery, Prefix, id_of};
-use super::{Stream, UNLIMITED, entry_reply};
+use super::{ALL_IDS, Stream, UNLIMITED, entry_reply};
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
 
 const UNBALANCED: &str =
     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
-const LAST_ID_IN_GROUP: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want \
-    to read the history of this consumer by specifying a proper ID, or use the > ID to get new \
-    messages. The $ ID would just return an empty result set.";
 const UNDELIVERED_WITHOUT_GROUP: &str = "ERR The > ID can be specified only when calling \
     XREADGROUP using the GROUP <group> <consumer> option.";
 /// What `>` stands for. As in Redis, spelling this ID out has the same effect.
@@ -86,7 +83,8 @@ impl<'a> Request<'a> {
         }
         match (ctx.arg(self.keys_at + ctx.keys.len() + index), &self.reader) {
             (b"$", None) => Ok(stream.metadata.last_id),
-            (b"$", Some(_)) => Err(LAST_ID_IN_GROUP.into()),
+            (b"+", None) => before_last_entry(ctx, stream),
+            (&[id @ (b'$' | b'+')], Some(_)) => Err(meaningless_in_group(id.into()).into()),
             (b">", None) => Err(UNDELIVERED_WITHOUT_GROUP.into()),
             (b">", Some(_)) => Ok(UNDELIVERED),
             (id, _) => StreamId::parse(id),
@@ -115,8 +113,7 @@ impl<'a> Request<'a> {
         (!entries.is_empty()).then(|| replies.collect()).transpose()
     }
 
-    /// Gives a consumer the entries that its group has not received yet. If there are none, nothing
-    /// changes, not even the time at which the consumer was last seen.
+    /// Gives a consumer the entries that its group has not received yet.
     fn deliver(
         &self,
         ctx: &mut Context<'_>,
@@ -127,9 +124,9 @@ impl<'a> Request<'a> {
     ) -> Result<Vec<(StreamId, Bytes)>, CommandError> {
         let entries = entries_after(ctx, stream, group.progress.last_id, self.count, batch)?;
         if entries.is_empty() {
-            return Ok(entries);
+            return group.touch(ctx, stream, consumer, Contact::Poll).map(|()| entries);
         }
-        group.touch(ctx, stream, consumer)?;
+        group.touch(ctx, stream, consumer, Contact::Delivery)?;
         let (extent, mut progress) = (Extent::of(ctx, stream)?, group.progress);
         let time_ms = ctx.keyspace.now_ms();
         let delivery = Delivery { time_ms, count: 1, consumer: consumer.clone() };
@@ -153,7 +150,7 @@ impl<'a> Request<'a> {
         first: StreamId,
         batch: &mut Batch,
     ) -> Result<Vec<Reply>, CommandError> {
-        group.touch(ctx, stream, consumer)?;
+        group.touch(ctx, stream, consumer, Contact::Other)?;
         let (ids, mut replies) = (first..=StreamId::MAX, Vec::new());
         let count = self.count.min(batch.max_entries());
         for (id, mut delivery) in group.deliveries(ctx, stream, Some(consumer), &ids, count)? {
@@ -173,6 +170,20 @@ impl<'a> Request<'a> {
         }
         Ok(replies)
     }
+}
+
+fn meaningless_in_group(id: char) -> String {
+    format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history \
+         of this consumer by specifying a proper ID, or use the > ID to get new messages. The {id} \
+         ID would just return an empty result set."
+    )
+}
+
+/// The ID after which a stream has only its last entry, if it has any.
+fn before_last_entry(ctx: &mut Context<'_>, stream: &Stream) -> Result<StreamId, CommandError> {
+    let last = stream.read(ctx, &Prefix::entries(), &ALL_IDS, 1, Direction::Backward)?.pop();
+    Ok(last.and_then(|(id, _)| id.previous()).unwrap_or(stream.metadata.last_id))
 }
 
 fn entries_after(

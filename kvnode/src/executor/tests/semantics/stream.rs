@@ -2,6 +2,7 @@
 //! `testing/e2e` covers their other replies.
 
 use super::{Fixture, check};
+use crate::executor::tests::serving;
 
 /// Creates the stream `s` with the IDs from `0-1`.
 fn stream_of(n_entries: usize) -> Fixture {
@@ -26,6 +27,51 @@ scripts! {
         XCLAIM s g b 100 1000000-0 JUSTID -> ["1000000-0"]
         XPENDING s g - + 9 -> [["1000000-0", "b", 0, 1]]
     "#
+
+    a_plus_reads_the_last_entry r#"
+        XREAD STREAMS s + -> (nil array)
+        XADD s 1 f a -> "1-0"
+        XADD s 2 f b -> "2-0"
+        XREAD COUNT 9 STREAMS s + -> [["s", [["2-0", ["f", "b"]]]]]
+        XDEL s 2 -> 1
+        XREAD STREAMS s + -> [["s", [["1-0", ["f", "a"]]]]]
+        XDEL s 1 -> 1
+        XREAD STREAMS s + -> (nil array)
+    "#
+
+    a_consumer_that_finds_nothing_is_seen_but_not_active r#"
+        XGROUP CREATE s g $ MKSTREAM -> OK
+        XREADGROUP GROUP g a STREAMS s > -> (nil array)
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 0, "idle", 0, "inactive", -1]]
+        XADD s 1 f v -> "1-0"
+        XREADGROUP GROUP g a STREAMS s > -> [["s", [["1-0", ["f", "v"]]]]]
+        +999
+        XREADGROUP GROUP g a STREAMS s > -> (nil array)
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 1, "idle", 999, "inactive", 999]]
+        +1
+        XAUTOCLAIM s g a 5000 - -> ["0-0", [], []]
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 1, "idle", 0, "inactive", 1000]]
+        +5
+        XREADGROUP GROUP g a STREAMS s 1 -> [["s", []]]
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 1, "idle", 0, "inactive", 1005]]
+        XCLAIM s g a 0 1 JUSTID -> ["1-0"]
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 1, "idle", 0, "inactive", 0]]
+    "#
+}
+
+#[test]
+fn a_consumer_has_one_time_until_the_cluster_is_upgraded() {
+    let mut fixture = stream_of(1);
+    let mut range_table = serving();
+    range_table.supports_redis_7_4 = false;
+    fixture.publish(&range_table);
+    let script = r#"
+        XGROUP CREATE s g 0 -> OK
+        XGROUP CREATECONSUMER s g a -> 1
+        +7
+        XINFO CONSUMERS s g -> [["name", "a", "pending", 0, "idle", 7, "inactive", 7]]
+    "#;
+    check(&mut fixture, script);
 }
 
 #[test]
