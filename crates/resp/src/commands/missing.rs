@@ -1,5 +1,7 @@
 //! Pure. The Redis 7.4 commands that ringkv does not support, grouped by feature.
 
+use crate::is_keyword;
+
 /// Each feature, and the names of its commands separated by spaces.
 pub(super) const MISSING: &[(&str, &str)] = &[
     ("swapping databases", "swapdb"),
@@ -10,10 +12,20 @@ pub(super) const MISSING: &[(&str, &str)] = &[
     ("diagnostic commands", "debug lolwut pfdebug pfselftest"),
 ];
 
-/// Returns the feature, such as `swapping databases`, that an unsupported Redis 7.4 command belongs to.
-/// Returns `None` for supported commands and for names unknown to Redis. Ignores ASCII case.
+/// The commands of the modules that come with Redis Stack and Redis 8 start with these and a dot.
+const MODULE_PREFIXES: &str = "bf cf cms ft _ft graph json tdigest topk ts";
+/// The commands of the module for vector sets.
+const VECTOR_COMMANDS: &str =
+    "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
+const MODULES: &str = "JSON, search or other modules";
+
+/// Returns the feature, such as `swapping databases`, that an unsupported command of Redis 7.4 or
+/// of a well-known module belongs to. Returns `None` for any other name. Ignores ASCII case.
 pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
-    let is_named = |command: &str| command.as_bytes().eq_ignore_ascii_case(name);
-    let found = MISSING.iter().find(|(_, commands)| commands.split(' ').any(is_named));
-    found.map(|(feature, _)| *feature)
+    let has = |list: &str, word: &[u8]| list.split(' ').any(|it| is_keyword(word, it));
+    let prefix = name.iter().position(|byte| *byte == b'.').and_then(|dot| name.get(..dot));
+    if prefix.is_some_and(|prefix| has(MODULE_PREFIXES, prefix)) || has(VECTOR_COMMANDS, name) {
+        return Some(MODULES);
+    }
+    MISSING.iter().find(|(_, commands)| has(commands, name)).map(|(feature, _)| *feature)
 }

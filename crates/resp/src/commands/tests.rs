@@ -94,11 +94,18 @@ fn the_unknown_command_error_matches_redis() {
 
 #[test]
 fn an_unsupported_command_names_the_missing_feature() {
-    for (name, feature) in [("SWAPDB", "swapping databases"), ("bgSave", "RDB and AOF files")] {
+    let modules = "JSON, search or other modules";
+    for (name, feature) in [
+        ("SWAPDB", "swapping databases"),
+        ("bgSave", "RDB and AOF files"),
+        ("JSON.GET", modules),
+        ("ft._list", modules),
+        ("VADD", modules),
+    ] {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
     }
-    for name in ["get", "", "swap", "bgsave lastsave", "json.get"] {
+    for name in ["get", "", "swap", "bgsave lastsave", "json", ".get", "ringkv.nothing"] {
         assert_eq!(missing_feature(name.as_bytes()), None, "{name}");
     }
 }
