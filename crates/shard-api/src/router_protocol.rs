@@ -398,22 +398,26 @@ impl AddAssign for Lookups {
     }
 }
 
-/// The follower counts of a shard's leader. Both are 0 for an unreplicated shard.
+/// How safely a shard's leader stores writes. Both counts are 0 for an unreplicated shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
     /// Followers that are in sync with the leader.
     pub followers: u8,
     /// Followers that are certain to have every acknowledged write.
     pub quorum_followers: u8,
+    /// Whether a write is acknowledged only after its fsync.
+    #[serde(default)]
+    pub syncs_writes: bool,
 }
 
 impl Replication {
-    /// Returns the minimum of each count, which is the guarantee that both shards provide.
+    /// Returns the minimum of each field, which is the guarantee that both shards provide.
     #[must_use]
     pub fn weakest(self, other: Self) -> Self {
         Self {
             followers: self.followers.min(other.followers),
             quorum_followers: self.quorum_followers.min(other.quorum_followers),
+            syncs_writes: self.syncs_writes && other.syncs_writes,
         }
     }
 }

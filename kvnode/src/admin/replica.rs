@@ -96,7 +96,8 @@ impl ReplicaApi {
             return Replication::default();
         }
         let n_in_sync = state.followers.values().filter(|it| **it == SyncState::InSync).count();
-        Replication { followers: u8::try_from(n_in_sync).unwrap_or(u8::MAX), quorum_followers: 1 }
+        let followers = u8::try_from(n_in_sync).unwrap_or(u8::MAX);
+        Replication { followers, quorum_followers: 1, ..previous }
     }
 
     /// Adopts the membership, unless it is older than the current one.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use planted::Bug;
 use shard_api::ShardView;
 use shell::clock::since_boot;
-use store::RecordKey;
+use store::{Durability, RecordKey};
 
 use super::check::check_point;
 use super::keys::check_captures;
@@ -100,6 +100,7 @@ impl Executor {
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);
         (*replication, activity.leader) = (replicas.replication, replicas.leader);
+        replication.syncs_writes = self.data.writer.store().durability() == Durability::Always;
         if let Some(load) = self.traffic.end_interval(now) {
             let batch = self.data.writer.last_batch();
             let has_written = std::mem::replace(&mut self.sampled_batch, batch) != batch;

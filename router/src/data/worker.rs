@@ -322,6 +322,7 @@ impl Worker {
             expired_keys: totals.expired_keys,
             followers: table.replication.followers,
             quorum_followers: table.replication.quorum_followers,
+            syncs_writes: table.replication.syncs_writes,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
             extra_fields: vec![

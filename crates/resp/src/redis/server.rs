@@ -1,4 +1,4 @@
-//! Pure. The server commands: INFO, CONFIG, COMMAND, ACL, MODULE, TIME, ROLE and WAIT.
+//! Pure. The server commands: INFO, CONFIG, COMMAND, ACL, MODULE, TIME, ROLE, WAIT and WAITAOF.
 
 use std::time::Duration;
 
@@ -12,11 +12,13 @@ use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
 use super::{
     CommandResult, DATABASES, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Reply,
-    SLOW_THRESHOLD, parse_integer,
+    SLOW_THRESHOLD, parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
 const MAX_CONFIG_GET_BYTES: usize = 16 << 10;
+const NOT_SYNCED: &str = "ERR WAITAOF cannot confirm that writes are on disk; every shard must be \
+    available, run this release, and have the durability `always`";
 
 /// Executes a command of kind `Server`, or one that [`subcommand_help`] answers.
 pub fn execute_server_command(
@@ -35,6 +37,7 @@ pub fn execute_server_command(
         Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
+        Id::WaitAof => wait_for_fsync(command, server_info),
         Id::Time => Ok(time_reply(Duration::from_micros(server_info.unix_micros))),
         other => Err(format!("ERR {other:?} is not a server command").into()),
     }
@@ -93,6 +96,24 @@ fn wait(command: &Command, server_info: &ServerInfo) -> CommandResult {
         return Err("ERR timeout is negative".into());
     }
     Ok(Reply::Integer(server_info.quorum_followers.into()))
+}
+
+/// Replies to WAITAOF immediately, like [`wait`]. If a write is acknowledged only after its fsync,
+/// the leader and the followers in its quorum have all earlier writes on disk.
+fn wait_for_fsync(command: &Command, server_info: &ServerInfo) -> CommandResult {
+    let integer = |position| command.arg(position).and_then(parse_integer);
+    let n_local = integer(1).ok_or(NOT_AN_INTEGER)?;
+    if !(0..=1).contains(&n_local) {
+        return Err("ERR value is out of range, value must between 0 and 1".into());
+    }
+    integer(2).filter(|n| *n >= 0).ok_or("ERR value is out of range, must be positive")?;
+    parse_timeout_ms(command.arg(3).unwrap_or_default())?;
+    let counts = match server_info.syncs_writes {
+        true => [1, server_info.quorum_followers.into()],
+        false if n_local == 0 => [0, 0],
+        false => return Err(NOT_SYNCED.into()),
+    };
+    Ok(Reply::Array(counts.map(Reply::Integer).to_vec()))
 }
 
 /// Followers are not listed, because clients would try to read from them.

@@ -59,6 +59,8 @@ pub struct ServerInfo {
     pub quorum_followers: u8,
     /// The commands that have been used. Only routers count them, and only INFO needs them.
     pub command_stats: Vec<CommandStats>,
+    /// Whether every shard acknowledges a write only after its fsync.
+    pub syncs_writes: bool,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
     /// Reads resource usage from the operating system. A function, so that only INFO pays for it.

@@ -134,7 +134,7 @@ fn the_view_has_a_stable_wire_format() {
         "lookups": { "hits": 0, "misses": 0, "expired": 0 },
         "activity": { "commands_per_second": 0, "hot_keys": [], "leader": null, "lag_ms": {} },
         "large_keys": [],
-        "replication": { "followers": 0, "quorum_followers": 0 },
+        "replication": { "followers": 0, "quorum_followers": 0, "syncs_writes": false },
     });
     assert_eq!(serde_json::to_value(&view).unwrap(), wire_form);
     assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);

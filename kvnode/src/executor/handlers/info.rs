@@ -24,6 +24,7 @@ impl Executor {
         server_info.expired_keys = lookups.expired;
         server_info.followers = replication.followers;
         server_info.quorum_followers = replication.quorum_followers;
+        server_info.syncs_writes = replication.syncs_writes;
         server_info.sampler = *sampler;
         server_info.rejected_connections = self.metrics.refused_connections.get();
         server_info.evicted_clients = self.metrics.disconnected.get();

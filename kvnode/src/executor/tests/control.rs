@@ -73,10 +73,11 @@ fn a_sample_publishes_lookups_and_followers() {
     fixture.time.advance(1_000);
     fixture.call("GET b");
     assert_eq!(fixture.call("WAIT 1 0"), "0");
-    let replication = Replication { followers: 2, quorum_followers: 1 };
+    let replication = Replication { followers: 2, quorum_followers: 1, syncs_writes: true };
     let replicas = ReplicaSample { replication, ..ReplicaSample::default() };
     fixture.executor.control(ControlRequest::Sample(replicas));
     assert_eq!(fixture.call("WAIT 2 0"), "1");
+    assert_eq!(fixture.call("WAITAOF 1 2 0"), "[1, 1]");
     let view = fixture.view();
     assert_eq!(view.lookups, Lookups { hits: 3, misses: 2, expired: 1 });
     assert_eq!(view.replication, replication);

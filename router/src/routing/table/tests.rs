@@ -101,7 +101,7 @@ fn databases_are_enabled_unless_a_shard_lacks_support() {
 
 #[test]
 fn replication_is_that_of_the_weakest_owner() {
-    let three = Replication { followers: 2, quorum_followers: 1 };
+    let three = Replication { followers: 2, quorum_followers: 1, syncs_writes: true };
     let replicated =
         |(name, view): (String, ShardView)| (name, ShardView { replication: three, ..view });
     let (low, high) = ([(0, 99, 1, false)], [(100, u128::MAX, 1, false)]);

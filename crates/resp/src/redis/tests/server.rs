@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use crate::commands::{COMMANDS, Kind, lookup};
+use crate::commands::{COMMANDS, Id, Kind, lookup};
 
 use super::command;
 use crate::redis::{
@@ -21,6 +21,7 @@ fn server_info() -> ServerInfo {
         keyspace_hits: 7,
         followers: 2,
         quorum_followers: 1,
+        syncs_writes: true,
         unix_micros: 5_000_007,
         port: 6379,
         max_clients: 10,
@@ -139,6 +140,19 @@ fn wait_checks_its_arguments_as_redis_does_and_never_claims_more_than_a_quorum()
     ] {
         assert_eq!(send(line), Err(error.into()), "{line}");
     }
+}
+
+#[test]
+fn waitaof_confirms_only_writes_that_are_synced_before_their_reply() {
+    let counts = |counts: [i64; 2]| Ok(Reply::Array(counts.map(Reply::Integer).to_vec()));
+    assert_eq!(send("WAITAOF 1 2 0"), counts([1, 1]));
+    for line in ["WAITAOF 2 0 0", "WAITAOF x 0 0", "WAITAOF 0 -1 0", "WAITAOF 0 0 -1"] {
+        assert!(send(line).is_err(), "{line}");
+    }
+    let unsynced = ServerInfo { syncs_writes: false, ..server_info() };
+    let send = |line| execute_server_command(Id::WaitAof, &command(line), &unsynced);
+    assert_eq!(send("WAITAOF 0 1 0"), counts([0, 0]));
+    assert!(send("WAITAOF 1 0 0").is_err_and(|error| error.contains("durability")));
 }
 
 #[test]
