@@ -86,4 +86,4 @@ pub const LISTING_NEEDS_COLOCATION: &str = "CROSSSLOT KEYS, SCAN, DBSIZE and RAN
     `ringkv local --colocate-db N` or spec.colocatedDatabases";
 
 /// The Redis version that ringkv reports and emulates. Clients use it to select features.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub const REDIS_VERSION: &str = "7.4.0";

@@ -22,7 +22,7 @@ fn connection_commands_are_executed_by_the_router() {
     }
     until("the shard is connected", || client.call("INFO").contains("ringkv_servers_connected:1"));
     let info = client.call("INFO");
-    for line in ["redis_version:7.0.", "ringkv_role:router"] {
+    for line in ["redis_version:7.4.", "ringkv_role:router"] {
         assert!(info.contains(line), "{line}: {info}");
     }
     for unknown in ["RINGKV.WATCH 0", "NONSENSE a b"] {

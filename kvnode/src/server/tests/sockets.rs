@@ -175,7 +175,7 @@ fn connection_and_server_commands() {
             ("CLIENT GETNAME", "$nil"),
             ("CLIENT SETNAME me", "+OK"),
             ("CLIENT GETNAME", "$me"),
-            ("INFO server", "~redis_version:7.0.15"),
+            ("INFO server", "~redis_version:7.4.0"),
             ("CONFIG GET save", "~save"),
             ("HELLO 3 SETNAME you", "~Map"),
             ("GET none", "Null"),
