@@ -10,13 +10,14 @@ use crate::expected::{Results, check};
 use crate::{Target, directory_or_skip};
 
 /// The units that also run directly against a shard.
-const SHARD_UNITS: [&str; 14] = [
+const SHARD_UNITS: [&str; 15] = [
     "unit/type/string",
     "unit/type/incr",
     "unit/type/hash",
     "unit/scripting",
     "unit/bitops",
     "unit/bitfield",
+    "unit/geo",
     "unit/expire",
     "unit/keyspace",
     "unit/scan",

@@ -7,6 +7,7 @@ mod compare;
 mod difference;
 mod family;
 mod generate;
+mod geo;
 mod hashes;
 mod hyperloglogs;
 mod lists;

@@ -5,10 +5,10 @@ use super::arguments::{ArgGenerator, FAMILY_KEYS};
 use super::family::{Family, Phase};
 use super::generate::{MAX_PIPELINE, ends_pipeline};
 use super::step::{Form, Request, Step};
-use super::{hashes, hyperloglogs, lists, sets, sort, sorted_sets, streams};
+use super::{geo, hashes, hyperloglogs, lists, sets, sort, sorted_sets, streams};
 
 /// The number of pipelines in a phase. Every family gets a turn within 10,000 commands.
-const PHASE_STEPS: usize = 10;
+const PHASE_STEPS: usize = 9;
 
 /// Each family with its name and the prefix of its keys.
 pub(super) const FAMILIES: &[(&str, &str, Family)] = &[
@@ -16,6 +16,7 @@ pub(super) const FAMILIES: &[(&str, &str, Family)] = &[
     ("set", "s", sets::FAMILY),
     ("hash", "h", hashes::FAMILY),
     ("zset", "z", sorted_sets::FAMILY),
+    ("geo", "g", geo::FAMILY),
     ("stream", "x", streams::FAMILY),
     ("hyperloglog", "p", hyperloglogs::FAMILY),
     ("sort", "o", sort::FAMILY),

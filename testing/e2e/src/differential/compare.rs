@@ -41,8 +41,10 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
             .map(|_| Difference::Order),
         b"RANDOMKEY" => same_shape(&ours, &theirs).then_some(Difference::Order),
         b"INCRBYFLOAT" => long_double(&ours, &theirs),
-        b"HELLO" => same_but_id(&ours, &theirs),
+        b"HELLO" => same_but_identity(&ours, &theirs),
         b"SCAN" => odd_cursor(request, &ours).or_else(|| page(&ours, &theirs)),
+        b"BITCOUNT" | b"BITPOS" => checked_before_key(&ours, &theirs),
+        b"ZRANK" | b"ZREVRANK" => unknown_rank_option(request, &ours, &theirs),
         b"DBSIZE" => fewer(&ours, &theirs),
         _ => FAMILIES.iter().find_map(|(.., family)| (family.compare)(request, &ours, &theirs)),
     };
@@ -108,6 +110,22 @@ fn frames(mut bytes: &[u8]) -> anyhow::Result<Vec<&[u8]>> {
     Ok(frames)
 }
 
+/// Redis 7.0 ignores invalid arguments if the key is missing or has another type.
+fn checked_before_key(ours: &Reply, theirs: &Reply) -> Option<Difference> {
+    let is_invalid = matches!(ours, Reply::Error(text) if text.starts_with("ERR "));
+    let is_ignored = match theirs {
+        Reply::Error(text) => text.starts_with("WRONGTYPE"),
+        other => matches!(other, Reply::Integer(0 | -1)),
+    };
+    (is_invalid && is_ignored).then_some(Difference::Validation)
+}
+
+/// Redis 7.0 has no WITHSCORE, so it rejects any option for the number of arguments.
+fn unknown_rank_option(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
+    let are_errors = matches!((ours, theirs), (Reply::Error(_), Reply::Error(_)));
+    (are_errors && request.args.len() > 3).then_some(Difference::Validation)
+}
+
 fn fewer(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let (Reply::Integer(ours), Reply::Integer(theirs)) = (ours, theirs) else { return None };
     (ours < theirs).then_some(Difference::Expired)
@@ -163,10 +181,14 @@ fn page(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     (is_page(ours) && is_page(theirs)).then_some(Difference::Order)
 }
 
-fn same_but_id(ours: &Reply, theirs: &Reply) -> Option<Difference> {
+fn same_but_identity(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let without_id = |reply: &Reply| {
         let pairs = reply.items().chunks(2);
-        pairs.filter(|pair| pair[0].bytes() != Some(b"id")).flatten().cloned().collect::<Vec<_>>()
+        pairs
+            .filter(|pair| !matches!(pair[0].bytes(), Some(b"id" | b"version")))
+            .flatten()
+            .cloned()
+            .collect::<Vec<_>>()
     };
     let (ours, theirs) = (without_id(ours), without_id(theirs));
     (!ours.is_empty() && ours == theirs).then_some(Difference::Identity)

@@ -21,6 +21,7 @@ pub(super) enum Difference {
     Expired,
     Strict,
     Identity,
+    Validation,
 }
 
 impl Difference {
@@ -28,9 +29,12 @@ impl Difference {
     pub(super) const fn reason(self) -> &'static str {
         match self {
             Self::Clock => "TTL, PTTL, EXPIRETIME, PEXPIRETIME, TIME: the two clocks differ",
-            Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes: the order is not defined",
+            Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes, geo: no order is defined",
             Self::Random => "SPOP, SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: the picks are random",
-            Self::StreamInfo => "XINFO, XPENDING: the clocks differ, and ringkv has no radix tree",
+            Self::StreamInfo => {
+                "XINFO, XPENDING: the clocks differ, ringkv has no radix tree, and Redis 7.0 does \
+                 not say when a consumer was active"
+            }
             Self::LongDouble => {
                 "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \
                  doubles of the platform, whose last digits differ between platforms"
@@ -50,7 +54,8 @@ impl Difference {
                 "frames: ringkv requires CRLF after a length or an argument; Redis skips any two \
                  bytes there"
             }
-            Self::Identity => "HELLO: each server assigns its own connection IDs",
+            Self::Identity => "HELLO: each server has its own version and connection IDs",
+            Self::Validation => "BITCOUNT, BITPOS, ZRANK: arguments are checked as in Redis 7.4",
         }
     }
 }

@@ -71,7 +71,7 @@ fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {
         0 => random.word_of(&ODD_IDS),
         _ => valid_id(random),
     };
-    from_templates(random, phase, TEMPLATES, |random, name| match name {
+    let commands = from_templates(random, phase, TEMPLATES, |random, name| match name {
         "add_many" => vec![ADD_MANY.into()],
         "next_id" => vec![format!("{}-*", phase as u32 + 1).into_bytes()],
         "id" => vec![id(random)],
@@ -87,7 +87,26 @@ fn generate(random: &mut ArgGenerator, phase: Phase) -> Vec<Args> {
         "count" => random.choose(COUNT),
         "entries_read" => random.choose(ENTRIES_READ),
         _ => random.keys_of("x", name),
-    })
+    });
+    let creations: Vec<_> = commands.iter().flat_map(|args| create_consumers(args)).collect();
+    [creations, commands].concat()
+}
+
+/// Creates the consumers that a command names. Redis 7.0 does so only if they get entries.
+fn create_consumers(args: &[Vec<u8>]) -> Vec<Args> {
+    let [name, first, group, consumer, rest @ ..] = args else { return Vec::new() };
+    let keys = match &name[..] {
+        b"XCLAIM" | b"XAUTOCLAIM" => std::slice::from_ref(first),
+        b"XREADGROUP" => {
+            let streams = rest.rsplit(|arg| arg == b"STREAMS").next().unwrap_or_default();
+            &streams[..streams.len() / 2]
+        }
+        _ => &[],
+    };
+    let create = |key: &Vec<u8>| {
+        [&b"XGROUP"[..], b"CREATECONSUMER", key, group, consumer].map(<[u8]>::to_vec).to_vec()
+    };
+    keys.iter().map(create).collect()
 }
 
 fn field(random: &mut ArgGenerator) -> [Vec<u8>; 2] {
@@ -100,9 +119,15 @@ fn compare(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference
     (has_times && same_description(ours, theirs)).then_some(Difference::StreamInfo)
 }
 
-/// Whether two replies are equal apart from clock skew and the size of Redis' radix tree.
+/// Whether two replies are equal apart from clock skew, the size of Redis' radix tree, and the
+/// fields that Redis 7.0 lacks.
 fn same_description(ours: &Reply, theirs: &Reply) -> bool {
-    let (our_items, items) = (ours.items(), theirs.items());
+    let is_newer = |item: &Reply| matches!(item.bytes(), Some(b"inactive" | b"active-time"));
+    let mut our_items: Vec<_> = ours.items().iter().collect();
+    if let Some(index) = ours.items().iter().position(is_newer) {
+        our_items.drain(index..our_items.len().min(index + 2));
+    }
+    let items = theirs.items();
     if items.is_empty() || aggregate_type(ours) != aggregate_type(theirs) {
         return ours == theirs;
     }
@@ -118,5 +143,5 @@ fn same_description(ours: &Reply, theirs: &Reply) -> bool {
         _ if is_pending_entry && index + 2 == items.len() => clock(ours, theirs, 1, 0).is_some(),
         _ => same_description(ours, theirs),
     };
-    our_items.len() == items.len() && our_items.iter().zip(items).enumerate().all(is_same)
+    our_items.len() == items.len() && our_items.into_iter().zip(items).enumerate().all(is_same)
 }
