@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use crate::Command;
-use crate::commands::{
-    COMMANDS, CommandSpec, Id, Kind, arity_error, lookup, unknown_subcommand_error,
-};
+use crate::commands::{Id, arity_error, unknown_subcommand_error};
 
-use super::arguments::arguments;
 use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
+use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
     CommandResult, DATABASES, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Reply,
     SLOW_THRESHOLD, parse_integer, parse_timeout_ms,
+    SLOW_THRESHOLD, introspection, parse_integer,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -32,9 +31,12 @@ pub fn execute_server_command(
     match id {
         Id::Info => Ok(info(command, server_info)),
         Id::Config => config(command, server_info),
-        Id::Command => execute_command_introspection(command),
+        Id::Command => introspection::execute(command),
+        Id::Cluster | Id::Sentinel => {
+            Err("ERR a shard answers neither CLUSTER nor SENTINEL; connect to a router".into())
+        }
         Id::Acl => execute_acl(command, DEFAULT_USER),
-        Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
+        Id::Module => single_subcommand(id, command, "list", Reply::Array(Vec::new())),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
         Id::WaitAof => wait_for_fsync(command, server_info),
@@ -51,38 +53,14 @@ pub fn time_reply(now: Duration) -> Reply {
 
 /// Executes an ACL command on a connection of the user with this name.
 pub fn execute_acl(command: &Command, user: &str) -> CommandResult {
-    let whoami = || single_subcommand(command, "whoami", Reply::text(user));
+    let whoami = || single_subcommand(Id::Acl, command, "whoami", Reply::text(user));
     subcommand_help(Id::Acl, command).map_or_else(whoami, Ok)
 }
 
-/// The reply to HELP, for the commands whose help only lists their subcommands. Returns `None` for
-/// any other command or subcommand.
-pub fn subcommand_help(id: Id, command: &Command) -> Option<Reply> {
-    let text = match id {
-        Id::Acl => "ACL subcommands: WHOAMI, HELP",
-        Id::Command => "COMMAND subcommands: COUNT, DOCS, GETKEYS, INFO, LIST, HELP",
-        Id::Config => "CONFIG subcommands: GET, RESETSTAT, HELP",
-        Id::Memory => "MEMORY subcommands: USAGE, HELP",
-        Id::Module => "MODULE subcommands: LIST, HELP",
-        Id::Object => "OBJECT subcommands: ENCODING, IDLETIME, REFCOUNT, HELP",
-        Id::XGroup => {
-            "XGROUP subcommands: CREATE, CREATECONSUMER, DELCONSUMER, DESTROY, SETID, HELP"
-        }
-        Id::XInfo => "XINFO subcommands: CONSUMERS, GROUPS, STREAM, HELP",
-        _ => return None,
-    };
-    command.arg_is(1, "help").then(|| Reply::Array(vec![Reply::text(text)]))
-}
-
 /// Handles a command that has a single subcommand besides HELP.
-fn single_subcommand(command: &Command, subcommand: &str, reply: Reply) -> CommandResult {
-    let name = String::from_utf8_lossy(command.name()).to_ascii_lowercase();
-    let is_known = command.arg_is(1, subcommand);
-    match command.len() {
-        2 if is_known => Ok(reply),
-        _ if is_known => Err(arity_error(&format!("{name}|{subcommand}")).into()),
-        _ => Err(unknown_subcommand_error(&name, command.arg(1).unwrap_or_default()).into()),
-    }
+fn single_subcommand(id: Id, command: &Command, subcommand: &str, reply: Reply) -> CommandResult {
+    let is_valid = command.len() == 2 && command.arg_is(1, subcommand);
+    if is_valid { Ok(reply) } else { Err(subcommand_error(id, command)) }
 }
 
 /// Replies to WAIT immediately, with the number of followers in a quorum. A write is acknowledged
@@ -170,93 +148,4 @@ fn settings(server_info: &ServerInfo) -> InfoFields {
         ("timeout", "0".to_owned()),
     ];
     fsync.into_iter().chain(others).collect()
-}
-
-/// Internal commands between routers and shards are hidden from clients.
-fn is_public(spec: &CommandSpec) -> bool {
-    spec.kind != Kind::Internal
-}
-
-fn public() -> impl Iterator<Item = &'static CommandSpec> {
-    COMMANDS.iter().filter(|spec| is_public(spec))
-}
-
-fn execute_command_introspection(command: &Command) -> CommandResult {
-    let Some(word) = command.arg(1) else {
-        return Ok(Reply::Array(public().map(describe).collect()));
-    };
-    let named = || command.args().skip(2).map(|name| lookup(name).filter(|spec| is_public(spec)));
-    let subcommand = word.to_ascii_lowercase();
-    match (subcommand.as_slice(), command.len()) {
-        (b"count", 2) => Ok(Reply::count(public().count())),
-        (b"list", 2..) => Ok(Reply::Array(public().map(|spec| Reply::text(spec.name)).collect())),
-        (b"info", 2) => Ok(Reply::Array(public().map(describe).collect())),
-        (b"info", _) => {
-            Ok(Reply::Array(named().map(|spec| spec.map_or(Reply::NullArray, describe)).collect()))
-        }
-        (b"docs", 2) => Ok(Reply::Map(public().map(document).collect())),
-        (b"docs", _) => Ok(Reply::Map(named().flatten().map(document).collect())),
-        (b"getkeys", 4..) => keys_of(command),
-        (b"count" | b"getkeys", _) => {
-            let name = format!("command|{}", String::from_utf8_lossy(&subcommand));
-            Err(arity_error(&name).into())
-        }
-        _ => Err(unknown_subcommand_error("command", word).into()),
-    }
-}
-
-fn keys_of(command: &Command) -> CommandResult {
-    let spec = command.arg(2).and_then(lookup).ok_or("ERR Invalid command specified")?;
-    let inner = command.slice(2..command.len()).filter(|inner| spec.has_arity(inner.len()));
-    let inner = inner.ok_or("ERR Invalid number of arguments specified for command")?;
-    let keys: Vec<_> = spec
-        .key_positions(&inner)
-        .map(|position| Reply::value(inner.arg_bytes(position)))
-        .collect();
-    if keys.is_empty() {
-        return Err("ERR The command has no key arguments".into());
-    }
-    Ok(Reply::Array(keys))
-}
-
-/// Builds the ten-element COMMAND INFO entry for a command.
-fn describe(spec: &CommandSpec) -> Reply {
-    let flags: &[&'static str] = match spec.kind {
-        Kind::Read => &["readonly", "fast"],
-        Kind::Write => &["write", "denyoom", "fast"],
-        Kind::Range => &["readonly"],
-        Kind::Connection | Kind::Server => &["loading", "stale", "fast"],
-        Kind::PubSub => &["pubsub", "loading", "stale"],
-        Kind::Internal => &["admin"],
-    };
-    let empty = || Reply::Array(Vec::new());
-    Reply::Array(vec![
-        Reply::text(spec.name),
-        Reply::Integer(i64::from(spec.arity)),
-        Reply::Set(flags.iter().map(|flag| Reply::Simple(flag)).collect()),
-        Reply::count(spec.keys.first),
-        Reply::Integer(i64::from(spec.keys.last)),
-        Reply::count(spec.keys.step),
-        Reply::Set(Vec::new()),
-        empty(),
-        empty(),
-        empty(),
-    ])
-}
-
-fn document(spec: &CommandSpec) -> (Reply, Reply) {
-    let group = match spec.kind {
-        Kind::Connection => "connection",
-        Kind::PubSub => "pubsub",
-        Kind::Server | Kind::Internal => "server",
-        Kind::Read | Kind::Write | Kind::Range => "generic",
-    };
-    let pair = |name: &str, value: &str| (Reply::text(name), Reply::text(value));
-    let mut pairs =
-        vec![pair("summary", spec.summary), pair("since", spec.since), pair("group", group)];
-    let arguments = arguments(spec.syntax);
-    if !arguments.is_empty() {
-        pairs.push((Reply::text("arguments"), Reply::Array(arguments)));
-    }
-    (Reply::text(spec.name), Reply::Map(pairs))
 }

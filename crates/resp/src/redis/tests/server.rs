@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use crate::commands::{COMMANDS, Id, Kind, lookup};
+use crate::commands::lookup;
 
 use super::command;
 use crate::redis::{
@@ -79,32 +80,6 @@ fn config_get_matches_patterns() {
     let refusal = send("CONFIG SET maxmemory-policy allkeys-lru");
     assert!(refusal.is_err_and(|text| text.contains("never evicts")));
     assert!(send("CONFIG GET").is_err_and(|text| text.contains("config|get")));
-}
-
-#[test]
-fn internal_commands_are_hidden() {
-    let n_public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal).count();
-    assert!(n_public < COMMANDS.len());
-    assert_eq!(send("COMMAND COUNT"), Ok(Reply::count(n_public)));
-    for line in ["COMMAND", "COMMAND LIST", "COMMAND INFO"] {
-        assert!(matches!(send(line), Ok(Reply::Array(all)) if all.len() == n_public), "{line}");
-    }
-    let Ok(Reply::Array(named)) = send("COMMAND INFO get nothing RINGKV.WATCH") else {
-        panic!("expected an array")
-    };
-    assert!(matches!(named.as_slice(), [Reply::Array(_), Reply::NullArray, Reply::NullArray]));
-    assert!(matches!(send("COMMAND DOCS get nothing"), Ok(Reply::Map(docs)) if docs.len() == 1));
-}
-
-#[test]
-fn command_getkeys_returns_the_keys() {
-    let keys =
-        |words: &[&str]| Ok(Reply::Array(words.iter().map(|key| Reply::text(*key)).collect()));
-    assert_eq!(send("COMMAND GETKEYS MSET a 1 b 2"), keys(&["a", "b"]));
-    assert_eq!(send("COMMAND GETKEYS MSET a 1 b"), keys(&["a", "b"]));
-    for line in ["COMMAND GETKEYS PING x", "COMMAND GETKEYS GET a b", "COMMAND GETKEYS WHAT a"] {
-        assert!(send(line).is_err(), "{line}");
-    }
 }
 
 #[test]

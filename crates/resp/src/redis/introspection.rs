@@ -1,0 +1,217 @@
+//! Pure. COMMAND, from which clients learn where a command's keys are and whether it writes.
+//!
+//! No command has a request or response policy, because a cluster client sees only one node.
+
+mod key_specs;
+
+use crate::Command;
+use crate::commands::{COMMANDS, CommandSpec, Id, Kind, Role, lookup};
+
+use super::arguments::arguments;
+use super::subcommands::{subcommand_error, subcommands};
+use super::{CommandResult, Glob, Reply, SYNTAX_ERROR};
+
+/// Maximum size of a COMMAND INFO, DOCS or LIST, whose work grows with its names or its pattern.
+pub(super) const MAX_QUERY_BYTES: usize = 16 << 10;
+
+pub(super) fn execute(command: &Command) -> CommandResult {
+    let describe_all = || Reply::Array(public().map(|spec| Entry::of(spec).describe()).collect());
+    let Some(subcommand) = command.arg(1) else { return Ok(describe_all()) };
+    let names = command.args().skip(2);
+    match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
+        (b"info" | b"docs" | b"list", _) if command.raw().len() > MAX_QUERY_BYTES => {
+            Err(format!("ERR this command takes at most {MAX_QUERY_BYTES} bytes").into())
+        }
+        (b"count", 2) => Ok(Reply::count(public().count())),
+        (b"list", _) => list(command),
+        (b"info", 2) => Ok(describe_all()),
+        (b"info", _) => {
+            let describe = |name| Entry::named(name).map_or(Reply::NullArray, Entry::describe);
+            Ok(Reply::Array(names.map(describe).collect()))
+        }
+        (b"docs", 2) => Ok(Reply::Map(public().map(document).collect())),
+        (b"docs", _) => Ok(Reply::Map(names.filter_map(lookup_public).map(document).collect())),
+        (b"getkeys", 3..) => keys(command, |key, _| key),
+        (b"getkeysandflags", 3..) => {
+            keys(command, |key, spec| Reply::Array(vec![key, key_specs::flags(spec)]))
+        }
+        _ => Err(subcommand_error(Id::Command, command)),
+    }
+}
+
+/// Internal commands between routers and shards are hidden from clients.
+fn public() -> impl Iterator<Item = &'static CommandSpec> {
+    COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal)
+}
+
+fn lookup_public(name: &[u8]) -> Option<&'static CommandSpec> {
+    lookup(name).filter(|spec| spec.kind != Kind::Internal)
+}
+
+fn list(command: &Command) -> CommandResult {
+    let all = public().map(Entry::of).flat_map(|entry| entry.children().chain([entry]));
+    let has_filter =
+        |name| command.len() == 5 && command.arg_is(2, "FILTERBY") && command.arg_is(3, name);
+    let value = command.arg(4).unwrap_or_default().to_ascii_lowercase();
+    let entries: Vec<Entry> = if command.len() == 2 {
+        all.collect()
+    } else if has_filter("PATTERN") {
+        let glob = Glob::new(&value);
+        all.filter(|entry| glob.matches(entry.name().as_bytes()) == Ok(true)).collect()
+    } else if has_filter("ACLCAT") {
+        let category = [b"@", value.as_slice()].concat();
+        all.filter(|entry| entry.categories().any(|name| name.as_bytes() == category)).collect()
+    } else if has_filter("MODULE") {
+        Vec::new()
+    } else {
+        return Err(SYNTAX_ERROR.into());
+    };
+    Ok(Reply::Array(entries.into_iter().map(|entry| Reply::text(entry.name())).collect()))
+}
+
+/// Lists the keys of the command that follows the subcommand.
+fn keys(command: &Command, element: impl Fn(Reply, &CommandSpec) -> Reply) -> CommandResult {
+    const NO_KEYS: &str = "ERR The command has no key arguments";
+    let spec = command.arg(2).and_then(lookup_public).ok_or("ERR Invalid command specified")?;
+    if spec.keys.first == 0 {
+        return Err(NO_KEYS.into());
+    }
+    let inner = command.slice(2..command.len()).filter(|inner| spec.has_arity(inner.len()));
+    let inner = inner.ok_or("ERR Invalid number of arguments specified for command")?;
+    let keys = spec.key_positions(&inner).map(|position| Reply::value(inner.arg_bytes(position)));
+    let keys: Vec<_> = keys.map(|key| element(key, spec)).collect();
+    if keys.is_empty() && !spec.is_script() {
+        return Err(NO_KEYS.into());
+    }
+    Ok(Reply::Array(keys))
+}
+
+/// A command, or one of its subcommands.
+#[derive(Clone, Copy)]
+struct Entry {
+    spec: &'static CommandSpec,
+    subcommand: Option<&'static str>,
+}
+
+impl Entry {
+    const fn of(spec: &'static CommandSpec) -> Self {
+        Self { spec, subcommand: None }
+    }
+
+    /// Looks up a name such as `get` or `client|id`, ignoring ASCII case.
+    fn named(name: &[u8]) -> Option<Self> {
+        let parent = Self::of(lookup_public(name.split(|byte| *byte == b'|').next()?)?);
+        let mut family = parent.children().chain([parent]);
+        family.find(|entry| entry.name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    fn children(self) -> impl Iterator<Item = Self> {
+        let names = if self.subcommand.is_none() { subcommands(self.spec) } else { Vec::new() };
+        names.into_iter().map(move |name| Self { subcommand: Some(name), ..self })
+    }
+
+    fn name(self) -> String {
+        let name = self.spec.name;
+        self.subcommand.map_or_else(|| name.to_owned(), |subcommand| format!("{name}|{subcommand}"))
+    }
+
+    /// Builds the ten elements of the reply to COMMAND INFO.
+    fn describe(self) -> Reply {
+        let children: Vec<_> = self.children().map(Self::describe).collect();
+        // The keys of a container such as XINFO belong to its subcommands.
+        let has_keys = children.is_empty() && self.subcommand != Some("help");
+        let key_specs = if has_keys { key_specs::of(self.spec) } else { Vec::new() };
+        let [first, last, step] = key_specs::fixed_range(&key_specs).map(Reply::Integer);
+        let arity = if self.subcommand.is_some() { -2 } else { self.spec.arity };
+        Reply::Array(vec![
+            Reply::text(self.name()),
+            Reply::Integer(arity.into()),
+            Reply::Set(self.flags().map(Reply::Simple).collect()),
+            first,
+            last,
+            step,
+            Reply::Set(self.categories().map(Reply::Simple).collect()),
+            Reply::Array(tip(self.spec.id).into_iter().map(Reply::text).collect()),
+            Reply::Array(key_specs.iter().map(|key_spec| key_spec.describe(self.spec)).collect()),
+            Reply::Array(children),
+        ])
+    }
+
+    fn flags(self) -> impl Iterator<Item = &'static str> {
+        let CommandSpec { id, kind, keys, .. } = *self.spec;
+        let of_kind: &[&str] = match kind {
+            _ if matches!(id, Id::FlushAll | Id::FlushDb) => &["write"],
+            Kind::Read if id == Id::Watch => &["fast"],
+            Kind::Read => &["readonly", "fast"],
+            Kind::Write => &["write", "denyoom", "fast"],
+            Kind::Range => &["readonly"],
+            Kind::Connection | Kind::Server => &["loading", "stale", "fast"],
+            Kind::PubSub => &["pubsub", "loading", "stale"],
+            Kind::Internal => &["admin"],
+        };
+        of_kind.iter().copied().chain(those_that_apply([
+            ("blocking", may_block(id)),
+            ("script_runner", self.spec.is_script()),
+            ("movablekeys", keys.first > 0 && keys.last == 0),
+        ]))
+    }
+
+    /// The ACL categories that follow from the command table, which does not know data types.
+    fn categories(self) -> impl Iterator<Item = &'static str> {
+        let spec = self.spec;
+        let has_flag = |flag| self.flags().any(|found| found == flag);
+        let is_open = self.subcommand.is_some_and(|name| spec.open_subcommands().contains(&name));
+        those_that_apply([
+            ("@read", has_flag("readonly")),
+            ("@write", has_flag("write")),
+            ("@admin", spec.role == Role::Admin && !is_open),
+            ("@blocking", may_block(spec.id)),
+            ("@connection", spec.kind == Kind::Connection),
+            ("@pubsub", spec.kind == Kind::PubSub),
+            ("@scripting", spec.is_script() || matches!(spec.id, Id::Script | Id::Function)),
+        ])
+    }
+}
+
+fn those_that_apply<const N: usize>(
+    names: [(&'static str, bool); N],
+) -> impl Iterator<Item = &'static str> {
+    names.into_iter().filter_map(|(name, applies)| applies.then_some(name))
+}
+
+const fn may_block(id: Id) -> bool {
+    let pops_list = matches!(id, Id::BLPop | Id::BRPop | Id::BLMPop | Id::BLMove | Id::BRPopLPush);
+    let pops_sorted_set = matches!(id, Id::BZPopMin | Id::BZPopMax | Id::BZMPop);
+    pops_list || pops_sorted_set || matches!(id, Id::XRead | Id::XReadGroup)
+}
+
+/// Keeps a client from caching a read whose reply can change while its key does not.
+const fn tip(id: Id) -> Option<&'static str> {
+    let is_timed = matches!(id, Id::Ttl | Id::PTtl | Id::HTtl | Id::HPTtl | Id::Dump | Id::Object);
+    let is_random = matches!(id, Id::HRandField | Id::SRandMember | Id::ZRandMember);
+    let is_scan = matches!(id, Id::HScan | Id::SScan | Id::ZScan);
+    if is_timed || is_random || is_scan || matches!(id, Id::XInfo | Id::XPending) {
+        Some("nondeterministic_output")
+    } else if matches!(id, Id::Touch | Id::SortRo | Id::RingkvGet) {
+        Some("dont_cache")
+    } else {
+        None
+    }
+}
+
+fn document(spec: &CommandSpec) -> (Reply, Reply) {
+    let group = match spec.kind {
+        Kind::Connection => "connection",
+        Kind::PubSub => "pubsub",
+        Kind::Server | Kind::Internal => "server",
+        Kind::Read | Kind::Write | Kind::Range => "generic",
+    };
+    let pair = |name: &str, value: &str| (Reply::text(name), Reply::text(value));
+    let mut pairs =
+        vec![pair("summary", spec.summary), pair("since", spec.since), pair("group", group)];
+    let arguments = arguments(spec.syntax);
+    if !arguments.is_empty() {
+        pairs.push((Reply::text("arguments"), Reply::Array(arguments)));
+    }
+    (Reply::text(spec.name), Reply::Map(pairs))
+}
