@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use net::Tls;
+use resp::redis::{Announcement, DiscoveryConfig};
 use shard_api::UsersFile;
 
 use crate::Access;
@@ -23,6 +24,21 @@ pub enum Source {
         /// Overrides the API server from the pod or KUBECONFIG, for tests and tools.
         api_server: Option<axum::http::Uri>,
     },
+}
+
+impl Source {
+    /// The address that Cluster and Sentinel clients get by default.
+    fn announcement(&self) -> Announcement {
+        match self {
+            Self::Coordinator(_) => Announcement::LocalAddress,
+            // The routers' certificate covers this name, which needs no cluster domain.
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes { cluster, .. } => Announcement::Service(resp::redis::Endpoint {
+                host: format!("{}.{}.svc", cluster.name, cluster.namespace),
+                port: crd::names::ROUTER_RESP_PORT,
+            }),
+        }
+    }
 }
 
 #[cfg(feature = "kubernetes")]
@@ -47,6 +63,8 @@ pub struct Config {
     pub users: Option<UsersFile>,
     /// TLS for clients on both ports. Connections within the cluster use [`Access::tls`].
     pub client_tls: Tls,
+    /// The answers to clients that are configured for Redis Cluster or Sentinel.
+    pub discovery: DiscoveryConfig,
     /// Number of data threads. Each has its own listener and its own connection to every shard.
     pub threads: usize,
     /// Maximum number of RESP clients over all threads. Excess clients get an error and are closed.
@@ -102,6 +120,7 @@ impl Config {
         Self {
             resp_address,
             http_address,
+            discovery: DiscoveryConfig::new(source.announcement()),
             source,
             access: Access::default(),
             users: None,
@@ -173,6 +192,14 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "kubernetes")]
+    #[test]
+    fn a_router_on_kubernetes_announces_its_service() {
+        let source = Source::from("shop/demo".parse::<crd::api::ClusterName>().unwrap());
+        let service = "demo.shop.svc:6379".parse().unwrap();
+        assert_eq!(source.announcement(), Announcement::Service(service));
+    }
 
     #[test]
     fn buffers_shrink_to_fit_a_limit_but_never_grow() {

@@ -12,6 +12,7 @@ use shard_api::UsersFile;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
+use crate::options::discovery::DiscoveryOptions;
 use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, size};
 use crate::output::logging::{self, LogOptions};
 
@@ -36,6 +37,8 @@ pub(crate) struct RouterArgs {
     /// Any text that differs between the cluster and a copy of its data, for the lineage of backups
     #[arg(long, value_name = "ID", conflicts_with = "kubernetes", hide = true)]
     instance: Option<String>,
+    #[command(flatten)]
+    discovery: DiscoveryOptions,
     /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
@@ -127,6 +130,7 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         client_tls: watch_tls(args.tls_dir)?,
         drain_delay: Duration::from_millis(args.drain_delay_ms),
         threads: args.threads.map_or(defaults.threads, usize::from),
+        discovery: args.discovery.or(defaults.discovery),
         instance: args.instance,
         clients_max: args.max_clients,
         clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
