@@ -18,6 +18,7 @@ use crate::failure::Failure;
 pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod databases;
+pub(crate) mod discovery;
 pub(crate) mod size;
 pub(crate) mod tls;
 

@@ -125,6 +125,7 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
     match command.get_name() {
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
         "router" if matches!(long, "max-script-ms" | "split-multi-key") => true,
+        "router" if matches!(long, "announce" | "discovery" | "sentinel-names") => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")
         }
@@ -183,6 +184,7 @@ mod tests {
                 "router --coordinator c",
                 "router --split-multi-key=true --max-script-ms=900 --coordinator c",
             ),
+            ("ANNOUNCE=kv:1", "router --coordinator c", "router --announce=kv:1 --coordinator c"),
             ("TOKEN_FILE=t", "router --coordinator c", "router --token-file=t --coordinator c"),
         ] {
             assert_eq!(apply(variables, line).as_deref(), Ok(expected));

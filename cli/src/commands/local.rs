@@ -46,6 +46,7 @@ use self::supervised::ProcessMode;
 use self::supervisor::RunOptions;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
+use crate::options::discovery::DiscoveryOptions;
 use crate::options::{Durability, address, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
@@ -73,6 +74,8 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     #[arg(value_parser = address::ip)]
     bind: IpAddr,
+    #[command(flatten)]
+    discovery: DiscoveryOptions,
     /// Require TLS on both ports, with tls.crt and tls.key from this directory, and client
     /// certificates if it has client-ca.crt; the files are reloaded when they change [saved]
     #[arg(long, value_name = "DIR", value_parser = absolute)]
@@ -256,6 +259,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
         public: SocketAddr::new(args.bind, cluster.http_port),
+        discovery: args.discovery.clone(),
         coordinator_port: args.coordinator_port,
         advertised_ip: args.reached_at,
         max_clients: open_files::cap_to_quota(max_clients, Purpose::Clients),

@@ -57,6 +57,18 @@ fn an_overridden_variable_does_not_reach_child_processes() {
 }
 
 #[test]
+fn variables_set_what_sentinel_clients_are_told() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut program = isolated(PROGRAM);
+    program.env("RINGKV_ANNOUNCE", "cache.example:7000").env("RINGKV_SENTINEL_NAMES", "a,b");
+    let options = format!("--shards 1 --discovery cluster {LIGHT_STORAGE}");
+    let cluster = LocalCluster::start_with(program, dir.path(), &options).unwrap();
+    let mut client = Client::connect(cluster.resp);
+    assert!(client.call("SENTINEL MASTERS").contains("[name b ip cache.example port 7000 "));
+    assert!(client.call("INFO").contains("cluster_enabled:1"));
+}
+
+#[test]
 fn mistakes_in_variables_are_named() {
     let dir = tempfile::tempdir().unwrap();
     for (name, value, expected) in [

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bulk::DatabaseMap;
-
-const SLOTS: u16 = 16_384;
-const SLOT_CRC: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+use resp::redis::key_slot;
 
 /// The fields of INFO that an import needs. Some managed services omit those about replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,7 +128,7 @@ impl Status {
     /// because it replies with a redirection or an error.
     pub(crate) fn owner(&self, key: &[u8]) -> &str {
         let owner = if self.servers.len() > 1 {
-            let slot = slot_of(key);
+            let slot = key_slot(key);
             self.servers.iter().find(|server| server.slots.iter().any(|it| it.contains(&slot)))
         } else {
             None
@@ -211,14 +209,6 @@ fn slot_range(text: &str) -> Option<RangeInclusive<u16>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-fn slot_of(key: &[u8]) -> u16 {
-    let tag = memchr::memchr(b'{', key).and_then(|open| {
-        let rest = key.get(open + 1..)?;
-        rest.get(..memchr::memchr(b'}', rest)?).filter(|tag| !tag.is_empty())
-    });
-    SLOT_CRC.checksum(tag.unwrap_or(key)) % SLOTS
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -259,8 +249,6 @@ e 10.0.0.5:7005@17005 master - 0 1 0 connected
         let status = Status { servers: primaries(NODES, "seed:7001") };
         let addresses: Vec<_> = status.servers.iter().map(|server| &server.address).collect();
         assert_eq!(addresses, ["10.0.0.5:7005", "[::1]:7002", "seed:7001"]);
-        assert_eq!([slot_of(b"foo"), slot_of(b"a{foo}{b}")], [12_182; 2]);
-        assert_ne!(slot_of(b"{}{foo}"), 12_182);
         assert_eq!([status.owner(b"foo"), status.owner(b"a")], ["seed:7001", "[::1]:7002"]);
         assert!(is_migrating(NODES) && !is_migrating(&NODES.replace("[5->-b]", "")));
     }

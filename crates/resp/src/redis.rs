@@ -5,10 +5,12 @@ mod arguments;
 mod blocking;
 mod connection;
 mod cursor;
+mod discovery;
 mod errors;
 mod glob;
 mod info;
 mod latency;
+mod introspection;
 mod login;
 mod pubsub;
 mod reply;
@@ -17,6 +19,7 @@ mod script_cache;
 mod server;
 mod server_info;
 mod slow_log;
+mod subcommands;
 mod timeout;
 mod transaction;
 mod unlisted;
@@ -32,6 +35,10 @@ pub use connection::{
     ConnectionStatus, DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database,
 };
 pub use cursor::{cursor_at, last_point_with_cursor_of, parse_cursor};
+pub use discovery::{
+    Announcement, Discovery, DiscoveryConfig, DiscoveryMode, Endpoint, InvalidEndpoint,
+    check_not_sentinel_event, key_slot,
+};
 pub use errors::{
     ErrorKind, NO_SUCH_KEY, NOT_AN_INTEGER, OUTCOME_UNKNOWN, RESTORING, SYNTAX_ERROR, TLS_REQUIRED,
     TOO_MANY_CLIENTS,
@@ -50,7 +57,10 @@ pub use server::{execute_acl, execute_server_command, subcommand_help, time_repl
 pub use server_info::{
     CommandLatency, CommandStats, InfoFields, ProcessUsage, Sampler, ServerInfo,
 };
+pub use server::{execute_acl, execute_server_command, time_reply};
+pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
+pub use subcommands::subcommand_help;
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, may_be_queued};
 pub use unlisted::Unlisted;

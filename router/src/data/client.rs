@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::Rope;
-use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Session, SlowCommand};
+use resp::redis::{DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, SlowCommand};
 use ring::KeyHash;
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
@@ -87,6 +87,7 @@ pub(crate) struct Client {
 pub(crate) struct ClientState {
     pub(crate) thread: Rc<Thread>,
     pub(crate) session: Session,
+    pub(crate) discovery: Discovery,
     pub(crate) connection: Connection,
     pub(crate) pipeline: Pipeline,
     pub(crate) in_flight: InFlight,
@@ -126,6 +127,9 @@ impl Client {
         let is_stream = matches!(sink, Sink::Stream(_));
         let id = if is_stream { thread.next_connection_id() } else { thread.next_client_id() };
         let mut session = Session::new(id, peer, local, thread.clock.unix_ms());
+        let discovery = Discovery::new(local.parse().ok());
+        let mut session =
+            Session::new(thread.next_client_id(), peer, local, thread.clock.unix_ms());
         // Only RESP clients log in here; the HTTP layer authenticates its own clients.
         if is_stream && thread.accounts.are_required() {
             session = session.locked();
@@ -137,6 +141,7 @@ impl Client {
             thread: Rc::clone(thread),
             connection: Connection::new(sink, thread.limits_for(&session)),
             session,
+            discovery,
             pipeline: Pipeline::default(),
             in_flight: InFlight::default(),
             retry: Retry::default(),

@@ -431,6 +431,42 @@ impl ClientState {
         }
     }
 
+    fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
+        if spec.id == Id::Reset {
+            self.unsubscribe_all(worker);
+        }
+        self.discovery.observe(spec.id, command);
+        let outcome = match spec.kind {
+            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
+                self.thread.metrics.blocked_clients.unblock(command)
+            }
+            Kind::Server if spec.id == Id::SlowLog => {
+                self.thread.metrics.slow_log.lock().execute(command)
+            }
+            Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
+            Kind::Server if matches!(spec.id, Id::Cluster | Id::Sentinel) => {
+                self.discovery.execute(spec.id, command, &self.thread.config.discovery)
+            }
+            // A data command is local only if it asks for HELP.
+            Kind::Server | Kind::Read | Kind::Write => {
+                execute_server_command(spec.id, command, &worker.server_info())
+            }
+            _ => self.execute_connection_command(spec.id, command),
+        };
+        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
+    }
+
+    fn handle_unlisted(&mut self, command: &Command) {
+        match self.session.handle_unlisted(command) {
+            Unlisted::Reply(reply) => self.reply_with(&reply, false),
+            Unlisted::Close(reply) => {
+                let client = self.session.client_address();
+                tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
+                self.reply_with(&reply, true);
+            }
+        }
+    }
+
     /// Queues a reply. If `closes` is set, accepts no further commands from the client.
     fn reply_with(&mut self, reply: &Reply, closes: bool) {
         let protocol = self.session.protocol();

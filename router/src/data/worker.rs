@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use renaming::Rename;
 use resp::Command;
-use resp::redis::{Sampler, ServerInfo, TopicKind};
+use resp::redis::{DiscoveryMode, Sampler, ServerInfo, TopicKind};
 use ring::{Point, RangeSet, RingRange};
 use shard_api::Users;
 use tokio::sync::Notify;
@@ -314,6 +314,7 @@ impl Worker {
             max_value_bytes: config.value_bytes_max as u64,
             keyspace: stored.databases,
             is_loading: table.is_restoring,
+            is_cluster: config.discovery.mode == DiscoveryMode::Cluster,
             stored_bytes: stored.bytes,
             rejected_connections: totals.rejected_connections,
             evicted_clients: totals.evicted_clients,

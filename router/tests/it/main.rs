@@ -13,6 +13,7 @@ mod access;
 mod batches;
 mod console;
 mod diagnostics;
+mod discovery;
 mod drain;
 mod handoffs;
 mod health;

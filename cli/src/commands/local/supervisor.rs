@@ -27,6 +27,7 @@ use super::supervised::{ProcessMode, Supervised};
 use super::{http, ready, scheduling};
 use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
+use crate::options::discovery::DiscoveryOptions;
 use crate::output::reasons::{self, Reasons};
 use crate::output::replica_report::ReplicaReporter;
 use crate::output::terminal::{ProgressView, Terminal};
@@ -44,6 +45,7 @@ const SLOW_START_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct RunOptions {
     /// The HTTP listen address. Redis clients use the same IP address.
     pub(super) public: SocketAddr,
+    pub(super) discovery: DiscoveryOptions,
     /// The coordinator's port, or 0 for any free port.
     pub(super) coordinator_port: u16,
     /// The IP address at which the coordinator and the shards reach each other.
@@ -69,6 +71,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let RunOptions {
         public,
+        discovery,
         coordinator_port,
         advertised_ip,
         max_clients,
@@ -98,6 +101,7 @@ pub(super) async fn run(
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
     let mut arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
     arguments.push(format!("--instance={}", data.fingerprint()?).into());
+    arguments.extend(discovery.router_options().map(OsString::from));
     let mut logs = Logs::open(data.logs());
     let fleet = Arc::new(Fleet::new(data, cluster, terminal.clone(), connectivity, mode.clone()));
     let (addresses, directory) = tokio::sync::watch::channel(BTreeMap::new());

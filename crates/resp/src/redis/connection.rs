@@ -266,7 +266,7 @@ impl Session {
             },
             Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
             // READONLY has no effect, because only leaders serve reads.
-            Id::Quit | Id::ReadOnly | Id::ReadWrite => Ok(Reply::Ok),
+            Id::Asking | Id::Quit | Id::ReadOnly | Id::ReadWrite => Ok(Reply::Ok),
             Id::Reset => {
                 if self.user().is_some() {
                     self.login = Login::Locked;

@@ -57,7 +57,6 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Stats", "sync_partial_err", "0"),
     ("Stats", "slave_expires_tracked_keys", "0"),
     ("Replication", "repl_backlog_active", "0"),
-    ("Cluster", "cluster_enabled", "0"),
 ];
 
 /// The sections of INFO, in output order.
@@ -159,6 +158,7 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Stats", "pubsubshard_channels", shard_channels.to_string()),
         ("Replication", "role", "master".to_owned()),
         ("Replication", "connected_slaves", server_info.followers.to_string()),
+        ("Cluster", "cluster_enabled", u8::from(server_info.is_cluster).to_string()),
     ];
     for (database, (keys, expiring)) in &server_info.keyspace {
         let name = DATABASE_NAMES.get(usize::from(*database)).copied().unwrap_or("db");

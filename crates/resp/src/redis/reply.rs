@@ -71,6 +71,11 @@ impl Reply {
         Self::Array(text.lines().map(Self::Simple).collect())
     }
 
+    /// Creates a map whose keys are field names.
+    pub(crate) fn fields<const N: usize>(fields: [(&str, Self); N]) -> Self {
+        Self::Map(fields.map(|(name, value)| (Self::text(name), value)).into())
+    }
+
     /// Creates a bulk string, or a null for `None`.
     pub fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bulk)

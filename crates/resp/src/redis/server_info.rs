@@ -42,6 +42,8 @@ pub struct ServerInfo {
     pub appendfsync: Option<&'static str>,
     /// Whether the process is still starting and does not serve yet.
     pub is_loading: bool,
+    /// Whether the process presents itself as a Redis Cluster to every client.
+    pub is_cluster: bool,
     /// For each database, the number of keys and of keys with a TTL, as of the last count.
     pub keyspace: BTreeMap<u8, (u64, u64)>,
     /// The total size of keys and values, as of the last count.

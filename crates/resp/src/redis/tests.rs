@@ -1,6 +1,8 @@
 mod cursor;
 mod diagnostics;
+mod discovery;
 mod glob;
+mod introspection;
 mod pubsub;
 mod server;
 mod session;
