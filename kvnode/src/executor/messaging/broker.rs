@@ -12,6 +12,7 @@ use resp::Command;
 use resp::commands::{Id, arity_error, unknown_subcommand_error};
 use resp::redis::{
     Glob, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind,
+    check_not_sentinel_event,
 };
 use shard_api::router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
@@ -202,6 +203,7 @@ impl Broker {
         }
         let [channel, payload] = [1, 2].map(|index| command.arg_bytes(index).unwrap_or_default());
         TopicKind::Channel.check_length(&channel).map_err(CommandError::limit)?;
+        check_not_sentinel_event(&channel).map_err(CommandError::limit)?;
         let message = Message { is_sharded: id == Id::SPublish, channel, payload };
         self.staged.1 += size(&message);
         if self.staged.1 > max_bytes {
