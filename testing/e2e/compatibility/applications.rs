@@ -43,6 +43,26 @@ fn php_applications() -> anyhow::Result<()> {
 }
 
 #[test]
+fn python_clients() -> anyhow::Result<()> {
+    pytest("test_clients.py")
+}
+
+#[test]
+fn node_clients() -> anyhow::Result<()> {
+    node_test("clients.test.mjs")
+}
+
+#[test]
+fn java_clients_in_cluster_and_sentinel_modes() -> anyhow::Result<()> {
+    java("DiscoveryTest")
+}
+
+#[test]
+fn java_libraries_that_need_redis_7_4() -> anyhow::Result<()> {
+    java("FeaturesTest")
+}
+
+#[test]
 fn celery() -> anyhow::Result<()> {
     pytest("test_celery.py")
 }
@@ -95,8 +115,7 @@ fn django_cacheops() -> anyhow::Result<()> {
 
 #[test]
 fn redisson() -> anyhow::Result<()> {
-    let command = "/usr/bin/timeout 300 ./java -cp .:target/dependency/* RedissonTest";
-    run("RINGKV_JAVA_APPLICATIONS", command)
+    java("RedissonTest")
 }
 
 fn remove_backlogs(target: Target, jobs: u32) -> anyhow::Result<()> {
@@ -106,6 +125,11 @@ fn remove_backlogs(target: Target, jobs: u32) -> anyhow::Result<()> {
 
 fn pytest(file: &str) -> anyhow::Result<()> {
     run(PYTHON, &format!("{PYTEST} {file}"))
+}
+
+fn java(class: &str) -> anyhow::Result<()> {
+    let command = format!("/usr/bin/timeout 300 ./java -cp .:target/dependency/* {class}");
+    run("RINGKV_JAVA_APPLICATIONS", &command)
 }
 
 fn node_test(file: &str) -> anyhow::Result<()> {

@@ -1,7 +1,6 @@
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
-import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -55,9 +54,10 @@ public final class RedissonTest {
     while (timer.isExists()) {
       Thread.sleep(100);
     }
-    assertEquals(0L, names.stream().filter(name -> second.getLock(name).tryLock()).count());
+    Assertions.assertEquals(
+        0L, names.stream().filter(name -> second.getLock(name).tryLock()).count());
     names.forEach(name -> first.getLock(name).unlock());
-    assertEquals(true, names.stream().allMatch(name -> second.getLock(name).tryLock()));
+    Assertions.assertEquals(true, names.stream().allMatch(name -> second.getLock(name).tryLock()));
   }
 
   private void locksExcludeEachOther() throws Exception {
@@ -77,7 +77,7 @@ public final class RedissonTest {
             counter.set(counter.get() + 1);
             lock.unlock();
           });
-      assertEquals(THREADS * ROUNDS, counter.get());
+      Assertions.assertEquals(THREADS * ROUNDS, counter.get());
     }
   }
 
@@ -88,16 +88,16 @@ public final class RedissonTest {
       transaction.getBucket("invoice").set("paid");
       transaction.getMap("stock").put("apples", 7);
       transaction.getSet("customers").add("ada");
-      assertEquals(0L, second.getKeys().countExists("invoice", "stock", "customers"));
+      Assertions.assertEquals(0L, second.getKeys().countExists("invoice", "stock", "customers"));
       if (commits) {
         transaction.commit();
       } else {
         transaction.rollback();
       }
     }
-    assertEquals("paid", second.getBucket("invoice").get());
-    assertEquals(7, second.getMap("stock").get("apples"));
-    assertEquals(true, second.getSet("customers").contains("ada"));
+    Assertions.assertEquals("paid", second.getBucket("invoice").get());
+    Assertions.assertEquals(7, second.getMap("stock").get("apples"));
+    Assertions.assertEquals(true, second.getSet("customers").contains("ada"));
   }
 
   private void batchesAreAtomic() throws Exception {
@@ -109,9 +109,9 @@ public final class RedissonTest {
           for (int page = 0; page < 10; page++) {
             batch.getAtomicLong("views:" + page).incrementAndGetAsync();
           }
-          assertEquals(1L, batch.execute().getResponses().stream().distinct().count());
+          Assertions.assertEquals(1L, batch.execute().getResponses().stream().distinct().count());
         });
-    assertEquals((long) THREADS * ROUNDS, second.getAtomicLong("views:0").get());
+    Assertions.assertEquals((long) THREADS * ROUNDS, second.getAtomicLong("views:0").get());
   }
 
   private static void concurrently(Runnable round) throws Exception {
@@ -130,11 +130,5 @@ public final class RedissonTest {
     Config config = new Config();
     config.useSingleServer().setAddress(System.getenv("RINGKV_URL"));
     return Redisson.create(config);
-  }
-
-  private static void assertEquals(Object expected, Object actual) {
-    if (!Objects.equals(expected, actual)) {
-      throw new AssertionError("expected " + expected + ", but got " + actual);
-    }
   }
 }

@@ -1,6 +1,6 @@
 module applications
 
-go 1.24.0
+go 1.26.0
 
 require (
 	github.com/alexedwards/scs/goredisstore v0.0.0-20250212122300-421ef1d8611c
@@ -11,6 +11,7 @@ require (
 	github.com/go-redsync/redsync/v4 v4.15.0
 	github.com/hibiken/asynq v0.26.0
 	github.com/redis/go-redis/v9 v9.17.3
+	github.com/redis/rueidis v1.0.80
 	github.com/ulule/limiter/v3 v3.11.2
 )
 
@@ -28,7 +29,7 @@ require (
 	github.com/vmihailenco/msgpack/v5 v5.3.4 // indirect
 	github.com/vmihailenco/tagparser/v2 v2.0.0 // indirect
 	golang.org/x/sync v0.18.0 // indirect
-	golang.org/x/sys v0.37.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/time v0.14.0 // indirect
 	google.golang.org/protobuf v1.36.10 // indirect
 )
