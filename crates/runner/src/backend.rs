@@ -10,6 +10,7 @@ use ring::KeyHash;
 use store::RecordKey;
 
 use crate::call::Call;
+use crate::libraries::LibrarySource;
 use crate::limits::Limits;
 
 /// Executes the commands of one request, and stages their writes and messages. These must be
@@ -25,6 +26,8 @@ pub trait Backend {
     fn script_seed(&mut self) -> Option<u64> {
         None
     }
+    /// Where the libraries for the request's functions come from.
+    fn library_source(&self) -> LibrarySource<'_>;
     /// Fails if the request has staged too much, or has run for too long.
     fn check_limits(&mut self) -> Result<(), CommandError>;
     /// Checks that a script, whose first declared key is given, may run `call` next.

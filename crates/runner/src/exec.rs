@@ -11,6 +11,9 @@ use crate::call::Call;
 use crate::limits::Limits;
 use crate::script::Scripts;
 
+/// A router replaces INFO with its reply, up to a limit. A shard does not.
+const INFO_NOT_ANSWERED: &str = "ERR this transaction cannot run INFO; send it outside MULTI";
+
 /// Runs the commands of an EXEC, and returns the array of their replies. An error aborts them all.
 pub fn run_queued<'a>(
     calls: impl ExactSizeIterator<Item = Call<'a>>,
@@ -56,6 +59,7 @@ pub(crate) fn run_one(
         Id::Ping if command.len() == 1 => Ok(Reply::Simple("PONG")),
         Id::Ping if command.len() > 2 => Err(spec.arity_error().into()),
         Id::Ping | Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
+        Id::Info => Err(INFO_NOT_ANSWERED.into()),
         // EXEC has already ended the watch.
         Id::Unwatch => Ok(Reply::Ok),
         _ => backend.run(call, limits),

@@ -2,22 +2,27 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, lookup};
-use resp::redis::{Transaction, WatchedKey, may_be_queued};
+use resp::redis::{
+    Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
+};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::attempt::Mode;
 use store::RecordKey;
 
 use crate::call::{Call, INVALID, collect_keys};
+use crate::libraries::LibrarySource;
 use crate::limits::Limits;
 
 const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
     pipeline has already used; it was not applied; send it again, or list all its keys in KEYS";
 
-/// What a client has sent. Its role must have been checked, and EVALSHA replaced with EVAL.
+/// What a client has sent. Its role must have been checked, EVALSHA replaced with EVAL, and FCALL
+/// [bound](Catalog::bind).
 #[derive(Clone, Debug)]
 pub enum Body {
     /// A command or a script.
@@ -54,6 +59,7 @@ pub struct Request {
     /// The reply to an invalid request.
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
+    catalog: Option<Arc<Catalog>>,
     /// See [`ring::RingDocument::supports_redis_7_4`]. True unless the router clears it.
     pub supports_redis_7_4: bool,
 }
@@ -70,6 +76,7 @@ impl Request {
             body,
             error: None,
             avoided_slots: Vec::new(),
+            catalog: None,
             supports_redis_7_4: true,
         };
         if let Err(error) = request.parse_commands() {
@@ -101,6 +108,17 @@ impl Request {
         Self { avoided_slots: slots, ..self }
     }
 
+    /// Takes the request's functions from a catalog, which is asked for only if it calls any.
+    #[must_use]
+    pub fn with_catalog(self, catalog: impl FnOnce() -> Arc<Catalog>) -> Self {
+        let catalog = self.body.commands().iter().any(is_function_call).then(catalog);
+        Self { catalog, ..self }
+    }
+
+    pub(crate) fn library_source(&self) -> LibrarySource<'_> {
+        self.catalog.as_deref().map_or(LibrarySource::Unavailable, LibrarySource::Catalog)
+    }
+
     /// The hash function of the request's database.
     pub const fn hash(&self) -> KeyHash {
         self.hash
@@ -119,10 +137,18 @@ impl Request {
     /// Whether the request certainly neither writes nor publishes.
     pub fn is_read_only(&self) -> bool {
         let is_read_only = |Call { command, spec, .. }| {
-            !spec.has_effects()
-                || spec.is_script() && command.arg(1).is_some_and(scripting::is_read_only)
+            !spec.has_effects() || spec.is_script() && self.declares_no_writes(command)
         };
         matches!(self.body, Body::Attempt(Mode::Peek, _)) || self.calls().all(is_read_only)
+    }
+
+    fn declares_no_writes(&self, script: &Command) -> bool {
+        if !is_function_call(script) {
+            return script.arg(1).is_some_and(scripting::is_read_only);
+        }
+        let name = FunctionReference::of(script).map_or(&[][..], |reference| reference.name);
+        let library = self.catalog.as_ref().and_then(|catalog| catalog.library_of(name));
+        library.and_then(|library| library.function(name)).is_some_and(|it| it.is_read_only())
     }
 
     /// Whether the request is or contains a script.

@@ -1,26 +1,32 @@
-//! Shell. Runs scripts in a transaction whose writes are staged.
+//! Shell. Runs scripts and functions in a transaction whose writes are staged.
 
 use std::time::Duration;
 
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
-use resp::redis::{NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply};
-use scripting::{Host, Interpreter, Script};
+use resp::redis::{
+    NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
+};
+use scripting::{FunctionCall, Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use crate::backend::Backend;
 use crate::call::{Call, collect_keys};
+use crate::libraries::LibraryCache;
 use crate::limits::Limits;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// Runs scripts, creating the interpreter on first use.
+/// Runs scripts and functions, creating the interpreter on first use.
 #[derive(Debug, Default)]
-pub struct Scripts(Option<Interpreter>);
+pub struct Scripts {
+    interpreter: Option<Interpreter>,
+    libraries: LibraryCache,
+}
 
 /// The state of one script invocation.
 struct Run<'a, B> {
@@ -33,39 +39,49 @@ struct Run<'a, B> {
 }
 
 impl Scripts {
-    fn interpreter(&mut self) -> Result<&mut Interpreter, String> {
-        match &mut self.0 {
-            Some(interpreter) => Ok(interpreter),
-            none => Ok(none.insert(Interpreter::new()?)),
-        }
-    }
-
-    /// Runs an EVAL. If an error [aborts](CommandError::aborts), staged writes must be dropped.
+    /// Runs an EVAL or an FCALL. If an error [aborts](CommandError::aborts), staged writes must be
+    /// dropped.
     pub fn run(
         &mut self,
-        Call { command, spec, keys }: Call<'_>,
+        call: Call<'_>,
         backend: &mut impl Backend,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
-        if matches!(spec.id, Id::EvalSha | Id::EvalShaRo) {
-            return Err(NO_SCRIPT.into());
+        let Call { command, spec, .. } = call;
+        match spec.id {
+            Id::EvalSha | Id::EvalShaRo => Err(NO_SCRIPT.into()),
+            Id::FCall | Id::FCallRo => {
+                let (library, name) = self.libraries.find(command, backend.library_source())?;
+                let function = library.function(name).ok_or(NO_SUCH_FUNCTION)?;
+                let [keys, arguments] = split_words(command, "ERR Bad number of keys provided")?;
+                let read_only = is_read_only(spec, Some(function.is_read_only()))?;
+                let function = FunctionCall { library: &library, function, keys, arguments };
+                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
+                    interpreter.call_function(&function, max_bytes, host)
+                })
+            }
+            _ => {
+                let [keys, arguments] = split_words(command, NOT_AN_INTEGER)?;
+                let text = command.arg_bytes(1).unwrap_or_default();
+                let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(&text));
+                let read_only = is_read_only(spec, no_writes)?;
+                let script = Script { text: &text, keys, arguments };
+                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
+                    interpreter.run(&script, max_bytes, host)
+                })
+            }
         }
-        let n_keys = parse_integer(command.arg(2).unwrap_or_default()).ok_or(NOT_AN_INTEGER)?;
-        let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
-        let mut args = command.args().skip(3);
-        if n_keys > args.len() {
-            return Err("ERR Number of keys can't be greater than number of args".into());
-        }
-        let text = command.arg_bytes(1).unwrap_or_default();
-        let declares_read_only = scripting::is_read_only(&text);
-        if spec.kind == Kind::Read && text.starts_with(b"#!") && !declares_read_only {
-            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
-        }
-        let script = Script {
-            text: &text,
-            keys: args.by_ref().take(n_keys).collect(),
-            arguments: args.collect(),
-        };
+    }
+
+    /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
+    fn interpret(
+        &mut self,
+        Call { keys, .. }: Call<'_>,
+        read_only: bool,
+        backend: &mut impl Backend,
+        limits: Limits,
+        body: impl FnOnce(&mut Interpreter, usize, &mut dyn Host) -> Result<Reply, String>,
+    ) -> Result<Reply, CommandError> {
         let heap_bytes = limits.max_script_bytes();
         // A reply exists beside the heap, whether it is converted to Lua values or from them.
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
@@ -74,16 +90,19 @@ impl Scripts {
             backend,
             first_key: keys.first(),
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
-            read_only: spec.kind == Kind::Read || declares_read_only,
+            read_only,
             aborted: None,
         };
-        let interpreter = self.interpreter().map_err(CommandError::limit)?;
+        let interpreter = match &mut self.interpreter {
+            Some(interpreter) => interpreter,
+            none => none.insert(Interpreter::new().map_err(CommandError::limit)?),
+        };
         interpreter.set_time_limit(limits.max_transaction_time);
         interpreter.set_memory_limit(heap_bytes);
         if let Some(seed) = run.backend.script_seed() {
             interpreter.seed(seed);
         }
-        match interpreter.run(&script, limits.max_reply_bytes.min(max_reply_bytes), &mut run) {
+        match body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run) {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
@@ -91,6 +110,30 @@ impl Scripts {
             Ok(reply) => Ok(reply),
             Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text))),
         }
+    }
+}
+
+/// Returns the keys and the other arguments of a script.
+fn split_words<'a>(
+    command: &'a Command,
+    not_a_number: &'static str,
+) -> Result<[Vec<&'a [u8]>; 2], &'static str> {
+    let n_keys = parse_integer(command.arg(2).unwrap_or_default()).ok_or(not_a_number)?;
+    let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
+    let mut args = command.args().skip(3);
+    if n_keys > args.len() {
+        return Err("ERR Number of keys can't be greater than number of args");
+    }
+    Ok([args.by_ref().take(n_keys).collect(), args.collect()])
+}
+
+/// Whether a script must not write. `no_writes` is `None` if the script declares no flags at all.
+fn is_read_only(spec: &CommandSpec, no_writes: Option<bool>) -> Result<bool, &'static str> {
+    match (spec.kind, no_writes) {
+        (Kind::Read, Some(false)) => {
+            Err("ERR Can not execute a script with write flag using *_ro command.")
+        }
+        (kind, _) => Ok(kind == Kind::Read || no_writes == Some(true)),
     }
 }
 
@@ -175,7 +218,10 @@ fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     let is_refused_by_redis = spec.is_script()
         || Subscriptions::are_changed_by(spec.id)
         || spec.kind == Kind::Connection && spec.id != Id::Select
-        || matches!(spec.id, Id::Watch | Id::Script | Id::Config | Id::Acl | Id::Module);
+        || matches!(
+            spec.id,
+            Id::Watch | Id::Script | Id::Function | Id::Config | Id::Acl | Id::Module
+        );
     let is_versioned = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
     match spec.kind {
         _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
-use resp::redis::{Reply, script_sha};
+use resp::redis::Reply;
 
 use crate::failure::Abort;
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REPLY_DEPTH};
@@ -229,8 +229,15 @@ impl<'a> ReplyBuilder<'a> {
     }
 
     /// Builds the reply for an uncaught error from the record that the prelude made of it.
-    pub(crate) fn uncaught_error(&mut self, error: &Table, text: &[u8]) -> Result<Reply, Abort> {
-        let message = match error.raw_get("value")? {
+    pub(crate) fn uncaught_error(&mut self, error: &Table, name: &str) -> Result<Reply, Abort> {
+        let message = self.error_message(error)?;
+        let location = self.display(&error.raw_get("location")?)?;
+        Ok(Reply::Error(format!("{message} script: {name}, on {location}.").into()))
+    }
+
+    /// The text of an error record, without its location.
+    pub(crate) fn error_message(&mut self, error: &Table) -> Result<String, Abort> {
+        Ok(match error.raw_get("value")? {
             Value::Table(table) => match table.raw_get("err")? {
                 value @ (Value::String(_) | Value::Integer(_) | Value::Number(_)) => {
                     self.display(&value)?
@@ -238,12 +245,10 @@ impl<'a> ReplyBuilder<'a> {
                 _ => "ERR unknown error".to_owned(),
             },
             value => format!("ERR {}", self.display(&value)?),
-        };
-        let location = self.display(&error.raw_get("location")?)?;
-        Ok(Reply::Error(format!("{message} script: {}, on {location}.", script_sha(text)).into()))
+        })
     }
 
-    fn display(&mut self, value: &Value) -> Result<String, Abort> {
+    pub(crate) fn display(&mut self, value: &Value) -> Result<String, Abort> {
         match (value, as_number(value)) {
             (Value::String(text), _) => self.error_text(&text.as_bytes()),
             (_, Some(number)) => Ok(number_text(number, LUA_DIGITS)),

@@ -26,6 +26,8 @@ pub(crate) enum Abort {
     Values,
     #[error("a script is limited to {MAX_TEXT_BYTES} bytes")]
     TextSize,
+    #[error("the names and descriptions of the functions are too long")]
+    RegistrationSize,
     #[error("the reply of the script is too long")]
     ReplySize,
     #[error("the reply of the script has more than {MAX_REPLY_DEPTH} levels")]

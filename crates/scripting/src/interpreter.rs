@@ -1,5 +1,7 @@
 //! Shell. The Lua interpreter and its cache of compiled scripts.
 
+mod functions;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +11,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value};
 use planted::Bug;
-use resp::redis::Reply;
+use resp::redis::{Reply, script_sha};
 
 use crate::Host;
 use crate::convert::ReplyBuilder;
@@ -18,12 +20,15 @@ use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
 use crate::meter::{DEFAULT_TIME_LIMIT, Meter};
 use crate::source::{compile, tail_call_line};
+use functions::LoadedLibraries;
+
+pub use functions::{FunctionCall, load_libraries};
 
 /// Maximum total source size of the cached scripts. The oldest are evicted first.
 const MAX_CACHED_BYTES: usize = 4 << 20;
 /// Maximum number of cached scripts. Each uses one of the [`MAX_REFERENCES`].
 const MAX_CACHED_SCRIPTS: usize = 1_000;
-/// Maximum live memory between scripts. Above this, the interpreter is recreated.
+/// Maximum live memory between scripts, besides libraries. Above this, the interpreter is recreated.
 const MAX_IDLE_BYTES: usize = MAX_MEMORY_BYTES / 8;
 /// Less garbage than this does not trigger a collection between scripts.
 const MIN_RELEASED_BYTES: usize = 1 << 20;
@@ -45,6 +50,15 @@ struct Compiled {
     tail_call_line: Option<usize>,
 }
 
+/// Where the running code comes from.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    /// The script with this text.
+    Script(&'a [u8]),
+    /// The function with this name.
+    Function(&'a str),
+}
+
 /// A sandboxed interpreter that runs one script at a time.
 #[derive(Debug)]
 pub struct Interpreter {
@@ -56,6 +70,7 @@ pub struct Interpreter {
     /// The keys of `compiled`, oldest first.
     cache_order: VecDeque<Bytes>,
     n_cached_bytes: usize,
+    libraries: LoadedLibraries,
     /// The memory in use after the last collection between scripts.
     n_idle_bytes: usize,
     time_limit: Duration,
@@ -83,6 +98,7 @@ impl Interpreter {
         let (compiled, cache_order) = Default::default();
         Ok(Self {
             sandbox,
+            libraries: LoadedLibraries::new(&lua)?,
             lua,
             meter,
             compiled,
@@ -123,14 +139,25 @@ impl Interpreter {
         max_reply_bytes: usize,
         host: &mut dyn Host,
     ) -> Result<Reply, String> {
+        self.start_timer(host);
+        let origin = Origin::Script(script.text);
+        let words = [&script.keys[..], &script.arguments];
+        let outcome = self.compile(script.text).and_then(|compiled| match compiled {
+            Ok(compiled) => self.call(compiled, origin, words, max_reply_bytes, host),
+            Err(error) => Ok(Reply::Error(error.into())),
+        });
+        self.finish(outcome)
+    }
+
+    fn start_timer(&self, host: &dyn Host) {
         self.meter.reset(self.time_limit);
         if let Some(limit) = host.time_limit() {
             self.meter.set_time_limit(limit);
         }
-        let outcome = self.compile(script.text).and_then(|compiled| match compiled {
-            Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
-            Err(error) => Ok(Reply::Error(error.into())),
-        });
+    }
+
+    /// Prepares the interpreter for the next script, and words the reason for an abort.
+    fn finish(&mut self, outcome: Result<Reply, Abort>) -> Result<Reply, String> {
         // Lua can raise these errors anywhere. They may skip Rust frames, which leaks the
         // references to Lua values that those frames held.
         let may_have_leaked =
@@ -179,12 +206,15 @@ impl Interpreter {
     fn call(
         &self,
         Compiled { function, tail_call_line }: Compiled,
-        script: &Script<'_>,
+        origin: Origin<'_>,
+        [keys, arguments]: [&[&[u8]]; 2],
         max_reply_bytes: usize,
         host: &mut dyn Host,
     ) -> Result<Reply, Abort> {
         let Self { lua, meter, sandbox, .. } = self;
-        let (keys, arguments) = (self.load(&script.keys)?, self.load(&script.arguments)?);
+        let keys = self.load(keys)?;
+        let arguments = self.load(arguments)?;
+        let is_function = matches!(origin, Origin::Function(_));
         library::reset_settings(lua);
         let (value, error, is_resp3): (Value, Option<Table>, bool) = lua.scope(|scope| {
             let call_host = scope.create_function_mut(|lua, request| {
@@ -192,14 +222,24 @@ impl Interpreter {
             })?;
             meter.adjust_hook(lua)?;
             lua.set_memory_limit(meter.max_memory_bytes())?;
-            let outcome = sandbox.run.call((function, tail_call_line, call_host, keys, arguments));
+            let outcome = sandbox.run.call((
+                function,
+                tail_call_line,
+                call_host,
+                keys,
+                arguments,
+                is_function,
+            ));
             lua.set_memory_limit(0)?;
             outcome
         })?;
         let mut builder = ReplyBuilder::new(meter, max_reply_bytes, is_resp3);
-        match error {
-            Some(error) => builder.uncaught_error(&error, script.text),
-            None => builder.reply(&value, 0),
+        match (error, origin) {
+            (Some(error), Origin::Script(text)) => {
+                builder.uncaught_error(&error, &script_sha(text))
+            }
+            (Some(error), Origin::Function(name)) => builder.uncaught_error(&error, name),
+            (None, _) => builder.reply(&value, 0),
         }
     }
 
@@ -231,6 +271,6 @@ impl Interpreter {
             n_bytes = self.lua.used_memory();
         }
         self.n_idle_bytes = self.lua.used_memory();
-        self.n_idle_bytes <= MAX_IDLE_BYTES
+        self.n_idle_bytes <= MAX_IDLE_BYTES + self.libraries.max_idle_bytes()
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. Runs Redis scripts in a sandboxed Lua 5.1 interpreter.
+//! Shell. Runs Redis scripts and functions in a sandboxed Lua 5.1 interpreter.
 //!
 //! A script can access only its keys, its arguments and the replies of its [`Host`]. It cannot
 //! reach files, clocks, processes or the variables of other scripts. A script either behaves as in
@@ -23,7 +23,7 @@ use std::time::Duration;
 use resp::Command;
 use resp::redis::Reply;
 
-pub use interpreter::{Interpreter, Script};
+pub use interpreter::{FunctionCall, Interpreter, Script, load_libraries};
 pub use limits::MAX_MEMORY_BYTES;
 pub use meter::DEFAULT_TIME_LIMIT;
 pub use source::{check, is_read_only};

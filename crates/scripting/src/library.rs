@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
+use resp::redis::{REDIS_VERSION, SCRIPT_FLAGS};
 
 pub(crate) use json::reset_settings;
 pub(crate) use redis::call_host;
@@ -27,6 +28,7 @@ use crate::convert::READ_ONLY_MARK;
 use crate::failure::{Abort, LibraryError};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_TEXT_BYTES, MAX_VALUES};
 use crate::meter::Meter;
+use crate::source::{FUNCTION_CHUNK_NAME, INVALID_NAME};
 use call::Call;
 
 /// Lua's limit on the stack size of a C function.
@@ -35,9 +37,12 @@ const MAX_C_VALUES: usize = 8_000;
 /// The entry points of the prelude.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
-    /// Runs a script. Takes the script, the line of its tail call, the host, `KEYS` and `ARGV`.
-    /// Returns the result, the uncaught error if any, and whether the script selected RESP3.
+    /// Runs a script. Takes the script, the line of its tail call, the host, the keys, the
+    /// arguments, and whether it is a function. Returns the result, the uncaught error if any, and
+    /// whether the script selected RESP3.
     pub(crate) run: Function,
+    /// Loads a library of functions. See `library/functions.lua`.
+    pub(crate) load_library: Function,
     /// The state of `math.random`.
     pub(crate) random: Arc<AtomicU64>,
     /// The metatable whose finalizer reports garbage collections.
@@ -73,11 +78,12 @@ pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>) -> mlua::Result<Sandbox> {
     let compile = |text: &str| lua.load(text).set_name(errors::PRELUDE).into_function();
     let bound_functions = compile(include_str!("library/bounded.lua"))?;
     let make_redis = compile(include_str!("library/redis.lua"))?;
+    let make_loader = compile(include_str!("library/functions.lua"))?;
     let prelude = compile(include_str!("library/prelude.lua"))?;
-    let (globals, run, sentinel) =
-        prelude.call((libraries, internal.table, bound_functions, make_redis))?;
+    let (globals, run, load_library, sentinel) =
+        prelude.call((libraries, internal.table, bound_functions, make_redis, make_loader))?;
     lua.set_globals(globals)?;
-    Ok(Sandbox { run, random, sentinel })
+    Ok(Sandbox { run, load_library, random, sentinel })
 }
 
 /// Registers what the prelude needs to enforce limits and report errors.
@@ -88,6 +94,11 @@ fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     table.set("max_text_bytes", MAX_TEXT_BYTES)?;
     table.set("max_memory_bytes", MAX_MEMORY_BYTES)?;
     table.set("read_only_mark", READ_ONLY_MARK)?;
+    table.set("redis_version", REDIS_VERSION)?;
+    table.set("function_chunk_name", FUNCTION_CHUNK_NAME)?;
+    table.set("invalid_name", INVALID_NAME)?;
+    let flag_bits = (0..).zip(SCRIPT_FLAGS).map(|(bit, name)| (name, 1_u8 << bit));
+    table.set("flag_bits", lua.create_table_from(flag_bits)?)?;
     for (name, abort) in [
         ("abort_memory", Abort::Memory),
         ("abort_stack", Abort::Stack),

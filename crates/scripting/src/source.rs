@@ -1,17 +1,20 @@
-//! Pure. Parses a script's shebang line and compiles its source.
+//! Pure. Parses the shebang line of a script or a library, and compiles a script.
 
 use mlua::{ChunkMode, Function, Lua, LuaOptions, StdLib};
+use resp::redis::SCRIPT_FLAGS;
 
 use crate::failure::Abort;
 use crate::limits::MAX_TEXT_BYTES;
 
 /// The name of a script in Lua's error messages.
 pub(crate) const CHUNK_NAME: &str = "@user_script";
+/// The name of a library of functions in Lua's error messages.
+pub(crate) const FUNCTION_CHUNK_NAME: &str = "@user_function";
+/// Redis uses this message for the names of functions too.
+pub(crate) const INVALID_NAME: &str = "Library names can only contain letters, numbers, or \
+    underscores(_) and must be at least one character long";
 
-const READ_ONLY: &str = "no-writes";
-/// The accepted shebang flags. Only `no-writes` has an effect; the others do not apply to ringkv.
-const FLAGS: [&str; 5] =
-    [READ_ONLY, "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+const READ_ONLY: &str = SCRIPT_FLAGS[0];
 
 /// Checks that a script compiles, without running it.
 ///
@@ -65,13 +68,44 @@ fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
         let flags = word.strip_prefix("flags=");
         let flags = flags.ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
         for flag in flags.split(',') {
-            if !FLAGS.contains(&flag) {
+            if !SCRIPT_FLAGS.contains(&flag) {
                 return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
             }
             is_read_only |= flag == READ_ONLY;
         }
     }
     Ok((is_read_only, code))
+}
+
+/// Returns the name in a library's shebang, `#!lua name=NAME`, and the code from the newline on. An
+/// error is the reply with which Redis would reject the library.
+pub(crate) fn split_library(text: &[u8]) -> Result<(String, &[u8]), String> {
+    const INVALID: &str = "ERR Invalid library metadata";
+    let text = text.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
+    let (line, code) = text.split_at(memchr::memchr(b'\n', text).ok_or(INVALID)?);
+    let line = String::from_utf8_lossy(line);
+    let (engine, options) = line.split_once([' ', '\t']).unwrap_or((&line, ""));
+    let mut name = None;
+    for word in options.split_ascii_whitespace() {
+        let option = word.split_once('=').filter(|(key, _)| key.eq_ignore_ascii_case("name"));
+        let (_, value) =
+            option.ok_or_else(|| format!("ERR Invalid metadata value given: {word}"))?;
+        let value = match value.chars().next() {
+            Some(quote @ ('"' | '\'')) => value[1..].strip_suffix(quote).ok_or(INVALID)?,
+            _ => value,
+        };
+        if name.replace(value).is_some() {
+            return Err("ERR Invalid metadata value, name argument was given multiple times".into());
+        }
+    }
+    let name = name.ok_or("ERR Library name was not given")?;
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return Err(format!("ERR {INVALID_NAME}"));
+    }
+    if !engine.eq_ignore_ascii_case("lua") {
+        return Err(format!("ERR Engine '{engine}' not found"));
+    }
+    Ok((name.to_owned(), code))
 }
 
 /// If exactly one line may contain a tail call, as in `return f(x)`, returns its line number.

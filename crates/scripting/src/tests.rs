@@ -1,3 +1,4 @@
+mod functions;
 mod libraries;
 mod limits;
 mod patterns;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use sha1::{Digest as _, Sha1};
 
-use super::{CommandResult, Reply};
+use super::{CommandResult, Reply, is_function_call};
 use crate::commands::{CommandSpec, Role, arity_error, lookup, unknown_subcommand_error};
 use crate::{Command, is_keyword};
 
@@ -83,7 +83,8 @@ impl ScriptCache {
     /// script is never shared, because sharing writes it to disk.
     pub fn resolve(&mut self, command: Command, role: Role) -> (Command, Option<Bytes>) {
         let command = if role < Role::Write { read_only(command) } else { command };
-        let Some(word) = command.arg(1) else { return (command, None) };
+        let word = command.arg(1).filter(|_| !is_function_call(&command));
+        let Some(word) = word else { return (command, None) };
         let name = match command.name() {
             name if is_keyword(name, "EVALSHA") => "EVAL",
             name if is_keyword(name, "EVALSHA_RO") => "EVAL_RO",
@@ -213,11 +214,12 @@ impl ScriptCache {
     }
 }
 
-/// Rewrites EVAL as EVAL_RO, and EVALSHA as EVALSHA_RO.
+/// Rewrites EVAL, EVALSHA and FCALL as their `_RO` variants.
 fn read_only(command: Command) -> Command {
     let name: &[u8] = match command.name() {
         name if is_keyword(name, "EVAL") => b"EVAL_RO",
         name if is_keyword(name, "EVALSHA") => b"EVALSHA_RO",
+        name if is_keyword(name, "FCALL") => b"FCALL_RO",
         _ => return command,
     };
     Command::new(&[name].into_iter().chain(command.args().skip(1)).collect::<Vec<_>>())

@@ -161,10 +161,11 @@ const fn is_never_queued(id: Id) -> bool {
 }
 
 /// Whether a command is allowed in a transaction: it accesses keys or channels, or needs no state.
+/// A router answers INFO before it sends the transaction.
 pub fn may_be_queued(spec: &CommandSpec) -> bool {
     let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write) && spec.id != Id::Watch;
     is_keyed
         || spec.lists_keys()
         || spec.publishes()
-        || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Time | Id::Unwatch)
+        || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Info | Id::Time | Id::Unwatch)
 }

@@ -6,7 +6,7 @@
 use mlua::{Function, Lua, Table, Value};
 
 use crate::failure::Abort;
-use crate::source::CHUNK_NAME;
+use crate::source::{CHUNK_NAME, FUNCTION_CHUNK_NAME};
 
 /// The chunk name of the prelude.
 pub(super) const PRELUDE: &str = "@prelude";
@@ -27,9 +27,10 @@ enum Frame {
 /// caused it. `names` maps each library function to its name.
 pub(super) fn record(
     lua: &Lua,
-    (value, names, tail_call_line): (Value, Table, Option<usize>),
+    (value, names, tail_call_line, is_function): (Value, Table, Option<usize>, bool),
 ) -> mlua::Result<Table> {
-    let stack = Stack { lua, tail_call_line };
+    let chunk_name = if is_function { FUNCTION_CHUNK_NAME } else { CHUNK_NAME };
+    let stack = Stack { lua, chunk_name, tail_call_line };
     let record = lua.create_table()?;
     record.raw_set("location", stack.script_location())?;
     record.raw_set("value", &value)?;
@@ -62,6 +63,7 @@ fn parse_bad_argument(message: &[u8]) -> Option<(usize, &[u8])> {
 
 struct Stack<'a> {
     lua: &'a Lua,
+    chunk_name: &'static str,
     tail_call_line: Option<usize>,
 }
 
@@ -81,8 +83,8 @@ impl Stack<'_> {
         match self.frame(level)? {
             Frame::C | Frame::Prelude => None,
             Frame::TailCall => {
-                let short = CHUNK_NAME.trim_start_matches('@');
-                Some((CHUNK_NAME.into(), short.into(), line_text(self.tail_call_line)))
+                let short = self.chunk_name.trim_start_matches('@');
+                Some((self.chunk_name.into(), short.into(), line_text(self.tail_call_line)))
             }
             Frame::Script => self.lua.inspect_stack(level, |debug| {
                 let source = debug.source();
@@ -98,7 +100,7 @@ impl Stack<'_> {
         let mut levels = (RAISER_LEVEL..).take_while(|level| self.frame(*level).is_some());
         match levels.find_map(|level| self.position(level)) {
             Some((name, _, line)) => format!("{name}:{line}"),
-            None => format!("{CHUNK_NAME}:?"),
+            None => format!("{}:?", self.chunk_name),
         }
     }
 

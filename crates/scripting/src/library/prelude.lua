@@ -1,9 +1,10 @@
 -- Builds the script environment from Lua's globals and the Rust functions (see library.rs). Returns
--- the script globals, the function that runs a script, and the metatable of the GC sentinel.
+-- the script globals, the functions that run a script and load a library, and the metatable of the
+-- GC sentinel.
 --
 -- A function that scripts call must not tail-call another Lua function that can raise an error:
 -- errors.rs needs its frame to find the caller.
-local libraries, internal, bound_functions, make_redis = ...
+local libraries, internal, bound_functions, make_redis, make_loader = ...
 
 local assert, error, select, tonumber, type = assert, error, select, tonumber, type
 local getmetatable, setmetatable, unpack, xpcall = getmetatable, setmetatable, unpack, xpcall
@@ -16,7 +17,8 @@ local offered = {
   assert = assert, error = error, gcinfo = gcinfo, ipairs = ipairs, rawequal = rawequal,
   select = select, tonumber = tonumber, tostring = tostring, type = type, _VERSION = _VERSION,
 }
--- The state of the running script: call_host, is_resp3 and tail_call_line.
+-- The state of the running script: call_host, is_resp3, is_function and tail_call_line. While a
+-- library loads, `registered` holds its functions.
 local running = {}
 -- Lua 5.1 has no read-only tables, so scripts get empty proxies. This maps each to its contents.
 local contents = {}
@@ -109,7 +111,7 @@ local function on_error(thrown)
   if type(thrown) == 'userdata' and thrown ~= null then
     return thrown
   end
-  return internal.record_error(thrown, names, running.tail_call_line)
+  return internal.record_error(thrown, names, running.tail_call_line, running.is_function)
 end
 
 -- The only place that catches errors. Returns true and the result of `body`, or false and the error
@@ -313,15 +315,22 @@ setmetatable(offered, { __index = missing_global })
 metatables[offered._G] = read_only({ __index = missing_global })
 getmetatable('').__metatable = read_only({ __index = offered.string })
 
-local function run(script, line, host, keys, arguments)
+local function run(script, line, host, keys, arguments, is_function)
   running.call_host, running.is_resp3, running.tail_call_line = host, false, line
-  offered.KEYS, offered.ARGV = keys, arguments
+  running.is_function, running.registered = is_function, nil
+  offered.KEYS, offered.ARGV = not is_function and keys or nil, not is_function and arguments or nil
   ensure_sentinel()
   local is_done, result = protect(function()
+    if is_function then
+      return (script(keys, arguments))
+    end
     return (script())
   end)
   offered.KEYS, offered.ARGV = nil, nil
   return result, not is_done and result or nil, running.is_resp3
 end
 
-return offered._G, run, getmetatable(prototype)
+local load_library = make_loader(
+  internal, running, offered, read_only, missing_global, refuse, protect, is_string_or_number)
+
+return offered._G, run, load_library, getmetatable(prototype)

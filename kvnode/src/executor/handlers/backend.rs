@@ -8,7 +8,7 @@ use resp::Command;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
-use runner::{Backend, Call, DISK_FULL, Limits, Scripts};
+use runner::{Backend, Call, DISK_FULL, LibrarySource, Limits, Scripts};
 use store::RecordKey;
 
 use super::listing;
@@ -53,6 +53,8 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
             (Some(reason), _) => Err(reason),
             // The router may be able to run it in parts.
             (None, Err(CommandError::TooLarge(_))) if reach == Reach::Shard => Err(NotRun::Escaped),
+            // The shard lacks a library, which the router attaches when the request comes back.
+            (None, Err(CommandError::Interrupted)) => Err(NotRun::Escaped),
             (None, result) => Ok(result?),
         }
     }
@@ -101,6 +103,10 @@ impl Backend for ShardBackend<'_, '_> {
 
     fn max_time(&self) -> Duration {
         self.transaction.max_time()
+    }
+
+    fn library_source(&self) -> LibrarySource<'_> {
+        if self.reach == Reach::Slot { LibrarySource::Unavailable } else { LibrarySource::Router }
     }
 
     fn check_limits(&mut self) -> Result<(), CommandError> {
