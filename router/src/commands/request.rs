@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
-use resp::redis::Transaction;
+use resp::redis::{Transaction, is_function_call};
 use ring::KeyHash;
 use shard_api::router_protocol::{exec, parse_exec, parse_in};
 
@@ -52,6 +52,23 @@ impl ClientRequest {
             Self::Command(command) => std::slice::from_ref(command),
             Self::Transaction(transaction) => &transaction.commands,
         }
+    }
+
+    pub(crate) fn commands_mut(&mut self) -> &mut [Command] {
+        match self {
+            Self::Command(command) => std::slice::from_mut(command),
+            Self::Transaction(transaction) => &mut transaction.commands,
+        }
+    }
+
+    /// Whether the request is or contains an FCALL.
+    pub(crate) fn calls_functions(&self) -> bool {
+        self.commands().iter().any(is_function_call)
+    }
+
+    /// The command, if the request is FUNCTION.
+    pub(crate) fn function_command(&self) -> Option<&Command> {
+        self.commands().first().filter(|command| command.name_is("FUNCTION"))
     }
 
     /// Whether the request may write or publish.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use resp::Command;
+use resp::redis::is_function_call;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Maximum number of scripts that a data thread remembers.
@@ -16,10 +17,13 @@ const SKIPPED_TRIES: u8 = 32;
 pub(crate) struct Fingerprint(u32);
 
 impl Fingerprint {
-    /// Returns `None` if no command has the text of a script. A script that derives names from its
-    /// first key stays in its slot only if that key has a hash tag, so the two uses differ.
+    /// Returns `None` if no command has the text of a script or refers to a function. A script that
+    /// derives names from its first key stays in its slot only if that key has a hash tag, so the
+    /// two uses differ.
     pub(crate) fn of(commands: &[Command], spans_slots: bool) -> Option<Self> {
-        let scripts = commands.iter().filter(|it| it.name_is("EVAL") || it.name_is("EVAL_RO"));
+        let scripts = commands
+            .iter()
+            .filter(|it| it.name_is("EVAL") || it.name_is("EVAL_RO") || is_function_call(it));
         let hashes = scripts.map(|command| {
             let has_tag = command.arg(3).is_some_and(|key| key.contains(&b'{'));
             let seed = u64::from(has_tag) + 2 * u64::from(spans_slots);

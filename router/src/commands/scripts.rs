@@ -1,15 +1,17 @@
 //! Shell. The script cache shared by all data threads. Scripts are also stored in the cluster, so
 //! that a client can load one through one router and run it through another, or after a restart.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
-use resp::redis::{CommandResult, ScriptCache, store_script_command};
+use resp::redis::{CommandResult, ScriptCache, is_function_call, store_script_command};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
+use crate::commands::catalog_cache::CatalogCache;
 use crate::commands::request::ClientRequest;
 
 /// Capacity of the queue of scripts waiting to be stored.
@@ -20,6 +22,7 @@ const MAX_PENDING_STORES: usize = 256;
 pub(crate) struct SharedScripts {
     texts: Arc<Mutex<ScriptCache>>,
     to_store: mpsc::Sender<Bytes>,
+    pub(crate) functions: Arc<CatalogCache>,
 }
 
 impl SharedScripts {
@@ -27,7 +30,7 @@ impl SharedScripts {
     pub(crate) fn new(max_bytes: usize) -> (Self, mpsc::Receiver<Bytes>) {
         let (to_store, receiver) = mpsc::channel(MAX_PENDING_STORES);
         let texts = Arc::new(Mutex::new(ScriptCache::with_limit(max_bytes)));
-        (Self { texts, to_store }, receiver)
+        (Self { texts, to_store, functions: Arc::default() }, receiver)
     }
 
     /// How many bytes [`Self::resolve_all`] would add to these commands.
@@ -87,6 +90,25 @@ impl SharedScripts {
         let to_store = self.texts.lock().resolve_all(commands, role)?;
         self.queue_for_storing(to_store);
         Ok(())
+    }
+
+    /// Makes each FCALL refer to the current version of its library.
+    pub(crate) fn bind_functions(&self, request: &mut ClientRequest) {
+        let catalog = self.functions.catalog();
+        for call in request.commands_mut().iter_mut().filter(|it| is_function_call(it)) {
+            *call = catalog.bind(call);
+        }
+    }
+
+    /// Encodes a bound request for a shard that lacks one of its libraries.
+    #[cold]
+    pub(crate) fn frame_with_libraries(&self, mut request: ClientRequest) -> Bytes {
+        let catalog = self.functions.catalog();
+        let mut attached = BTreeSet::new();
+        for call in request.commands_mut().iter_mut().filter(|it| is_function_call(it)) {
+            *call = catalog.attach(call, &mut attached);
+        }
+        request.frame()
     }
 
     pub(crate) fn execute(&self, command: &Command) -> CommandResult {

@@ -70,6 +70,8 @@ pub(crate) struct WaitRecord {
     pub(crate) dropped_bytes: usize,
     /// How often a shard has refused the command because of a lock.
     pub(super) lock_refusals: u32,
+    /// Whether the request is sent with the libraries of its functions.
+    pub(crate) needs_libraries: bool,
     /// The value of [`Walk::progress`] when the wait began.
     progress: u128,
 }
@@ -119,6 +121,20 @@ pub(crate) enum Work {
         gather: Box<Gather>,
         then: Box<ClientRequest>,
     },
+    /// A FUNCTION command, or a request that calls functions and first needs a valid catalog.
+    Catalog {
+        request: Box<ClientRequest>,
+        stage: TaskStage,
+    },
+}
+
+/// The progress of the task that serves [`Work::Catalog`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TaskStage {
+    New,
+    Running,
+    /// The catalog is valid, so the request can be planned.
+    Refreshed,
 }
 
 impl Work {
@@ -150,6 +166,7 @@ impl PipelineSlot {
             Work::Blocking(blocking) => blocking.rehash(hash),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Spanning(_) => {}
             Work::Deferred(_) => {}
+            Work::Catalog { .. } => {}
         }
     }
 
@@ -200,6 +217,22 @@ impl PipelineSlot {
         }
     }
 
+    /// Arranges to resend a request with the libraries of its functions, because its shard may have
+    /// handed it back for lack of one. Returns false if that cannot have been the reason.
+    #[cold]
+    pub(crate) fn add_libraries(&mut self, now: Instant) -> bool {
+        if self.wait.as_ref().is_some_and(|wait| wait.needs_libraries)
+            || !self.request().is_some_and(|request| request.calls_functions())
+        {
+            return false;
+        }
+        self.record_wait(WaitReason::Escaped, now).needs_libraries = true;
+        if let Work::Spanning(spanning) = &mut self.work {
+            spanning.stage = Stage::New;
+        }
+        true
+    }
+
     /// Records that the request was submitted to the transaction service.
     pub(crate) fn enter_transaction(&mut self) {
         if let Work::Gather(_) = self.work {
@@ -244,6 +277,7 @@ impl PipelineSlot {
             Work::Blocking(blocking) => Some(blocking.command.clone()),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
             Work::Deferred(_) => None,
+            Work::Catalog { .. } => None,
         }
     }
 
@@ -262,6 +296,7 @@ impl PipelineSlot {
             Work::Walk(walk) => walk.next_start().is_some(),
             Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
             Work::Deferred(reply) => reply.is_some(),
+            Work::Catalog { stage, .. } => *stage == TaskStage::New,
             Work::Blocking(_) => true,
         }
     }
@@ -292,6 +327,7 @@ impl PipelineSlot {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
             Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => false,
             Work::Deferred(_) => false,
+            Work::Catalog { .. } => false,
             Work::One { point, writes, scope: Scope::Key, .. } => {
                 in_flight.conflicts(*point, *writes)
             }
@@ -316,6 +352,7 @@ impl PipelineSlot {
             Work::Gather(gather) => gather.is_exclusive(),
             Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
             Work::Blocking(_) | Work::Subscription(..) | Work::Deferred(_) => true,
+            Work::Blocking(_) | Work::Subscription(..) | Work::Catalog { .. } => true,
         }
     }
 
@@ -327,7 +364,7 @@ impl PipelineSlot {
             Work::Spanning(spanning) => spanning.writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
-            Work::Rename(_) => true,
+            Work::Rename(_) | Work::Catalog { .. } => true,
         }
     }
 
@@ -341,6 +378,7 @@ impl PipelineSlot {
             crashed_at: None,
             dropped_bytes: 0,
             lock_refusals: 0,
+            needs_libraries: false,
             progress,
         };
         let wait = self.wait.get_or_insert_with(|| Box::new(new));
@@ -384,7 +422,12 @@ impl PipelineSlot {
             {
                 spanning.stage = Stage::NeedsTransaction;
             }
-            Work::One { .. } | Work::Spanning(_) => {
+            Work::Catalog { request, stage }
+                if request.function_command().is_none() && !reply.start().starts_with(b"-") =>
+            {
+                *stage = TaskStage::Refreshed;
+            }
+            Work::One { .. } | Work::Spanning(_) | Work::Catalog { .. } => {
                 return Some(for_protocol(reply, self.protocol));
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
@@ -400,6 +443,7 @@ impl PipelineSlot {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
             Work::Deferred(_) => {}
+            Work::Catalog { stage, .. } => *stage = TaskStage::New,
             Work::One { sent, .. } => *sent = false,
             Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
@@ -418,10 +462,12 @@ impl PipelineSlot {
         self.finish_if_done(session)
     }
 
-    /// Takes a finished script lookup, together with the command that was waiting for it.
-    pub(crate) fn take_lookup(&mut self) -> Option<(Gather, ClientRequest)> {
+    /// Takes the request that was waiting for a finished lookup. A lookup of scripts comes with it,
+    /// unlike one of the catalog.
+    pub(crate) fn take_lookup(&mut self) -> Option<(Option<Gather>, ClientRequest)> {
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
-            Work::Lookup { gather, then } if gather.is_done() => Some((*gather, *then)),
+            Work::Lookup { gather, then } if gather.is_done() => Some((Some(*gather), *then)),
+            Work::Catalog { request, stage: TaskStage::Refreshed } => Some((None, *request)),
             other => {
                 self.work = other;
                 None

@@ -2,8 +2,9 @@
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Role};
-use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Transaction};
+use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Transaction, execute_server_command};
 use ring::{KeyHash, Point};
+use tokio::time::Instant;
 
 use super::DispatchContext;
 use super::transaction::{Placement, place, split};
@@ -12,12 +13,17 @@ use crate::commands::request::ClientRequest;
 use crate::commands::route::Route;
 use crate::commands::script_history::{Behavior, Fingerprint};
 use crate::commands::walk::Walk;
-use crate::data::client::{ClientState, PipelineSlot, Scope, Work, tag_with_database};
+use crate::data::client::{ClientState, PipelineSlot, Scope, TaskStage, Work, tag_with_database};
 use crate::data::worker::Worker;
 
 /// A client that sends more unknown scripts than this in a row probably generates them. Running
 /// each one alone would teach nothing, so they are pipelined.
 const MAX_TRIALS_IN_A_ROW: u8 = 32;
+/// Maximum number of INFO commands that are answered in one transaction.
+const MAX_QUEUED_INFOS: usize = 16;
+
+const NO_FUNCTIONS: &str = "ERR functions are not available until every shard and router has been \
+    upgraded and hash tags are on";
 
 impl ClientState {
     /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
@@ -25,10 +31,11 @@ impl ClientState {
     pub(super) fn accept_script_request(
         &mut self,
         id: Id,
-        request: ClientRequest,
+        mut request: ClientRequest,
         route: Option<Route>,
         ctx: &DispatchContext,
     ) {
+        answer_info(&mut request, ctx.worker);
         let len = request.n_bytes();
         let hash = self.key_hash();
         let lookups = self.thread.scripts.lookups(&request, self.session.role());
@@ -44,13 +51,19 @@ impl ClientState {
         }
     }
 
-    /// If the script lookup at this position has finished, replaces it with the original command or
+    /// If the lookup at this position has finished, replaces it with the original command or
     /// that command's reply, and returns true.
     pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
         let lookup = self.pipeline.slot(position).and_then(PipelineSlot::take_lookup);
         let Some((gather, then)) = lookup else { return false };
-        self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
-        match self.plan(then, None) {
+        let planned = match gather {
+            Some(gather) => {
+                self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
+                self.plan(then, None)
+            }
+            None => self.plan_calls(then, None),
+        };
+        match planned {
             Ok((database, work)) => self.replace_work(position, database, work),
             Err(reply) => self.complete_with(position, &reply),
         }
@@ -69,6 +82,41 @@ impl ClientState {
 
     /// Returns the database and the work for the shards, or `Err` with an immediate reply.
     fn plan(&mut self, request: ClientRequest, route: Option<Route>) -> Result<(u8, Work), Reply> {
+        let calls_functions = request.calls_functions();
+        if !calls_functions && request.function_command().is_none() {
+            return self.plan_bound(request, route);
+        }
+        if !self.thread.supports_redis_7_4.get() {
+            return Err(Reply::Error(NO_FUNCTIONS.into()));
+        }
+        // A lease needs real time. The thread's own clock stands still while the process is paused.
+        if calls_functions && self.thread.scripts.functions.is_valid_at(Instant::now()) {
+            return self.plan_calls(request, route);
+        }
+        let work = Work::Catalog { request: Box::new(request), stage: TaskStage::New };
+        Ok((self.session.database(), work))
+    }
+
+    /// Plans a request that calls functions, and for which the router's catalog is valid.
+    fn plan_calls(
+        &mut self,
+        mut request: ClientRequest,
+        route: Option<Route>,
+    ) -> Result<(u8, Work), Reply> {
+        // Routing by the name sends all calls of a function without keys to one shard.
+        let route = match &request {
+            ClientRequest::Command(command) => route.or_else(|| Some(self.route(command))),
+            ClientRequest::Transaction(_) => None,
+        };
+        self.thread.scripts.bind_functions(&mut request);
+        self.plan_bound(request, route)
+    }
+
+    fn plan_bound(
+        &mut self,
+        request: ClientRequest,
+        route: Option<Route>,
+    ) -> Result<(u8, Work), Reply> {
         let role = self.session.role();
         let scripts = &self.thread.scripts;
         let work = match request {
@@ -170,5 +218,16 @@ impl ClientState {
     /// Whether the client's next request may run as a transaction across shards.
     fn uses_transactions(&self) -> bool {
         self.thread.supports_transactions.get() && self.session.database() < DATABASES
+    }
+}
+
+/// Replaces each INFO in a transaction with an ECHO of its reply, which only the router knows.
+fn answer_info(request: &mut ClientRequest, worker: &Worker) {
+    let infos = request.commands_mut().iter_mut().filter(|command| command.name_is("INFO"));
+    for command in infos.take(MAX_QUEUED_INFOS) {
+        let reply = execute_server_command(Id::Info, command, &worker.server_info());
+        if let Ok(Reply::Verbatim(text)) = reply {
+            *command = Command::new(&["ECHO", &text]);
+        }
     }
 }
