@@ -3,7 +3,9 @@
 
 pub(crate) mod blocked_clients;
 pub(crate) mod blocking;
+pub(crate) mod catalog_cache;
 pub(crate) mod footprint;
+pub(crate) mod functions;
 pub(crate) mod merge;
 pub(crate) mod request;
 pub(crate) mod route;

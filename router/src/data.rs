@@ -28,6 +28,7 @@ mod busy_poll;
 pub(crate) mod client;
 mod client_task;
 mod dispatch;
+mod function_store;
 #[cfg(feature = "testing")]
 pub mod hot_paths;
 mod inbox;
@@ -67,7 +68,7 @@ impl DataThread {
     /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
         let Self { thread, listener, tables, requests, new_scripts, drain, busy_polls } = self;
-        let worker = Worker::new(thread, rename::spawn, dispatch::deliver);
+        let worker = Worker::new(thread, rename::spawn, function_store::spawn, dispatch::deliver);
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let table_task = spawn_local(follow_tables(tables.clone(), Rc::clone(&worker)));
         let inbox = worker.thread.take_inbox().context("the worker has no inbox")?;

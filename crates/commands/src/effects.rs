@@ -29,7 +29,7 @@ impl Growth {
             // Without these, consumers could not drain a queue that has filled the disk.
             | Id::LMove | Id::RPopLPush | Id::BLMove | Id::BRPopLPush
             // The commands that a script calls are checked individually.
-            | Id::Eval | Id::EvalSha => Self::None,
+            | Id::Eval | Id::EvalSha | Id::FCall => Self::None,
             Id::XGroup if command.arg_is(1, "DESTROY") || command.arg_is(1, "DELCONSUMER") => {
                 Self::None
             }

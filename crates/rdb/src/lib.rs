@@ -9,6 +9,7 @@ mod decode;
 mod encode;
 mod error;
 mod format;
+pub mod functions;
 mod input;
 mod item;
 mod lzf;

@@ -126,9 +126,12 @@ impl CommandSpec {
         are_groups_complete && self.has_arity(words)
     }
 
-    /// Whether the command runs a script.
+    /// Whether the command runs a script or a function.
     pub const fn is_script(&self) -> bool {
-        matches!(self.id, Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo)
+        matches!(
+            self.id,
+            Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo | Id::FCall | Id::FCallRo
+        )
     }
 
     /// Whether the command may write or publish, so that it must not run twice.

@@ -7,6 +7,7 @@ mod connection;
 mod cursor;
 mod discovery;
 mod errors;
+mod functions;
 mod glob;
 mod info;
 mod latency;
@@ -42,6 +43,10 @@ pub use discovery::{
 pub use errors::{
     ErrorKind, NO_SUCH_KEY, NOT_AN_INTEGER, OUTCOME_UNKNOWN, RESTORING, SYNTAX_ERROR, TLS_REQUIRED,
     TOO_MANY_CLIENTS,
+};
+pub use functions::{
+    Catalog, Function, FunctionReference, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES,
+    NO_SUCH_FUNCTION, SCRIPT_FLAGS, is_function_call,
 };
 pub use glob::Glob;
 pub use latency::LatencyMonitor;

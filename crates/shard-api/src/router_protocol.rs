@@ -183,6 +183,9 @@ pub const MARKER_PREFIX: &[u8] = b"ringkv:";
 /// The prefix of the keys in [`MARKER_DATABASE`] that tie a cluster to its backups. They survive
 /// FLUSHALL.
 pub const LINEAGE_PREFIX: &str = "ringkv:lineage:";
+/// The key in [`MARKER_DATABASE`] that holds the [catalog](resp::redis::Catalog) of functions. It
+/// survives FLUSHALL.
+pub const FUNCTIONS_KEY: &str = "ringkv:functions";
 
 /// The index of the first option in a [`chunk`] command.
 pub const CHUNK_OPTIONS: usize = 4;

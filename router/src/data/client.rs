@@ -50,6 +50,7 @@ pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
 pub(crate) use slot::{DeferredReply, PipelineSlot, Scope, Timing, Work, tag_with_database};
+pub(crate) use slot::{PipelineSlot, Scope, TaskStage, Timing, Work, tag_with_database};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Output size at which a flush also wakes the client's task, which may have paused because of that

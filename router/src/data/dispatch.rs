@@ -169,6 +169,10 @@ impl ClientState {
         let error = if self.thread.is_restoring.get()
             && !self.connection.is_pipeline()
             && !matches!(slot.work, Work::Deferred(_))
+        // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
+        let error = if self.thread.is_restoring.get()
+            && !self.connection.is_pipeline()
+            && slot.database != MARKER_DATABASE
         {
             Some(RESTORING.to_owned())
         } else if let Some(wait) = &slot.wait
@@ -286,6 +290,8 @@ impl ClientState {
             Route::Refuse(error) => {
                 self.record_rejection(&command);
                 return self.push_reply(|out| encode::error(out, &error));
+            Route::Local(spec) if !matches!(spec.id, Id::Script | Id::Function) => {
+                return self.execute_locally(spec, &command, ctx.worker);
             }
             Route::Unlisted => return self.handle_unlisted(&command),
             // Over HTTP, a blocking command is a single attempt, as inside MULTI.

@@ -68,6 +68,7 @@ impl Relay {
         let worker = Worker::new(
             Thread::new(0, config, metrics, clock, scripts),
             crate::data::rename::spawn,
+            crate::data::function_store::spawn,
             crate::data::dispatch::deliver,
         );
         let tasks = LocalSet::new();

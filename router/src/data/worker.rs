@@ -35,11 +35,14 @@ pub(crate) struct ResolvedOwner {
 /// Starts a RENAME in a database. A function pointer avoids a module cycle: a rename submits its
 /// steps to the worker as a client does.
 pub(crate) type SpawnRename = fn(Command, u8, Destination, Rc<Worker>);
+/// Likewise starts a FUNCTION command, or without one a read of the catalog of functions.
+pub(crate) type SpawnCatalogTask = fn(Option<Command>, Destination, Rc<Worker>);
 
 /// The clients, shard connections and routing table of one data thread.
 pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     pub(crate) spawn_rename: SpawnRename,
+    pub(crate) spawn_catalog_task: SpawnCatalogTask,
     pub(crate) messaging: Rc<Messaging>,
     pub(crate) monitors: Rc<Monitors>,
     pub(crate) transactions: Rc<Transactions>,
@@ -55,7 +58,12 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(thread: Thread, spawn_rename: SpawnRename, deliver: Deliver) -> Rc<Self> {
+    pub(crate) fn new(
+        thread: Thread,
+        spawn_rename: SpawnRename,
+        spawn_catalog_task: SpawnCatalogTask,
+        deliver: Deliver,
+    ) -> Rc<Self> {
         let thread = Rc::new(thread);
         Rc::new(Self {
             messaging: Messaging::new(Rc::clone(&thread)),
@@ -63,6 +71,7 @@ impl Worker {
             transactions: Transactions::new(Rc::clone(&thread), deliver),
             thread,
             spawn_rename,
+            spawn_catalog_task,
             table: RefCell::default(),
             upstreams: RefCell::default(),
             retired: RefCell::default(),

@@ -15,6 +15,7 @@ mod console;
 mod diagnostics;
 mod discovery;
 mod drain;
+mod functions;
 mod handoffs;
 mod health;
 mod http;

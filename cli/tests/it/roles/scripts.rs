@@ -37,6 +37,22 @@ fn the_scripts_of_a_reader_read_but_do_not_write() {
 }
 
 #[test]
+fn a_reader_calls_only_read_only_functions_and_changes_no_library() {
+    const LIBRARY: &str = "#!lua name=l\nlocal function f() return 1 end
+        redis.register_function('w', f)
+        redis.register_function{function_name='r', callback=f, flags={'no-writes'}}";
+    let cluster = Cluster::start("");
+    let mut reader = cluster.client(Role::Read);
+    assert!(reader.send(&["FUNCTION", "LOAD", LIBRARY]).starts_with("-NOPERM"));
+    assert_eq!(cluster.client(Role::Write).send(&["FUNCTION", "LOAD", LIBRARY]), "$1 l");
+    for (command, expected) in [("FCALL r 0", ":1"), ("FCALL w 0", "-ERR Can not execute")] {
+        reader.check(&[(command, expected), ("MULTI", "+OK"), (command, "+QUEUED")]);
+        reader.check(&[("EXEC", &format!("*1 {expected}"))]);
+    }
+    reader.check(&[("FUNCTION LIST", "*1"), ("FUNCTION DELETE l", "-NOPERM")]);
+}
+
+#[test]
 fn a_reader_cannot_write_across_shards() {
     const KEYS: &str = "a b c d e f g h";
     let cluster = Cluster::with_shards(2, "");

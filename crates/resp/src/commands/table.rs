@@ -121,7 +121,7 @@ commands! {
         "[ASYNC|SYNC]";
     FlushDb "flushdb" -1 [0 0 0] Range Ok Admin "1.0.0"
         "Empties the selected database on all shards." "[ASYNC|SYNC]";
-    Function "function" -2 [0 0 0] Server One Admin "7.0.0"
+    Function "function" -2 [0 0 0] Server One Write "7.0.0"
         "Loads, lists or deletes libraries of Lua functions." "subcommand [argument]...";
     GeoAdd "geoadd" -5 [1 1 1] Write One Write "3.2.0"
         "Puts members into a sorted set, scored by their positions."

@@ -37,6 +37,8 @@ pub fn execute_server_command(
         }
         Id::Acl => execute_acl(command, DEFAULT_USER),
         Id::Module => single_subcommand(id, command, "list", Reply::Array(Vec::new())),
+        Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
+        Id::Function => Err("ERR a shard does not know the functions; connect to a router".into()),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
         Id::WaitAof => wait_for_fsync(command, server_info),

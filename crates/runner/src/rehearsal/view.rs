@@ -24,6 +24,7 @@ use crate::attempt::{Found, attempt};
 use crate::backend::Backend;
 use crate::call::{Call, INVALID};
 use crate::exec::{run_one, run_queued};
+use crate::libraries::LibrarySource;
 use crate::limits::{DISK_FULL, Limits, too_many_writes};
 use crate::request::{Body, Request};
 use crate::script::Scripts;
@@ -211,6 +212,10 @@ impl Backend for View<'_> {
     fn script_seed(&mut self) -> Option<u64> {
         self.started.get_or_insert_with(Instant::now);
         Some(self.random.next_u64())
+    }
+
+    fn library_source(&self) -> LibrarySource<'_> {
+        self.request.library_source()
     }
 
     fn check_limits(&mut self) -> Result<(), CommandError> {

@@ -30,6 +30,14 @@ impl ClientState {
             RequestOutcome::TooLarge(error) => self.take_back(position, Some(error)),
             RequestOutcome::Returned => self.take_back(position, None),
             RequestOutcome::Retry(WaitReason::Escaped)
+                if self
+                    .pipeline
+                    .slot(position)
+                    .is_some_and(|it| it.add_libraries(self.thread.now())) =>
+            {
+                self.requeue(position, part, WaitReason::Escaped);
+            }
+            RequestOutcome::Retry(WaitReason::Escaped)
                 if self.thread.supports_transactions.get()
                     && self
                         .pipeline
@@ -96,7 +104,9 @@ impl ClientState {
                 history.borrow_mut().record_stay(*script);
             }
             (Work::Spanning(spanning), None) if let Some(script) = spanning.script => {
-                history.borrow_mut().record_escape(script);
+                if !slot.add_libraries(self.thread.now()) {
+                    history.borrow_mut().record_escape(script);
+                }
             }
             // The shard that ends a wait also removes its waiter.
             (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {

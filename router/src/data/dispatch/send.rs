@@ -10,10 +10,12 @@ use ring::RingRange;
 
 use super::DispatchContext;
 use crate::commands::merge::Gather;
+use crate::commands::request::ClientRequest;
 use crate::commands::walk::Walk;
 use crate::data::client::{
     ClientState, DeferredReply, PipelineSlot, RequestOutcome, Scope, Work, tag_with_database,
 };
+use crate::data::client::{ClientState, PipelineSlot, Scope, TaskStage, Work, tag_with_database};
 use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::ResolvedOwner;
 use crate::routing::table::ShardIndex;
@@ -46,7 +48,15 @@ impl ClientState {
                 if is_independent {
                     upstream.mark_independent();
                 }
-                upstream.send(frame, to(0), *writes, now);
+                if wait.as_ref().is_some_and(|wait| wait.needs_libraries)
+                    && let Some(request) = ClientRequest::from_frame(frame)
+                {
+                    let mut frame = self.thread.scripts.frame_with_libraries(request);
+                    tag_with_database(&mut frame, *database);
+                    upstream.send(&frame, to(0), *writes, now);
+                } else {
+                    upstream.send(frame, to(0), *writes, now);
+                }
                 *sent = true;
                 if let Scope::Script(_) = scope {
                     self.in_flight.add_script(*point);
@@ -65,6 +75,11 @@ impl ClientState {
                     self.in_flight.add();
                     self.pipeline.hold_messages_behind(position);
                 }
+            Work::Catalog { request, stage } => {
+                *stage = TaskStage::Running;
+                let command = request.function_command().cloned();
+                (worker.spawn_catalog_task)(command, to(0), Rc::clone(worker));
+                self.in_flight.add();
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
                 let (groups, result) = group_by_shard(gather, ctx, trust_table, for_reads);

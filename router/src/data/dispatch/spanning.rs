@@ -129,7 +129,8 @@ impl ClientState {
             ClientRequest::Transaction(transaction) => Body::Exec(transaction),
         };
         let hash = KeyHash { database: slot.database, ..self.key_hash };
-        Some(ctx.worker.transactions.request(hash, body))
+        let request = ctx.worker.transactions.request(hash, body);
+        Some(request.with_catalog(|| self.thread.scripts.functions.catalog()))
     }
 
     /// Sends the request at this position to the shard that owns all its keys, which needs no
@@ -162,7 +163,12 @@ impl ClientState {
         if !upstream.is_connected() || upstream.check(point, client, true).is_err() {
             return false;
         }
-        let frame = alone::frame(&spanning.request.frame(), slot.database);
+        let frame = if slot.wait.as_ref().is_some_and(|wait| wait.needs_libraries) {
+            self.thread.scripts.frame_with_libraries(spanning.request.clone())
+        } else {
+            spanning.request.frame()
+        };
+        let frame = alone::frame(&frame, slot.database);
         let to = Destination { client: Rc::clone(client), sequence, part: 0 };
         upstream.mark_independent();
         upstream.send(&frame, to, spanning.writes, now);
