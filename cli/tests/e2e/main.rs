@@ -15,6 +15,7 @@ mod data_loss;
 mod formats;
 mod full_disk;
 mod full_log;
+mod functions;
 mod hash_tags;
 mod import;
 mod key_counts;

@@ -119,7 +119,7 @@ pub(crate) fn decode(
         keys += match &item {
             Item::Entry(_) => 1,
             Item::Part(part) => part.is_last.into(),
-            Item::Script(_) => 0,
+            Item::Script(_) | Item::Library(_) => 0,
             Item::Skipped(skipped) => return Err(Defect::corrupt(skipped.reason)),
         };
         visit(item);

@@ -283,6 +283,10 @@ impl Run<'_> {
                     Some(Write::Part { replaces: replaces(&part.entry), nonce: self.nonce, part })
                 }
                 Some(Item::Script(source)) => patterns.is_empty().then_some(Write::Script(source)),
+                Some(Item::Library(source)) => {
+                    let replaces = self.options.overwrite;
+                    patterns.is_empty().then_some(Write::Library { source, replaces })
+                }
                 Some(Item::Skipped(skipped)) => return Err(Error::Internal(skipped.to_string())),
             });
             let position = Reader::position(&reader);

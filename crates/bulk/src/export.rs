@@ -87,6 +87,7 @@ fn write_page(writer: &mut Writer<&File>, page: &Page) -> Result<(), Error> {
         match item? {
             Item::Entry(entry) => whole.put_entry(&entry).map_err(Error::invalid)?,
             Item::Script(source) => whole.put_script(&source),
+            Item::Library(source) => whole.put_library(&source),
             Item::Part(part) => {
                 let written = writer.write_fragment(&std::mem::take(&mut whole).into_bytes());
                 written.and_then(|()| writer.write_part(&part)).map_err(Error::Output)?;

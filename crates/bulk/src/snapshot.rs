@@ -325,7 +325,7 @@ impl Snapshot {
                 match item? {
                     Item::Entry(entry) if is_selected(&entry) => digest.add(&entry),
                     Item::Part(part) if is_selected(&part.entry) => digest.add_part(&part),
-                    Item::Entry(_) | Item::Part(_) | Item::Script(_) => {}
+                    Item::Entry(_) | Item::Part(_) | Item::Script(_) | Item::Library(_) => {}
                     Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
                 }
             }

@@ -92,7 +92,7 @@ impl Contents {
                     Item::Entry(entry) => contents.add(&entry),
                     // The collections of a snapshot are complete, but their parts are interleaved.
                     Item::Part(part) => contents.digest(part.entry.database).add_part(&part),
-                    Item::Script(_) | Item::Skipped(_) => {}
+                    Item::Script(_) | Item::Library(_) | Item::Skipped(_) => {}
                 }
             }
         }

@@ -221,6 +221,7 @@ impl Input {
                     list.report(Unsupported { database, key: entry.key, reason })?;
                 }
                 Item::Script(script) => batch.push(Write::Script(script)),
+                Item::Library(source) => batch.push(Write::Library { source, replaces: true }),
                 Item::Skipped(skipped) => {
                     let item = Unsupported::from(skipped);
                     keys += u64::from(item.database.is_some());
@@ -250,7 +251,7 @@ impl Input {
             Item::Skipped(skipped) if is_key(&skipped.reason) => {
                 self.databases.target(skipped.database)?;
             }
-            Item::Skipped(_) | Item::Script(_) => {}
+            Item::Skipped(_) | Item::Script(_) | Item::Library(_) => {}
         }
         Some(item)
     }

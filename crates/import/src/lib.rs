@@ -21,6 +21,7 @@ mod finish;
 pub mod fuzzing;
 mod heartbeat;
 mod keyspec;
+mod libraries;
 mod live;
 mod options;
 mod pager;

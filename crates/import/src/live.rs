@@ -17,6 +17,7 @@ use crate::cooldown::Cooldowns;
 use crate::copier::{Copier, Mode};
 use crate::cutover::{Cutover, Observation, Step};
 use crate::error::Error;
+use crate::libraries::CopiedLibraries;
 use crate::options::Options;
 use crate::scans::{Scan, Scans};
 use crate::source::{BATCH_KEYS, Source};
@@ -38,6 +39,7 @@ pub(crate) struct Importer<'a> {
     options: &'a Options,
     progress: &'a Progress,
     streams: Streams,
+    libraries: CopiedLibraries,
     /// Taken from the streams' changes, but not yet copied.
     keys: Vec<DirtyKey>,
     /// Taken from the streams' changes, but not yet in `scans`.
@@ -73,6 +75,7 @@ impl<'a> Importer<'a> {
             options,
             progress,
             streams: Streams::new(options.databases.clone()),
+            libraries: CopiedLibraries::default(),
             keys: Vec::new(),
             rescans: Rescans::from([None]),
             with_missed_deletions: Rescans::new(),
@@ -127,7 +130,13 @@ impl<'a> Importer<'a> {
                 }
             }
         }
-        self.claim.start().await
+        self.claim.start().await?;
+        self.copy_libraries().await
+    }
+
+    async fn copy_libraries(&mut self) -> Result<(), Error> {
+        let libraries = self.copier.source.function_libraries().await?;
+        self.libraries.update(libraries, self.claim.cluster).await
     }
 
     /// Returns the summary once the import has finished.
@@ -186,7 +195,7 @@ impl<'a> Importer<'a> {
             self.streams.open(&copier.source, &Positions::new()).await?;
         }
         if self.rescans.contains(&None) {
-            for name in copier.source.function_libraries().await? {
+            for name in copier.source.function_libraries().await?.oversized {
                 copier.skip_list.report(Unsupported::function(name))?;
             }
         }
@@ -289,6 +298,7 @@ impl<'a> Importer<'a> {
     /// Compares the two sides as they are now.
     async fn verify(&mut self) -> Result<Summary, Error> {
         self.progress.set_phase("verifying", None);
+        self.copy_libraries().await?;
         let skipped = self.copier.skip_list.count;
         let mut cluster_keys = 0;
         let mut difference = None;

@@ -28,7 +28,7 @@ pub async fn check_server(
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
     progress.set_phase("checking", Some(status.n_keys()));
-    for name in source.function_libraries().await? {
+    for name in source.function_libraries().await?.oversized {
         list.report(Unsupported::function(name))?;
     }
     for server in &status.servers {

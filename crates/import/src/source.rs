@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
+use crate::libraries::Libraries;
 use crate::status::{self, Info, Route, Server, Status};
 use crate::wire::Reply;
 
@@ -130,14 +131,14 @@ impl Source {
         Ok(offsets)
     }
 
-    /// The names of the function libraries. All primaries of a cluster normally have the same.
-    pub(crate) async fn function_libraries(&mut self) -> Result<Vec<Bytes>, Error> {
-        let mut names = Vec::new();
+    /// The function libraries. All primaries of a cluster normally have the same.
+    pub(crate) async fn function_libraries(&mut self) -> Result<Libraries, Error> {
+        let mut libraries = Libraries::default();
         for address in self.addresses() {
-            let reply = self.server(&address).await?.call(command!["FUNCTION", "LIST"]).await?;
-            names.extend(library_names(&reply)?);
+            let list = command!["FUNCTION", "LIST", "WITHCODE"];
+            libraries.add(&self.server(&address).await?.call(list).await?)?;
         }
-        Ok(names)
+        Ok(libraries)
     }
 
     /// Returns one page of a server's keys, and the cursor of the next page if there is one.
@@ -218,31 +219,5 @@ impl Source {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
         })
-    }
-}
-
-/// Parses the reply to FUNCTION LIST. Servers without functions reject it, each in its own words. A
-/// missing permission has a code of its own, and does not show that there are no libraries.
-fn library_names(reply: &Reply) -> Result<Vec<Bytes>, Error> {
-    match reply {
-        Reply::Array(libraries) => {
-            let name = |library: &Reply| library.items().get(1)?.text().cloned();
-            Ok(libraries.iter().map(|it| name(it).unwrap_or_default()).collect())
-        }
-        Reply::Error(error) if error.split(' ').next() != Some("NOPERM") => Ok(Vec::new()),
-        _ => Err(Error::unexpected("FUNCTION LIST", reply)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_server_that_cannot_list_functions_has_none_unless_permission_is_missing() {
-        let names = |error: &str| library_names(&Reply::Error(error.to_owned())).ok();
-        assert_eq!(names("ERR unknown command 'FUNCTION'"), Some(Vec::new()));
-        assert_eq!(names("ERR Unknown subcommand or wrong number of arguments"), Some(Vec::new()));
-        assert_eq!(names("NOPERM this user has no permissions"), None);
     }
 }

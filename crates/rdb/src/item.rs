@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use crate::functions::MAX_LIBRARY_BYTES;
 use crate::value::Value;
 
 /// The maximum number of elements in a payload. A shard serves nobody else while it handles one.
@@ -44,6 +45,8 @@ pub enum Item {
     Part(Part),
     /// The source of a Lua script, from a `lua` aux field.
     Script(Bytes),
+    /// The source of a library of functions.
+    Library(Bytes),
     /// Something that ringkv cannot store.
     Skipped(Skipped),
 }
@@ -115,8 +118,8 @@ pub enum SkipReason {
     /// A module has attached metadata to the key.
     #[error("module metadata on a key is not supported")]
     KeyMetadata,
-    /// A library of Redis functions.
-    #[error("function libraries are not supported")]
+    /// A library of functions exceeds [`MAX_LIBRARY_BYTES`].
+    #[error("the function library is over the limit of {} bytes", MAX_LIBRARY_BYTES)]
     Function,
     /// Module data that belongs to no key, such as the definition of a search index.
     #[error("module data is not supported")]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::decode::Decoder;
 use crate::error::{Error, ErrorKind};
 use crate::format::{self, Dialect, Encoding, MAX_REDIS_VERSION, VALKEY_VERSION};
+use crate::functions::MAX_LIBRARY_BYTES;
 use crate::input::Input;
 use crate::item::{Entry, Item, Limits, SkipReason, Skipped};
 use crate::split::Splitter;
@@ -149,6 +150,9 @@ impl<S: Read> Reader<S> {
             format::AUX => return self.aux_field(),
             format::FUNCTION => {
                 let header = input.string_header()?;
+                if header.length() <= MAX_LIBRARY_BYTES {
+                    return Ok(Some(Item::Library(input.string_body(header)?)));
+                }
                 let code = input.preview(header)?;
                 return Ok(Some(self.skipped(library_name(&code), SkipReason::Function)));
             }

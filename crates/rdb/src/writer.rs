@@ -1,5 +1,5 @@
 //! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
-//! file with a stream needs Redis 7.0 or later.
+//! file with a stream or a library of functions needs Redis 7.0 or later.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -79,6 +79,11 @@ impl Fragment {
     /// Appends the source of a Lua script. Redis 7 and later ignore it when they load the file.
     pub fn put_script(&mut self, source: &[u8]) {
         self.put_aux(format::SCRIPT_FIELD, source);
+    }
+
+    /// Appends the source of a library of functions.
+    pub fn put_library(&mut self, source: &[u8]) {
+        crate::functions::put_library(&mut self.bytes, source);
     }
 
     /// The size in bytes.

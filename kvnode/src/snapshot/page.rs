@@ -6,8 +6,9 @@
 use bytes::Bytes;
 use commands::{CommandError, Elements};
 use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part};
-use resp::redis::{DATABASES, SCRIPT_DATABASE};
+use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE};
 use ring::{PageRange, Point, RingRange};
+use shard_api::router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
 use shard_api::{PageQuery, SnapshotPage};
 use store::{Kind, Record, RecordKey, Snapshot, StoreError};
 
@@ -84,6 +85,11 @@ pub(crate) fn read_page(
             _ if page.offset < n_skipped => {}
             ..DATABASES => page.put_record(&record)?,
             SCRIPT_DATABASE => page.fragment.put_script(&record.value),
+            MARKER_DATABASE if record.key.key() == FUNCTIONS_KEY.as_bytes() => {
+                let catalog = Catalog::decode(&record.value);
+                let catalog = catalog.ok_or_else(|| corrupt(&record.key, "invalid libraries"))?;
+                catalog.libraries().for_each(|it| page.fragment.put_library(&it.source));
+            }
             // The other databases hold this cluster's own state, such as the intents of renames.
             _ => {}
         }

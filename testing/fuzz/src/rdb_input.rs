@@ -28,7 +28,7 @@ pub(crate) fn file(input: &[u8]) {
                 fragment.put_entry(entry).expect("a decoded stream is in order");
             }
             Item::Part(part) => fragment.put_part(part),
-            Item::Script(_) | Item::Skipped(_) => {}
+            Item::Script(_) | Item::Library(_) | Item::Skipped(_) => {}
         }
     }
     let again = Reader::from_fragment(fragment.into_bytes(), LIMITS);
@@ -36,12 +36,17 @@ pub(crate) fn file(input: &[u8]) {
 }
 
 /// With a valid checksum appended, a payload that decodes is within the limits and survives a round
-/// trip. So does the same input as a part of RINGKV.LOAD.
+/// trip. So does the same input as a part of RINGKV.LOAD, and as libraries of functions.
 pub(crate) fn payload(content: &[u8]) {
     if let Ok(value) = rdb::payload::decode(&with_checksum(content).into(), &LIMITS) {
         assert!(value.n_bytes() <= LIMITS.string_bytes);
         let encoded = rdb::payload::encode(&value).expect("a decoded stream is in order");
         assert_eq!(rdb::payload::decode(&encoded, &LIMITS).ok(), Some(value));
+    }
+    let max_bytes = LIMITS.string_bytes;
+    if let Ok(sources) = rdb::functions::decode(&with_checksum(content).into(), max_bytes) {
+        let encoded = rdb::functions::encode(&sources);
+        assert_eq!(rdb::functions::decode(&encoded, max_bytes).ok(), Some(sources));
     }
     if let Ok(value) = rdb::part::decode(&Bytes::copy_from_slice(content), &LIMITS) {
         assert_eq!(rdb::part::decode(&rdb::part::encode(&value), &LIMITS).ok(), Some(value));

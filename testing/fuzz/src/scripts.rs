@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
-use resp::redis::Reply;
+use resp::redis::{Catalog, Reply};
 use resp::{Command, CommandDecoder, Decoded, Limits};
 use scripting::{Host, Interpreter, Script};
 use shard_api::router_protocol::{exec, parse_exec};
@@ -31,6 +31,7 @@ thread_local! {
 
 /// Checks that no input makes a library abort the script, except by exceeding a limit.
 pub(crate) fn data(bytes: &[u8]) {
+    libraries(bytes);
     SCRIPTS.with_borrow_mut(|scripts| {
         let scripts = scripts.get_or_insert_with(|| Interpreter::new().expect("an interpreter"));
         let text = Bytes::from_static(READERS.as_bytes());
@@ -39,6 +40,20 @@ pub(crate) fn data(bytes: &[u8]) {
         // The input may exceed a limit, for example with a pattern that backtracks.
         assert!(reply.is_err() || reply == Ok(Reply::Integer(1)), "{reply:?}");
     });
+}
+
+/// Checks that a stored catalog survives a round trip, and that no shebang causes a panic.
+fn libraries(bytes: &[u8]) {
+    if let Some(catalog) = Catalog::decode(&Bytes::copy_from_slice(bytes))
+        && let Ok(encoded) = catalog.encode([0; Catalog::STAMP_BYTES])
+    {
+        assert_eq!(Catalog::decode(&encoded), Some(catalog));
+    }
+    if let Some(line) = bytes.split(|byte| *byte == b'\n').next().filter(|it| it.starts_with(b"#!"))
+    {
+        let without_functions = [line, b"\n"].concat().into();
+        assert!(scripting::load_libraries(vec![without_functions], || 0).is_err());
+    }
 }
 
 /// Checks that any transaction that parses also survives a round trip.

@@ -162,7 +162,8 @@ async fn add_unsupported(server: &RedisServer, flavor: Flavor) -> Result<BTreeSe
     client.call(&[b"HSET", b"wide", b"a", &long]).await?;
     client.call(&[b"XADD", b"stream", b"*", b"a", &long]).await?;
     let library = b"#!lua name=library\nredis.register_function('f', function() end)";
-    client.call(&[b"FUNCTION", b"LOAD", library]).await?;
+    let library = [&library[..], &vec![b' '; rdb::functions::MAX_LIBRARY_BYTES]].concat();
+    client.call(&[b"FUNCTION", b"LOAD", &library]).await?;
     let mut names = vec!["stream", "long", "high", "00ff", "wide", "library"];
     if flavor == Flavor::Valkey {
         run(&mut client, "HSET volatile a 1 b 2; HEXPIRE volatile 1000 FIELDS 1 b").await?;

@@ -73,6 +73,7 @@ fn items() -> impl Strategy<Value = Item> {
             Item::Entry(Entry { database, key, expiry_ms, value })
         }),
         1 => strings().prop_map(Item::Script),
+        1 => strings().prop_map(Item::Library),
     ]
 }
 
@@ -83,6 +84,7 @@ pub(super) fn fragment(items: &[Item]) -> Bytes {
             Item::Entry(entry) => fragment.put_entry(entry).unwrap(),
             Item::Part(part) => fragment.put_part(part),
             Item::Script(source) => fragment.put_script(source),
+            Item::Library(source) => fragment.put_library(source),
             Item::Skipped(_) => panic!("not generated"),
         }
     }

@@ -63,7 +63,7 @@ fn sorted(mut items: Vec<Item>) -> Vec<Item> {
     }
     items.sort_by_key(|item| match item {
         Item::Entry(Entry { key, .. }) | Item::Skipped(Skipped { key, .. }) => key.clone(),
-        Item::Script(source) => source.clone(),
+        Item::Script(source) | Item::Library(source) => source.clone(),
         Item::Part(part) => panic!("{part:?}"),
     });
     items
@@ -71,7 +71,11 @@ fn sorted(mut items: Vec<Item>) -> Vec<Item> {
 
 #[test]
 fn reads_every_type_and_encoding() {
-    let function = || skipped("library", SkipReason::Function);
+    let function = || {
+        Item::Library(bytes(
+            "#!lua name=library\nredis.register_function('f', function() return 1 end)",
+        ))
+    };
     let newest = || {
         let array = skipped("array", SkipReason::OtherType("array"));
         vec![function(), array, skipped("vectors", SkipReason::OtherType("module"))]

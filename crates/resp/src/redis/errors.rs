@@ -46,7 +46,7 @@ pub enum ErrorKind {
     InvalidArgument,
     /// The key holds another type of value.
     WrongType,
-    /// The key that the command would create exists already.
+    /// The key or the library that the command would create exists already.
     KeyExists,
     /// The key or the consumer group does not exist.
     NotFound,
@@ -82,6 +82,7 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("ERR transaction is over the limit", ErrorKind::InvalidArgument),
     ("WRONGTYPE", ErrorKind::WrongType),
     ("BUSYKEY", ErrorKind::KeyExists),
+    ("ERR Library '", ErrorKind::KeyExists),
     (NO_SUCH_KEY, ErrorKind::NotFound),
     ("NOGROUP", ErrorKind::NotFound),
 ];

@@ -163,7 +163,7 @@ impl Backup {
                     match item? {
                         Item::Entry(entry) => entries.push(entry),
                         Item::Part(part) => add_part(&mut entries, part),
-                        Item::Script(_) => {}
+                        Item::Script(_) | Item::Library(_) => {}
                         Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
                     }
                 }
