@@ -16,7 +16,9 @@ use crate::lineage::{Lineage, Restoration};
 /// The format of a backup that has only strings and small hashes, which every release restores.
 pub(crate) const BASIC_FORMAT: u64 = 1;
 /// Adds the other types, and collections in parts.
-pub(crate) const FORMAT: u64 = 2;
+pub(crate) const COLLECTIONS_FORMAT: u64 = 2;
+/// Adds hashes with field TTLs.
+pub(crate) const FORMAT: u64 = 3;
 /// Enough for 2.5 TiB of keys and values.
 pub(crate) const MAX_CHUNKS: usize = 350_000;
 pub(crate) const MAX_MANIFEST_BYTES: u64 = 64 << 20;

@@ -1,14 +1,16 @@
 //! Pure. An order-independent digest of keys, for comparing a source with a target.
 //!
-//! The two sides are read at different times, so keys that expire in between must be left out. The
-//! end of the comparison is not known while the first side is read. A digest therefore keeps one
-//! sum for each bucket of expiry times, and the buckets widen with their distance from the start.
+//! The two sides are read at different times, so keys and fields that expire in between must be
+//! left out. The end of the comparison is not known while the first side is read. A digest
+//! therefore keeps one sum for each bucket of expiry times, and the buckets widen with their
+//! distance from the start.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::mem::discriminant;
 use std::ops::AddAssign;
 
-use rdb::{Entry, Part, Value};
+use rdb::{Entry, HashField, Part, Value};
 
 /// The significant bits of a bucket's distance from the start. A bucket spans at most 1/32 of its
 /// distance, and a digest has fewer than 2,000 buckets.
@@ -27,9 +29,10 @@ pub struct Digest {
 /// The number of entries in a set, and the sum of their hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checksum {
-    /// The number of entries.
+    /// The number of entries. A hash in parts is left out if all fields of its last part expire, so
+    /// equal sets can differ in this number.
     pub keys: u64,
-    /// The wrapping sum of their hashes.
+    /// The wrapping sum of their hashes, which alone decides whether two sets are equal.
     pub hash: u64,
 }
 
@@ -58,13 +61,15 @@ impl Digest {
     }
 
     fn add_elements(&mut self, entry: &Entry, offset: u64, is_last: bool) {
-        let sum = match entry.expiry_ms {
-            None => &mut self.persistent,
-            Some(expiry_ms) => {
-                self.expiring.entry(bucket(expiry_ms.saturating_sub(self.start_ms))).or_default()
-            }
-        };
-        *sum += Checksum { keys: is_last.into(), hash: hash_elements(entry, offset) };
+        self.sum_at(entry.end_ms()).keys += u64::from(is_last);
+        hash_elements(entry, offset, |expiry_ms, hash| {
+            *self.sum_at(expiry_ms) += Checksum { keys: 0, hash };
+        });
+    }
+
+    fn sum_at(&mut self, expiry_ms: Option<u64>) -> &mut Checksum {
+        let Some(expiry_ms) = expiry_ms else { return &mut self.persistent };
+        self.expiring.entry(bucket(expiry_ms.saturating_sub(self.start_ms))).or_default()
     }
 
     /// Adds all entries of another digest.
@@ -90,12 +95,25 @@ fn bucket(distance_ms: u64) -> u64 {
     distance_ms >> shift << shift
 }
 
-/// Sums the hashes of the elements, each together with its key. Only a list has an order.
-fn hash_elements(entry: &Entry, offset: u64) -> u64 {
-    let key = (&entry.key, entry.database, entry.expiry_ms, std::mem::discriminant(&entry.value));
-    match &entry.value {
+/// Passes sums of the hashes of the elements to `add`, each with the time at which they expire.
+/// An element is hashed together with its key. Only a list has an order.
+fn hash_elements(entry: &Entry, offset: u64, mut add: impl FnMut(Option<u64>, u64)) {
+    let key_as = |value: &Value| (&entry.key, entry.database, entry.expiry_ms, discriminant(value));
+    let key = key_as(&entry.value);
+    let total = match &entry.value {
         Value::String(value) => hash(&(key, fingerprint(value))),
-        Value::Hash(fields) => sum(key, fields.iter().map(|(name, it)| (name, fingerprint(it)))),
+        Value::Hash(fields) => {
+            sum(key, fields.iter().map(|(name, it)| (name, fingerprint(it), None::<u64>)))
+        }
+        Value::ExpiringHash(fields) => {
+            // The hash becomes a plain one when the last of its TTLs elapses.
+            let key = hash(&key_as(&Value::Hash(Vec::new())));
+            for HashField { name, value, expiry_ms } in fields {
+                let end_ms = entry.expiry_ms.into_iter().chain(*expiry_ms).min();
+                add(end_ms, hash(&(key, (name, fingerprint(value), expiry_ms))));
+            }
+            return;
+        }
         Value::List(elements) => {
             let place = |index: usize| offset.wrapping_add(index as u64);
             sum(key, elements.iter().enumerate().map(|(index, it)| (place(index), fingerprint(it))))
@@ -106,7 +124,8 @@ fn hash_elements(entry: &Entry, offset: u64) -> u64 {
             sum(key, members.iter().map(|(it, score)| (it, (score + 0.0).to_bits())))
         }
         Value::Stream(items) => sum(key, items.iter()),
-    }
+    };
+    add(entry.expiry_ms, total);
 }
 
 fn sum(key: impl Hash, elements: impl Iterator<Item = impl Hash>) -> u64 {
@@ -219,6 +238,19 @@ mod tests {
             assert_eq!([0, START_MS, end_ms].map(keys), [0; 3], "{elapsed_ms}");
             assert_eq!([end_ms + elapsed_ms / 32 + 1, u64::MAX].map(keys), [1; 2], "{elapsed_ms}");
         }
+    }
+
+    #[test]
+    fn fields_that_expire_during_the_comparison_are_left_out() {
+        let checksum = |expiry_ms| {
+            let expiring = HashField { name: "y".into(), value: "2".into(), expiry_ms };
+            let lasting = HashField { name: "x".into(), value: "1".into(), expiry_ms: None };
+            let value = Value::ExpiringHash(vec![lasting, expiring]);
+            digest(&[Entry { value, ..fields(&[]) }]).checksum(START_MS + 9)
+        };
+        assert_eq!(checksum(Some(START_MS + 9)), digest(&[fields(&[("x", "1")])]).checksum(0));
+        assert_ne!(checksum(Some(START_MS + 10)), checksum(Some(START_MS + 11)));
+        assert_ne!(checksum(Some(START_MS + 10)), checksum(None));
     }
 
     #[test]

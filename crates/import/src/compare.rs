@@ -1,10 +1,11 @@
 //! Shell. Reads the cluster's side of a comparison with a server.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bulk::Cluster;
 use bytes::Bytes;
-use rdb::{Limits, StreamItem, Value};
+use rdb::{HashField, Limits, StreamItem, Value};
 use resp::{Command, Value as Reply};
 use tokio::time::timeout;
 
@@ -112,14 +113,16 @@ pub(crate) async fn differences(
         let mut outline = async |value: &Value| {
             is_same_outline(cluster, source, database, &fetched.key, value).await
         };
-        let is_same_value = match &fetched.found {
+        let now_ms = cluster.now_ms().await?;
+        let unless = |is_same: bool| (!is_same).then_some(Difference::Value);
+        let in_value = match &fetched.found {
             Found::Value(value) => match replies.next() {
                 // DUMP refuses a collection that is larger than the cluster's limit on values.
-                Some(Reply::Error(_)) => outline(value).await?,
-                dump => dump.is_some_and(|dump| is_dump_of(value, &dump, &limits)),
+                Some(Reply::Error(_)) => unless(outline(value).await?),
+                dump => compare_dump(value, &dump.unwrap_or(Reply::Null), &limits, now_ms),
             },
-            Found::Part(first, _) => outline(&first.entry.value).await?,
-            Found::Missing | Found::Unsupported(_) => false,
+            Found::Part(first, _) => unless(outline(&first.entry.value).await?),
+            Found::Missing | Found::Unsupported(_) => Some(Difference::Value),
         };
         let at_source = match fetched.found {
             Found::Missing | Found::Unsupported(_) => Lifetime::Absent,
@@ -132,7 +135,11 @@ pub(crate) async fn differences(
             }
             other => return Err(invalid(&format!("PEXPIRETIME returned {other:?}"))),
         };
-        let difference = classify(at_source, in_cluster, is_same_value, cluster.now_ms().await?);
+        let difference = match in_value {
+            // If the last field has expired on one side, so has the key.
+            Some(Difference::Expiry) => in_value,
+            _ => classify(at_source, in_cluster, in_value.is_none(), now_ms),
+        };
         different.extend(difference.map(|difference| (fetched, difference)));
     }
     Ok(different)
@@ -181,10 +188,42 @@ async fn is_same_outline(
     Ok(run(cluster, target, &commands).await? == expected)
 }
 
-fn is_dump_of(value: &Value, dump: &Reply, limits: &Limits) -> bool {
-    let Reply::Bulk(Some(payload)) = dump else { return false };
-    rdb::payload::decode(payload, limits)
-        .is_ok_and(|it| normalized(it) == normalized(value.clone()))
+/// Compares the source's value with the cluster's reply to DUMP.
+fn compare_dump(value: &Value, dump: &Reply, limits: &Limits, now_ms: u64) -> Option<Difference> {
+    let dumped = dump.as_bytes().and_then(|payload| rdb::payload::decode(payload, limits).ok());
+    let sides = [Some(value), dumped.as_ref()];
+    if !sides.iter().any(|side| matches!(side, Some(Value::ExpiringHash(_)))) {
+        let is_same = dumped.is_some_and(|it| normalized(it) == normalized(value.clone()));
+        return (!is_same).then_some(Difference::Value);
+    }
+    let [at_source, in_cluster] = sides.map(fields_of);
+    if at_source.is_empty() {
+        return Some(Difference::Value);
+    }
+    let lifetime = |field: Option<&HashField>| {
+        field.map_or(Lifetime::Absent, |it| it.expiry_ms.map_or(Lifetime::Forever, Lifetime::Until))
+    };
+    let mut worst = None;
+    for name in at_source.keys().chain(in_cluster.keys()) {
+        let [one, other] = [&at_source, &in_cluster].map(|fields| fields.get(name));
+        let is_same_value = one.map(|it| &it.value) == other.map(|it| &it.value);
+        match classify(lifetime(one), lifetime(other), is_same_value, now_ms) {
+            None => {}
+            Some(Difference::Expiry) => worst = Some(Difference::Expiry),
+            Some(_) => return Some(Difference::Value),
+        }
+    }
+    worst
+}
+
+/// The fields of a hash by name. Any other value has none.
+fn fields_of(value: Option<&Value>) -> BTreeMap<Bytes, HashField> {
+    let fields = match value {
+        Some(Value::Hash(fields)) => fields.iter().cloned().map(HashField::from).collect(),
+        Some(Value::ExpiringHash(fields)) => fields.clone(),
+        _ => Vec::new(),
+    };
+    fields.into_iter().map(|field| (field.name.clone(), field)).collect()
 }
 
 /// Sorts what has no order. Leaves out a stream's consumers and the times and counts of its
@@ -193,6 +232,7 @@ fn normalized(mut value: Value) -> Value {
     match &mut value {
         Value::String(_) | Value::List(_) => {}
         Value::Hash(fields) => fields.sort_unstable(),
+        Value::ExpiringHash(fields) => fields.sort_unstable(),
         Value::Set(members) => members.sort_unstable(),
         Value::SortedSet(members) => members.sort_unstable_by(|a, b| a.0.cmp(&b.0)),
         Value::Stream(items) => {
@@ -225,8 +265,27 @@ mod tests {
             Value::Hash(names.map(|name| (Bytes::from(name), Bytes::from("v"))).into())
         };
         let dump = Reply::Bulk(rdb::payload::encode(&hash(["a", "b"])).ok());
-        assert!(is_dump_of(&hash(["b", "a"]), &dump, &Limits::default()));
-        assert!(!is_dump_of(&hash(["a", "c"]), &dump, &Limits::default()));
+        let compare = |names| compare_dump(&hash(names), &dump, &Limits::default(), 0);
+        assert_eq!(compare(["b", "a"]), None);
+        assert_eq!(compare(["a", "c"]), Some(Difference::Value));
+    }
+
+    #[test]
+    fn the_ttls_of_fields_are_compared_like_those_of_keys() {
+        let hash = |expiry_ms| {
+            Value::ExpiringHash(vec![HashField { name: "a".into(), value: "v".into(), expiry_ms }])
+        };
+        let dump = |expiry_ms| Reply::Bulk(rdb::payload::encode(&hash(expiry_ms)).ok());
+        for (at_source, in_cluster, expected) in [
+            (Some(1), dump(Some(1 + MAX_EXPIRY_DIFFERENCE_MS)), None),
+            (Some(1), dump(Some(2 + MAX_EXPIRY_DIFFERENCE_MS)), Some(Difference::Expiry)),
+            (Some(EXPIRY_MARGIN_MS), Reply::Bulk(None), Some(Difference::Expiry)),
+            (Some(EXPIRY_MARGIN_MS + 1), Reply::Bulk(None), Some(Difference::Value)),
+            (Some(1), dump(None), Some(Difference::Value)),
+        ] {
+            let found = compare_dump(&hash(at_source), &in_cluster, &Limits::default(), 0);
+            assert_eq!(found, expected, "{at_source:?} and {in_cluster:?}");
+        }
     }
 
     #[test]

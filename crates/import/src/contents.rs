@@ -106,7 +106,7 @@ impl Contents {
             comparison.n_keys += cluster.digest(*database).checksum(self.start_ms).keys;
             let expected = digest.checksum(end_ms);
             let found = cluster.digest(*database).checksum(end_ms);
-            if found != expected {
+            if found.hash != expected.hash {
                 comparison.different = Some(*database);
             }
             if found.keys < expected.keys.div_ceil(2) {

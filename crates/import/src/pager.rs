@@ -79,7 +79,8 @@ impl Pager {
             }
             Value::List(_) => Stage::Range { start: 0 },
             Value::Stream(_) => Stage::Metadata,
-            Value::String(_) => Stage::Done,
+            // The TTLs of fields are added to what has been read.
+            Value::String(_) | Value::ExpiringHash(_) => Stage::Done,
         };
         Self {
             key: entry.key.clone(),

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rdb::{Entry, Item, Part, SkipReason, Value};
+use rdb::{Entry, HashField, Item, MAX_FIELD_EXPIRY_MS, Part, SkipReason, Value};
 use resp::redis::ErrorKind;
 use tokio::time::Instant;
 
@@ -68,6 +68,36 @@ impl Found {
             Self::Missing | Self::Unsupported(_) => 0,
             Self::Value(value) => value.n_bytes(),
             Self::Part(part, _) => part.entry.value.n_bytes(),
+        }
+    }
+
+    /// Applies the replies of HPTTL for the fields of a hash.
+    fn add_field_ttls(&mut self, ttls: &[Reply], now_ms: u64) {
+        // The offsets of later parts count a field that has vanished, so it stays, as expired.
+        const VANISHED_MS: u64 = 1;
+        let is_whole = matches!(self, Self::Value(_));
+        let (Self::Value(value) | Self::Part(Part { entry: Entry { value, .. }, .. }, _)) = self
+        else {
+            return;
+        };
+        let Value::Hash(plain) = value else { return };
+        if ttls.len() != plain.len() || ttls.iter().all(|ttl| matches!(ttl, Reply::Integer(-1))) {
+            return;
+        }
+        let fields = plain.drain(..).zip(ttls).filter_map(|((name, value), ttl)| {
+            let expiry_ms = match *ttl {
+                Reply::Integer(-2) if is_whole => return None,
+                Reply::Integer(-2) => Some(VANISHED_MS),
+                Reply::Integer(ttl @ 0..) => {
+                    Some(now_ms.saturating_add(ttl.unsigned_abs()).min(MAX_FIELD_EXPIRY_MS))
+                }
+                _ => None,
+            };
+            Some(HashField { name, value, expiry_ms })
+        });
+        *value = Value::ExpiringHash(fields.collect()).simplified();
+        if value.n_elements() == 0 {
+            *self = Self::Missing;
         }
     }
 
@@ -199,7 +229,7 @@ pub(crate) struct Fetched {
 pub(crate) fn length_command(key: &Bytes, value: &Value) -> Command {
     let name = match value {
         Value::String(_) => "STRLEN",
-        Value::Hash(_) => "HLEN",
+        Value::Hash(_) | Value::ExpiringHash(_) => "HLEN",
         Value::List(_) => "LLEN",
         Value::Set(_) => "SCARD",
         Value::SortedSet(_) => "ZCARD",
@@ -227,7 +257,7 @@ pub(crate) async fn fetch(
         all.extend(fetched);
     }
     let found = all.iter_mut().map(|Fetched { key, found, .. }| (&*key, found)).collect();
-    reject_field_ttls(source, database, found).await?;
+    read_field_ttls(source, database, found, clock).await?;
     Ok(all)
 }
 
@@ -315,8 +345,9 @@ impl Parts {
     /// Reads the next part, or finds that the collection is gone or does not fit.
     pub(crate) async fn next(self: Box<Self>, source: &mut Source) -> Result<Found, Error> {
         let (database, key) = (self.database, self.pager.key().clone());
+        let clock = self.clock;
         let mut found = self.read(source, None).await?;
-        reject_field_ttls(source, database, vec![(&key, &mut found)]).await?;
+        read_field_ttls(source, database, vec![(&key, &mut found)], clock).await?;
         Ok(found)
     }
 
@@ -351,11 +382,12 @@ impl Parts {
     }
 }
 
-/// Marks the hashes that have a field with a TTL as unsupported.
-async fn reject_field_ttls(
+/// Adds the TTLs of their fields to the hashes.
+async fn read_field_ttls(
     source: &mut Source,
     database: u32,
     mut all: Vec<(&Bytes, &mut Found)>,
+    clock: Clock,
 ) -> Result<(), Error> {
     let (mut indexes, mut commands) = (Vec::new(), Vec::new());
     for (index, (key, found)) in all.iter().enumerate() {
@@ -371,15 +403,16 @@ async fn reject_field_ttls(
             commands.push((*key, command));
         }
     }
+    let mut ttls = vec![Vec::new(); all.len()];
     for (index, reply) in indexes.into_iter().zip(source.on_keys(database, &commands).await?) {
         match reply {
-            Reply::Array(ttls) if ttls.iter().any(|ttl| matches!(ttl, Reply::Integer(0..))) => {
-                *all[index].1 = SkipReason::FieldExpiry.into();
-            }
-            Reply::Array(_) => {}
+            Reply::Array(replies) => ttls[index].extend(replies),
             _ if reply.is_error(ErrorKind::UnknownCommand) => source.may_have_field_ttls = false,
             _ => *all[index].1 = replaced("HPTTL", &reply)?,
         }
+    }
+    for ((_, found), ttls) in all.into_iter().zip(ttls) {
+        found.add_field_ttls(&ttls, clock.now_ms());
     }
     Ok(())
 }
@@ -396,6 +429,20 @@ fn replaced(command: &'static str, reply: &Reply) -> Result<Found, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn field_ttls_count_from_the_clusters_time_and_vanished_fields_are_left_out() {
+        let with_ttls = |ttls: [i64; 2]| {
+            let fields = ["a", "b"].map(|name| (Bytes::from(name), Bytes::new()));
+            let mut found = Found::Value(Value::Hash(fields.into()));
+            found.add_field_ttls(&ttls.map(Reply::Integer), 1_000);
+            if let Found::Value(value) = found { Some(value) } else { None }
+        };
+        let b = |expiry_ms| HashField { name: "b".into(), value: Bytes::new(), expiry_ms };
+        assert_eq!(with_ttls([-2, 5]), Some(Value::ExpiringHash(vec![b(Some(1_005))])));
+        assert_eq!(with_ttls([-2, -1]), Some(Value::Hash(vec![("b".into(), Bytes::new())])));
+        assert_eq!(with_ttls([-2, -2]), None);
+    }
 
     #[test]
     fn groups_are_bounded_and_a_large_value_is_alone() {

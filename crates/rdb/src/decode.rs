@@ -7,11 +7,10 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::format::{Container, FieldTtl, Shape};
 use crate::input::Input;
-use crate::item::SkipReason;
 use crate::packed::{Packed, Packing};
 use crate::stream::{StreamDecoder, read_item};
 use crate::strings::{MALFORMED, Strings};
-use crate::value::Value;
+use crate::value::{HashField, MAX_FIELD_EXPIRY_MS, Value};
 
 /// The container types of the nodes of a quicklist.
 const PLAIN_NODE: u64 = 1;
@@ -24,6 +23,8 @@ pub(crate) struct Decoder {
     container: Container,
     /// The number of elements of a table, or of packed nodes, that have not been read.
     n_left: u64,
+    /// The time from which the TTLs of fields count, in Unix milliseconds.
+    base_ms: u64,
     node: Option<Packed>,
     stream: Option<Box<StreamDecoder>>,
 }
@@ -36,17 +37,15 @@ impl Decoder {
         container: Container,
         max_string_bytes: usize,
     ) -> Result<Self, Error> {
-        // Redis starts a hash with field TTLs with the earliest of them.
-        if shape == Shape::Hash(FieldTtl::Redis) {
-            input.skip(8)?;
-        }
+        let has_base = shape == Shape::Hash(FieldTtl::Redis);
+        let base_ms = if has_base { u64::from_le_bytes(input.array()?) } else { 0 };
         let n_left = if matches!(container, Container::Packed(_)) { 1 } else { input.length()? };
         let stream = match shape {
             Shape::Stream { revision } => Some(Box::new(StreamDecoder::new(revision, n_left))),
             _ => None,
         };
         let strings = Strings::new(max_string_bytes);
-        Ok(Self { strings, shape, container, n_left, node: None, stream })
+        Ok(Self { strings, shape, container, n_left, base_ms, node: None, stream })
     }
 
     /// Appends the next element to `value`, which must have the collection's type. Returns false
@@ -66,7 +65,8 @@ impl Decoder {
         match value {
             Value::List(elements) | Value::Set(elements) => elements.push(self.string(input)?),
             Value::SortedSet(members) => members.push((self.string(input)?, self.score(input)?)),
-            Value::Hash(fields) => fields.push(self.field(input)?),
+            Value::Hash(fields) => fields.push((self.string(input)?, self.string(input)?)),
+            Value::ExpiringHash(fields) => fields.push(self.field(input)?),
             Value::Stream(items) => items.push(read_item(input, &mut self.strings)?),
             Value::String(_) => return Ok(false),
         }
@@ -130,20 +130,21 @@ impl Decoder {
         score.filter(|score| !score.is_nan()).ok_or_else(|| input.corrupt("invalid score"))
     }
 
-    fn field<S: Read>(&mut self, input: &mut Input<S>) -> Result<(Bytes, Bytes), Error> {
-        let (is_packed, shape) = (self.node.is_some(), self.shape);
-        if shape == Shape::Hash(FieldTtl::Redis) && !is_packed && input.length()? != 0 {
-            self.strings.skip(SkipReason::FieldExpiry);
-        }
-        let field = (self.string(input)?, self.string(input)?);
-        let has_ttl = match shape {
-            Shape::Hash(FieldTtl::Redis) => is_packed && self.packed(input)? != "0",
-            Shape::Hash(FieldTtl::Valkey) => i64::from_le_bytes(input.array()?) != -1,
-            _ => false,
+    fn field<S: Read>(&mut self, input: &mut Input<S>) -> Result<HashField, Error> {
+        let is_valkey = self.shape == Shape::Hash(FieldTtl::Valkey);
+        let ttl = if is_valkey || self.node.is_some() { 0 } else { input.length()? };
+        let name = self.string(input)?;
+        let value = self.string(input)?;
+        let expiry_ms = if is_valkey {
+            let time = i64::from_le_bytes(input.array()?);
+            (time != -1).then(|| u64::try_from(time).unwrap_or(0))
+        } else if self.node.is_some() {
+            let time = str::from_utf8(&self.packed(input)?).ok().and_then(|it| it.parse().ok());
+            Some(time.ok_or_else(|| input.corrupt("invalid TTL of a field"))?).filter(|ms| *ms > 0)
+        } else {
+            ttl.checked_sub(1).map(|ttl| self.base_ms.saturating_add(ttl))
         };
-        if has_ttl {
-            self.strings.skip(SkipReason::FieldExpiry);
-        }
-        Ok(field)
+        let expiry_ms = expiry_ms.map(|expiry_ms| expiry_ms.clamp(1, MAX_FIELD_EXPIRY_MS));
+        Ok(HashField { name, value, expiry_ms })
     }
 }

@@ -1,5 +1,5 @@
 //! Pure. Encodes values. Strings are stored as they are, and collections other than streams as a
-//! count and their elements, which every version of Redis loads.
+//! count and their elements, which every version of Redis loads. Field TTLs need Redis 7.4.
 
 use bytes::BufMut as _;
 
@@ -7,12 +7,13 @@ use crate::error::ErrorKind;
 use crate::format;
 use crate::output::{put_length, put_string};
 use crate::stream::{StreamEncoder, put_item};
-use crate::value::Value;
+use crate::value::{HashField, Value};
 
 pub(crate) fn type_number(value: &Value) -> u8 {
     match value {
         Value::String(_) => format::STRING,
         Value::Hash(_) => format::HASH,
+        Value::ExpiringHash(_) => format::EXPIRING_HASH,
         Value::List(_) => format::LIST,
         Value::Set(_) => format::SET,
         Value::SortedSet(_) => format::SORTED_SET,
@@ -35,8 +36,18 @@ pub(crate) fn put_value(out: &mut Vec<u8>, value: &Value) -> Result<(), ErrorKin
     Ok(())
 }
 
+/// Appends what precedes the number of elements. Only a hash with field TTLs has anything: the time
+/// from which they count. The earliest is not known before the last part, so this is always 1,
+/// which makes them Unix times.
+pub(crate) fn put_prefix(out: &mut Vec<u8>, value: &Value) {
+    if let Value::ExpiringHash(_) = value {
+        out.put_u64_le(1);
+    }
+}
+
 /// Appends the number of elements of a collection, and the elements.
 pub(crate) fn put_counted(out: &mut Vec<u8>, value: &Value) {
+    put_prefix(out, value);
     if !matches!(value, Value::String(_)) {
         put_length(out, value.n_elements() as u64);
     }
@@ -52,6 +63,13 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value) {
         }
         Value::Hash(fields) => {
             for (name, value) in fields {
+                put_string(out, name);
+                put_string(out, value);
+            }
+        }
+        Value::ExpiringHash(fields) => {
+            for HashField { name, value, expiry_ms } in fields {
+                put_length(out, expiry_ms.unwrap_or(0));
                 put_string(out, name);
                 put_string(out, value);
             }

@@ -23,6 +23,8 @@ pub(crate) const HASH: u8 = 4;
 pub(crate) const SORTED_SET: u8 = 5;
 /// The encoding of Redis 7.0. The earlier one lacks the counters behind a group's lag.
 pub(crate) const STREAM: u8 = 19;
+/// The encoding of Redis 7.4 for a hash with field TTLs.
+pub(crate) const EXPIRING_HASH: u8 = 24;
 
 /// `KEY_METADATA` in Redis, but an unfinished slot import in Valkey.
 pub(crate) const KEY_METADATA: u8 = 243;
@@ -82,7 +84,8 @@ pub(crate) enum Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldTtl {
     Absent,
-    /// Before the field in a table, and after the value in a listpack. 0 for no TTL.
+    /// After the value in a listpack. In a table it precedes the field, and counts from 1 at the
+    /// time with which the hash starts. 0 for no TTL.
     Redis,
     /// In 8 bytes after the value. -1 for no TTL.
     Valkey,
@@ -108,7 +111,8 @@ impl Shape {
             Self::List => Value::List(Vec::new()),
             Self::Set => Value::Set(Vec::new()),
             Self::SortedSet { .. } => Value::SortedSet(Vec::new()),
-            Self::Hash(_) => Value::Hash(Vec::new()),
+            Self::Hash(FieldTtl::Absent) => Value::Hash(Vec::new()),
+            Self::Hash(_) => Value::ExpiringHash(Vec::new()),
             Self::Stream { .. } | Self::StreamItems => Value::Stream(Vec::new()),
         }
     }
@@ -145,7 +149,7 @@ impl Encoding {
             21 => stream(3),
             22 if dialect == Dialect::Valkey => (Shape::Hash(FieldTtl::Valkey), Table),
             _ if dialect == Dialect::Valkey => return None,
-            24 => (Shape::Hash(FieldTtl::Redis), Table),
+            EXPIRING_HASH => (Shape::Hash(FieldTtl::Redis), Table),
             25 => (Shape::Hash(FieldTtl::Redis), Packed(Listpack)),
             26 => stream(4),
             27 => stream(5),

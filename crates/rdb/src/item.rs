@@ -24,6 +24,15 @@ pub struct Entry {
     pub value: Value,
 }
 
+impl Entry {
+    /// When the key expires, or the last of these fields if that is earlier, in Unix milliseconds.
+    pub fn end_ms(&self) -> Option<u64> {
+        let Value::ExpiringHash(fields) = &self.value else { return self.expiry_ms };
+        let last_ms = fields.iter().try_fold(0, |last_ms, it| Some(it.expiry_ms?.max(last_ms)));
+        self.expiry_ms.into_iter().chain(last_ms).min()
+    }
+}
+
 /// Consecutive elements of a large collection. The parts of a key come in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
@@ -112,9 +121,6 @@ pub enum SkipReason {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// At least one field of the hash has a TTL.
-    #[error("hash fields with a TTL are not supported")]
-    FieldExpiry,
     /// A module has attached metadata to the key.
     #[error("module metadata on a key is not supported")]
     KeyMetadata,

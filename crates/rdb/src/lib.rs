@@ -29,7 +29,7 @@ pub use error::{Error, ErrorKind};
 pub use item::{Entry, Item, Limits, Part, SkipReason, Skipped};
 pub use reader::Reader;
 pub use split::{MAX_PART_ELEMENTS, Splitter};
-pub use value::{StreamId, StreamItem, Value};
+pub use value::{HashField, MAX_FIELD_EXPIRY_MS, StreamId, StreamItem, Value};
 pub use writer::{Fragment, Writer};
 
 #[cfg(test)]

@@ -17,10 +17,13 @@ pub use crate::item::MAX_ELEMENTS;
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;
+/// The RDB version of Redis 7.4, which has introduced field TTLs.
+const FIELD_TTL_VERSION: u16 = 12;
 /// The type number, the longest length, the version and the checksum.
 const MAX_FRAMING_BYTES: usize = 1 + 9 + 2 + 8;
 
-/// Encodes a value as a payload that Redis 7.0 and later and Valkey accept.
+/// Encodes a value as a payload that Redis 7.0 and later and Valkey accept. Only Redis 7.4 and
+/// later accept a hash with field TTLs.
 ///
 /// # Errors
 /// The value is a stream whose items are not in the order of a file.
@@ -28,7 +31,8 @@ pub fn encode(value: &Value) -> Result<Bytes, ErrorKind> {
     let mut bytes = Vec::with_capacity(value.n_bytes() + MAX_FRAMING_BYTES);
     bytes.put_u8(encode::type_number(value));
     encode::put_value(&mut bytes, value)?;
-    bytes.put_u16_le(VERSION);
+    let has_field_ttls = matches!(value, Value::ExpiringHash(_));
+    bytes.put_u16_le(if has_field_ttls { FIELD_TTL_VERSION } else { VERSION });
     bytes.put_u64_le(crc_fast::checksum(CRC, &bytes));
     Ok(bytes.into())
 }
@@ -66,7 +70,7 @@ pub fn decode(payload: &Bytes, limits: &Limits) -> Result<Value, Error> {
             return match read_all(input, decoder, shape.empty(), limit)? {
                 value if value.n_elements() == 0 => Err(input.corrupt("empty collection")),
                 value if value.has_duplicates() => Err(input.corrupt("duplicate element")),
-                value => Ok(value),
+                value => Ok(value.simplified()),
             };
         }
         Some(Encoding::Array) => SkipReason::OtherType("array"),

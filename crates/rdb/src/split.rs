@@ -65,6 +65,7 @@ impl Splitter {
         if offset > 0 || self.n_bytes > self.max_bytes {
             return Some(Item::Part(Part { entry, offset, is_last: true }));
         }
-        (entry.value.n_elements() > 0).then_some(Item::Entry(entry))
+        let value = entry.value.simplified();
+        (value.n_elements() > 0).then_some(Item::Entry(Entry { value, ..entry }))
     }
 }

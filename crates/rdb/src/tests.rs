@@ -11,7 +11,9 @@ use std::io;
 use bytes::Bytes;
 
 use crate::format::CRC;
-use crate::{Entry, Error, Item, Limits, Reader, SkipReason, Skipped, StreamId, StreamItem, Value};
+use crate::{
+    Entry, Error, HashField, Item, Limits, Reader, SkipReason, Skipped, StreamId, StreamItem, Value,
+};
 
 /// Reads a file both from memory and as a stream, which must agree.
 fn read_with(file: &[u8], limits: Limits) -> Result<Vec<Item>, Error> {
@@ -55,6 +57,13 @@ fn string(value: impl AsRef<[u8]>) -> Value {
 
 fn hash<T: AsRef<[u8]>>(fields: impl IntoIterator<Item = (T, T)>) -> Value {
     Value::Hash(fields.into_iter().map(|(name, value)| (bytes(name), bytes(value))).collect())
+}
+
+/// A hash whose fields expire at the times that `expiry_of` gives their names.
+fn expiring(hash: Value, expiry_of: impl Fn(&Bytes) -> Option<u64>) -> Value {
+    let Value::Hash(fields) = hash else { panic!("{hash:?}") };
+    let field = |(name, value)| HashField { expiry_ms: expiry_of(&name), name, value };
+    Value::ExpiringHash(fields.into_iter().map(field).collect())
 }
 
 fn strings<T: AsRef<[u8]>>(elements: impl IntoIterator<Item = T>) -> Vec<Bytes> {

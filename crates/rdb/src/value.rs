@@ -10,6 +10,8 @@ use bytes::Bytes;
 pub(crate) const ELEMENT_BYTES: usize = 8;
 /// What a stream item counts for its ID and other numbers.
 const STREAM_ITEM_BYTES: usize = 48;
+/// The latest expiry time that Redis accepts for a hash field, in Unix milliseconds.
+pub const MAX_FIELD_EXPIRY_MS: u64 = (1 << 46) - 1;
 
 /// A value of a type that ringkv stores, or some consecutive elements of one.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,6 +20,8 @@ pub enum Value {
     String(Bytes),
     /// The fields of a hash and their values.
     Hash(Vec<(Bytes, Bytes)>),
+    /// The fields of a hash that may have TTLs. In a whole value that was decoded, one has.
+    ExpiringHash(Vec<HashField>),
     /// The elements of a list, from left to right.
     List(Vec<Bytes>),
     /// The members of a set.
@@ -29,6 +33,24 @@ pub enum Value {
 }
 
 impl Eq for Value {}
+
+/// A field of a hash, with its TTL.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HashField {
+    /// Its name.
+    pub name: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// When it expires, in Unix milliseconds, from 1 to [`MAX_FIELD_EXPIRY_MS`]. This may be in the
+    /// past.
+    pub expiry_ms: Option<u64>,
+}
+
+impl From<(Bytes, Bytes)> for HashField {
+    fn from((name, value): (Bytes, Bytes)) -> Self {
+        Self { name, value, expiry_ms: None }
+    }
+}
 
 /// One element of a stream.
 ///
@@ -130,6 +152,7 @@ impl Value {
         match self {
             Self::String(_) => 1,
             Self::Hash(fields) => fields.len(),
+            Self::ExpiringHash(fields) => fields.len(),
             Self::List(elements) | Self::Set(elements) => elements.len(),
             Self::SortedSet(members) => members.len(),
             Self::Stream(items) => items.len(),
@@ -146,6 +169,9 @@ impl Value {
         Some(match self {
             Self::String(string) => (index == 0).then_some(string.len())?,
             Self::Hash(fields) => field_bytes(fields.get(index)?),
+            Self::ExpiringHash(fields) => {
+                fields.get(index).map(|it| 2 * ELEMENT_BYTES + it.name.len() + it.value.len())?
+            }
             Self::List(elements) | Self::Set(elements) => {
                 ELEMENT_BYTES + elements.get(index)?.len()
             }
@@ -160,10 +186,22 @@ impl Value {
         match self {
             Self::String(_) => Self::String(Bytes::new()),
             Self::Hash(fields) => Self::Hash(fields.split_off(index)),
+            Self::ExpiringHash(fields) => Self::ExpiringHash(fields.split_off(index)),
             Self::List(elements) => Self::List(elements.split_off(index)),
             Self::Set(members) => Self::Set(members.split_off(index)),
             Self::SortedSet(members) => Self::SortedSet(members.split_off(index)),
             Self::Stream(items) => Self::Stream(items.split_off(index)),
+        }
+    }
+
+    /// Turns an expiring hash in which no field has a TTL into a plain one.
+    #[must_use]
+    pub fn simplified(self) -> Self {
+        match self {
+            Self::ExpiringHash(fields) if fields.iter().all(|it| it.expiry_ms.is_none()) => {
+                Self::Hash(fields.into_iter().map(|it| (it.name, it.value)).collect())
+            }
+            other => other,
         }
     }
 
@@ -172,6 +210,7 @@ impl Value {
         let mut names: Vec<&[u8]> = match self {
             Self::String(_) | Self::List(_) | Self::Stream(_) => return false,
             Self::Hash(fields) => fields.iter().map(|(name, _)| &name[..]).collect(),
+            Self::ExpiringHash(fields) => fields.iter().map(|field| &field.name[..]).collect(),
             Self::Set(members) => members.iter().map(|member| &member[..]).collect(),
             Self::SortedSet(members) => members.iter().map(|(member, _)| &member[..]).collect(),
         };

@@ -1,5 +1,6 @@
 //! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
 //! file with a stream or a library of functions needs Redis 7.0 or later.
+//! file with a stream needs Redis 7.0 or later, and one with field TTLs Redis 7.4 or later.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -193,6 +194,7 @@ impl<W: Write + Seek> Writer<W> {
         let identity = (entry.database, entry.key.clone(), type_number(value));
         let mut collection = self.collection.take().unwrap_or_else(|| {
             fragment.put_key(entry.database, &entry.key, entry.expiry_ms, identity.2);
+            encode::put_prefix(&mut fragment.bytes, value);
             let encoder = match value {
                 Value::Stream(_) => {
                     Encoder::Stream(StreamEncoder::start(&mut fragment.bytes, base))

@@ -22,7 +22,9 @@ use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
 use crate::lineage::Lineage;
-use crate::manifest::{BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard};
+use crate::manifest::{
+    BASIC_FORMAT, COLLECTIONS_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard,
+};
 use crate::read::Backup;
 use crate::storage::Storage;
 
@@ -87,16 +89,16 @@ impl<'a> Draft<'a> {
         read_page: impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
         progress: &Progress,
     ) -> Result<Backup<'a>, Error> {
-        let has_collections = Cell::new(false);
+        let format = Cell::new(BASIC_FORMAT);
         let read_page = async |shard: &str, from| {
             let page = read_page(shard, from).await?;
-            has_collections.set(has_collections.get() || page.has_collections);
+            if format.get() < FORMAT && page.has_collections {
+                format.set(if page.has_field_ttls() { FORMAT } else { COLLECTIONS_FORMAT });
+            }
             Ok(page)
         };
         let mut stored = self.store_all(&read_page, progress).await?;
-        if has_collections.get() {
-            self.0.manifest.format = FORMAT;
-        }
+        self.0.manifest.format = format.get();
         stored.sort_unstable_by_key(|(place, _)| *place);
         for ((shard_index, _), chunk) in stored {
             self.0.manifest.shards[shard_index].chunks.push(chunk);

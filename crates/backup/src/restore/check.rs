@@ -75,7 +75,7 @@ impl Run<'_> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
         let expected = expected.checksum(end_ms);
         let found = found.checksum(end_ms);
-        if found == expected {
+        if found.hash == expected.hash {
             return Ok(());
         }
         let id = self.source().to_string();
@@ -124,7 +124,7 @@ impl Run<'_> {
             if let Write::Insert(entry)
             | Write::Replace(entry)
             | Write::Part { part: Part { entry, is_last: true, .. }, .. } = write
-                && entry.expiry_ms.is_none_or(|expiry_ms| expiry_ms > end_ms)
+                && entry.end_ms().is_none_or(|expiry_ms| expiry_ms > end_ms)
                 && let Ok(database) = u8::try_from(entry.database)
             {
                 keys.entry(database).or_default().push(&entry.key);

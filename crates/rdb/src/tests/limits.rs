@@ -10,6 +10,9 @@ fn longest_element(value: &Value) -> usize {
     let lengths: Vec<usize> = match value {
         Value::String(string) => vec![string.len()],
         Value::Hash(fields) => fields.iter().map(|(name, it)| name.len().max(it.len())).collect(),
+        Value::ExpiringHash(fields) => {
+            fields.iter().map(|it| it.name.len().max(it.value.len())).collect()
+        }
         Value::List(elements) | Value::Set(elements) => elements.iter().map(Bytes::len).collect(),
         Value::SortedSet(members) => members.iter().map(|(member, _)| member.len()).collect(),
         Value::Stream(_) => vec!["consumer".len()],

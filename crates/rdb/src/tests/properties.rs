@@ -21,6 +21,11 @@ pub(super) fn collections() -> impl Strategy<Value = Value> {
     let scores = select(&[0.0, -1.5, 1e300, f64::INFINITY, f64::NEG_INFINITY][..]);
     prop_oneof![
         btree_map(strings(), strings(), 1..5).prop_map(hash),
+        (btree_map(strings(), strings(), 1..5), 1..=crate::MAX_FIELD_EXPIRY_MS).prop_map(
+            |(fields, ms)| {
+                expiring(hash(fields), |name| (name.len() % 3 > 0).then_some(ms)).simplified()
+            }
+        ),
         vec(strings(), 1..5).prop_map(Value::List),
         btree_set(strings(), 1..5).prop_map(|it| Value::Set(it.into_iter().collect())),
         btree_map(strings(), scores, 1..5)

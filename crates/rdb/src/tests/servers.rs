@@ -35,8 +35,8 @@ fn expected_items(has_field_ttls: bool, last_database: u32) -> Vec<Item> {
         stored("persisted", hash([("a", "1")])),
     ];
     for (key, value) in [("ttl-packed", hash([("a", "1"), ("b", "2")])), ("ttl-table", table())] {
-        let reason = SkipReason::FieldExpiry;
-        items.push(if has_field_ttls { skipped(key, reason) } else { stored(key, value) });
+        let expiry_of = |name: &Bytes| expiry_ms.filter(|_| name == "b" || name == "f7");
+        items.push(stored(key, if has_field_ttls { expiring(value, expiry_of) } else { value }));
     }
     items.extend([
         stored("list", Value::List(strings(["a", "1", &x(100)]))),
@@ -56,6 +56,7 @@ fn sorted(mut items: Vec<Item>) -> Vec<Item> {
         let Item::Entry(entry) = item else { continue };
         match &mut entry.value {
             Value::Hash(fields) => fields.sort(),
+            Value::ExpiringHash(fields) => fields.sort(),
             Value::Set(members) => members.sort(),
             Value::SortedSet(members) => members.sort_by(|one, other| one.0.cmp(&other.0)),
             _ => {}
