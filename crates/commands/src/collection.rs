@@ -31,7 +31,8 @@ pub(crate) use build::{Loader, Sorter};
 pub(crate) use combine::{Cursor, Occurrence, Operation, combine, count_shared};
 pub use garbage::{collect_list, nominate};
 pub use head::{Head, PageExtent};
-pub use members::{member_key, member_of, random_ranks, scan_options};
+pub(crate) use members::{ScanOptions, scan_cursor, scan_reply};
+pub use members::{member_key, member_of, random_ranks};
 pub use relocate::{
     MAX_COPIED_BYTES, Part, append_part, copy, flatten, read_part, relocate, store_flat,
 };
@@ -120,6 +121,21 @@ impl Collection {
 
     pub(crate) const fn key(&self) -> &RecordKey {
         &self.key
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// Changes the kind. The caller must bring the entries into its layout.
+    pub(crate) const fn set_kind(&mut self, kind: Kind) {
+        self.kind = kind;
+        self.is_changed = true;
+    }
+
+    /// Whether saving would write anything.
+    pub(crate) const fn is_changed(&self) -> bool {
+        self.is_changed
     }
 
     /// Whether the key existed when it was opened. Only a stream can exist and be empty.

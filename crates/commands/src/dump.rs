@@ -23,7 +23,7 @@ const BUSY_KEY: &str = "BUSYKEY Target key name already exists.";
 
 pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let Some(Entry { kind, value, .. }) = ctx.entry()? else { return Ok(Reply::Null) };
-    let value = match kind {
+    let mut value = match kind {
         Kind::String => rdb::Value::String(value),
         Kind::Hash => rdb::Value::Hash(hash::decode(&value).ok_or(hash::DAMAGED)?),
         _ => {
@@ -31,7 +31,13 @@ pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
             read_all(ctx, &elements)?
         }
     };
-    Ok(Reply::Bulk(rdb::payload::encode(&value).map_err(|_| btree::Corrupt)?))
+    if let rdb::Value::ExpiringHash(fields) = &mut value {
+        fields.retain(|field| !ctx.is_past(field.expiry_ms));
+    }
+    if value.n_elements() == 0 {
+        return Ok(Reply::Null);
+    }
+    Ok(Reply::Bulk(rdb::payload::encode(&value.simplified()).map_err(|_| btree::Corrupt)?))
 }
 
 /// Reads a collection if it is small enough for RESTORE.

@@ -21,6 +21,7 @@ impl Growth {
     pub fn of(id: Id, command: &Command) -> Self {
         match id {
             Id::Del | Id::Unlink | Id::GetDel | Id::HDel | Id::RingkvRemove
+            | Id::HGetDel | Id::HPersist
             | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
             | Id::LPop | Id::RPop | Id::LMPop | Id::BLPop | Id::BRPop | Id::BLMPop
             | Id::LRem | Id::LTrim | Id::SPop | Id::SRem | Id::XAck | Id::XDel | Id::XTrim
@@ -35,6 +36,8 @@ impl Growth {
             }
             // Many consumers create their group at every start, and expect BUSYGROUP.
             Id::XGroup | Id::XReadGroup | Id::XClaim | Id::XAutoClaim
+            // A field's TTL takes some room, but frees more when it elapses.
+            | Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt | Id::HGetEx
             | Id::SMove | Id::Rename | Id::RenameNx | Id::Move => Self::Incidental,
             _ => Self::Data,
         }

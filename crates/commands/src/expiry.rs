@@ -19,9 +19,16 @@ pub(super) const AT_MILLISECONDS: ExpiryFormat = ExpiryFormat { unit_ms: 1, is_r
 
 impl ExpiryFormat {
     /// Converts `number` to Unix milliseconds. Returns `None` on overflow.
-    fn expiry_ms(self, number: i64, space: &mut dyn Keyspace) -> Option<i64> {
+    pub(super) fn expiry_ms(self, number: i64, space: &mut dyn Keyspace) -> Option<i64> {
         let from_ms = if self.is_relative { i64::try_from(space.ttl_base_ms()).ok()? } else { 0 };
         number.checked_mul(self.unit_ms.into())?.checked_add(from_ms)
+    }
+
+    /// Reverses [`Self::expiry_ms`], and rounds up as Redis does for the fields of a hash.
+    pub(super) fn rounded_up(self, expiry_ms: u64, now_ms: u64) -> i64 {
+        let from_ms = if self.is_relative { now_ms } else { 0 };
+        let number = expiry_ms.saturating_sub(from_ms).div_ceil(self.unit_ms.into());
+        i64::try_from(number).unwrap_or(i64::MAX)
     }
 }
 
@@ -38,7 +45,7 @@ pub(super) fn read_expiry(
     Ok(expiry_ms.ok_or_else(|| invalid_expiry(command))?)
 }
 
-fn invalid_expiry(command: &str) -> String {
+pub(super) fn invalid_expiry(command: &str) -> String {
     format!("ERR invalid expire time in '{command}' command")
 }
 

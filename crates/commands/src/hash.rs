@@ -1,19 +1,25 @@
 //! Pure. The hash commands. A hash starts as a single value in the format of [`small`], and becomes
-//! a collection of [`member_key`]s and values when a write finds that it has outgrown that format.
+//! a [`tree`] when a write finds that it has outgrown that format, or gives a field a TTL.
 
+mod options;
 mod small;
+pub(crate) mod tree;
+pub(crate) mod ttl;
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 use store::RecordKey;
 
-use super::collection::{Builder, Collection, Direction, member_key, member_of, scan_options};
-use super::list::{bulks, check_elements, length};
+use super::collection::{
+    Builder, Collection, ScanOptions, member_key, member_of, random_ranks, scan_cursor, scan_reply,
+};
+use super::list::{bulks, check_elements};
 use super::number::Decimal;
-use super::set::{random_count, random_entries, random_items, remove_named};
-use super::{CommandError, CommandResult, Context, Entry, Glob, Kind, Reply, Value, parse_integer};
+use super::set::{random_count, random_entries, random_items};
+use super::{CommandError, CommandResult, Context, Entry, Kind, Reply, Value, parse_integer};
 use small::{Changed, Changes, MIN_FIELDS_FOR_MAP};
+use tree::Field;
 
 #[cfg(test)]
 pub(super) use small::FIELD_BYTES;
@@ -24,8 +30,18 @@ pub(super) use small::{DAMAGED, MAX_BYTES, decode, encode};
 const MAX_SMALL_FIELDS: usize = 128;
 /// A hash with a larger encoding becomes a collection, so that a write does not copy all of it.
 const MAX_SMALL_BYTES: usize = 8 << 10;
+/// HRANDFIELD reads all fields instead of looking up more than one in this many.
+const FIELDS_PER_PICK: u64 = 16;
 
-type Field = (Bytes, Bytes);
+/// A change to a field. Times are in Unix milliseconds, and in the future.
+#[derive(Clone, Copy, Debug)]
+enum Update<'a> {
+    /// Sets the value and the expiry time.
+    Set(&'a [u8], Option<u64>),
+    /// Sets the expiry time of a field that exists.
+    Expire(Option<u64>),
+    Delete,
+}
 
 enum Hash {
     /// A missing key is a small hash without bytes.
@@ -48,7 +64,7 @@ impl Hash {
     fn of(key: &RecordKey, entry: Entry) -> Result<Option<Self>, CommandError> {
         Ok(match entry.kind {
             Kind::Hash => Some(Self::Small { bytes: entry.value, expiry_ms: entry.expiry_ms }),
-            Kind::LargeHash => Some(Self::Large(Collection::of(key, &entry)?)),
+            Kind::LargeHash | Kind::ExpiringHash => Some(Self::Large(Collection::of(key, &entry)?)),
             _ => None,
         })
     }
@@ -56,50 +72,79 @@ impl Hash {
     fn get(&self, ctx: &mut Context<'_>, field: &[u8]) -> Result<Option<Bytes>, CommandError> {
         match self {
             Self::Small { bytes, .. } => small::get(bytes, field),
-            Self::Large(tree) => tree.get(ctx, &member_key(&[], field)),
+            Self::Large(tree) => tree::get(ctx, tree, field),
         }
+    }
+
+    /// Returns the expiry time of a field, unless it has passed.
+    fn expiry(&self, ctx: &mut Context<'_>, field: &[u8]) -> Result<Option<u64>, CommandError> {
+        let Self::Large(tree) = self else { return Ok(None) };
+        let expiry_ms = tree::expiry(ctx, tree, field)?;
+        Ok(expiry_ms.filter(|_| !ctx.is_past(expiry_ms)))
     }
 
     fn fields(&self, ctx: &mut Context<'_>) -> Result<Vec<Field>, CommandError> {
         match self {
             Self::Small { bytes, .. } => Ok(decode(bytes).ok_or(DAMAGED)?),
             Self::Large(tree) => {
-                ctx.work.add_pairs(tree.len())?;
-                tree.read(ctx, 0..u64::MAX, Direction::Forward, |key, value| field_of(&key, value))
+                ctx.work.add_pairs(tree::n_stored(tree))?;
+                let fields = tree::read(ctx, tree, 0..tree::n_stored(tree))?;
+                tree::without_expired(ctx, tree, fields)
             }
         }
     }
 
-    /// Sets fields and stores the hash. Returns how many of them are new.
-    fn set<'a>(
+    /// Applies updates in order and stores the hash. Returns how many fields they have added or
+    /// deleted, provided that they do not do both.
+    fn update(
         self,
         ctx: &mut Context<'_>,
-        fields: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])>,
+        updates: &[(&[u8], Update<'_>)],
     ) -> Result<usize, CommandError> {
-        check_elements(ctx, 2)?;
-        match self {
-            Self::Small { bytes, expiry_ms } => {
-                let changes = Changes::new(fields.map(|(name, value)| (name, Some(value))));
-                let changed = changes.apply(&bytes)?;
-                let n_added = changed.n_fields.saturating_sub(changed.n_fields_before);
-                store(ctx, changed, expiry_ms).map(|()| n_added)
-            }
-            Self::Large(mut tree) => {
-                let len_before = tree.len();
-                for (name, value) in fields {
-                    tree.insert(ctx, &member_key(&[], name), value)?;
-                }
-                let n_added = (tree.len() - len_before) as usize;
-                tree.save(ctx).map(|()| n_added)
-            }
+        if updates.iter().any(|(_, update)| matches!(update, Update::Set(..))) {
+            check_elements(ctx, 2)?;
         }
+        let mut tree = match self {
+            Self::Large(tree) => tree,
+            Self::Small { bytes, expiry_ms } => match small_changes(updates) {
+                None => into_tree(ctx, &bytes, expiry_ms)?,
+                Some(changes) => {
+                    let changed = changes.apply(&bytes)?;
+                    let n_changed = changed.n_fields.abs_diff(changed.n_fields_before);
+                    if n_changed > 0 || changes.has_values() {
+                        store(ctx, changed, expiry_ms)?;
+                    }
+                    return Ok(n_changed);
+                }
+            },
+        };
+        let mut n_changed = 0;
+        for &(name, update) in updates {
+            n_changed += usize::from(match update {
+                Update::Set(value, expiry_ms) => tree::set(ctx, &mut tree, name, value, expiry_ms)?,
+                Update::Expire(expiry_ms) => {
+                    tree::set_expiry(ctx, &mut tree, name, expiry_ms).map(|_| false)?
+                }
+                Update::Delete => tree::remove(ctx, &mut tree, name)?,
+            });
+        }
+        tree::save(ctx, tree).map(|()| n_changed)
     }
 
-    /// Sets the field that follows the key, and stores the hash.
+    /// Sets the value of the field that follows the key, which keeps its TTL, and stores the hash.
     fn set_one(self, ctx: &mut Context<'_>, value: &[u8]) -> Result<(), CommandError> {
         let name = ctx.arg(2);
-        self.set(ctx, [(name, value)].into_iter()).map(drop)
+        let update = Update::Set(value, self.expiry(ctx, name)?);
+        self.update(ctx, &[(name, update)]).map(drop)
     }
+}
+
+/// Converts updates for a small hash. Returns `None` if they involve a TTL, which it cannot hold.
+fn small_changes<'a>(updates: &[(&'a [u8], Update<'a>)]) -> Option<Changes<'a>> {
+    let has_ttl = |update| matches!(update, Update::Set(_, Some(_)) | Update::Expire(_));
+    let value_of = |update| if let Update::Set(value, _) = update { Some(value) } else { None };
+    (!updates.iter().any(|(_, update)| has_ttl(*update)))
+        .then(|| Changes::new(updates.iter().map(|&(name, update)| (name, value_of(update)))))
 }
 
 /// Reads a field of any record. Only a hash has fields.
@@ -112,9 +157,20 @@ pub(super) fn field_in(
     Hash::of(key, entry)?.map_or(Ok(None), |hash| hash.get(ctx, field))
 }
 
-/// Converts an entry of a large hash.
-fn field_of(key: &Bytes, value: Bytes) -> Result<Field, CommandError> {
-    Ok((member_of(&[], key)?, value))
+/// Converts a small hash into a tree, which has yet to be saved.
+fn into_tree(
+    ctx: &Context<'_>,
+    stored: &[u8],
+    expiry_ms: Option<u64>,
+) -> Result<Collection, CommandError> {
+    let (_, fields) = hash_fields(stored).ok_or(DAMAGED)?;
+    let mut fields: Vec<_> = fields.map(|(name, value)| (member_key(&[], name), value)).collect();
+    fields.sort_unstable();
+    let mut entries = Builder::default();
+    fields.iter().for_each(|(key, value)| entries.push(key, value));
+    let mut tree = Collection::new(ctx.key, Kind::LargeHash, entries);
+    tree.set_expiry(expiry_ms);
+    Ok(tree)
 }
 
 /// Whether a hash has outgrown a single value, and the shard can store it as a collection.
@@ -130,15 +186,7 @@ fn store(ctx: &mut Context<'_>, hash: Changed, expiry_ms: Option<u64>) -> Result
     if n_fields == 0 {
         ctx.keyspace.remove(ctx.key);
     } else if should_be_collection(ctx, n_fields, bytes.len()) {
-        let (_, fields) = hash_fields(&bytes).ok_or(DAMAGED)?;
-        let mut fields: Vec<_> =
-            fields.map(|(name, value)| (member_key(&[], name), value)).collect();
-        fields.sort_unstable();
-        let mut entries = Builder::default();
-        fields.iter().for_each(|(key, value)| entries.push(key, value));
-        let mut tree = Collection::new(ctx.key, Kind::LargeHash, entries);
-        tree.set_expiry(expiry_ms);
-        tree.save(ctx)?;
+        into_tree(ctx, &bytes, expiry_ms)?.save(ctx)?;
     } else if bytes.len() <= limit {
         ctx.put(Value { kind: Kind::Hash, bytes }, expiry_ms);
     } else {
@@ -159,8 +207,9 @@ pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
         return Err(resp::commands::arity_error(&name).into());
     }
     let arg = |index| command.arg(index).unwrap_or_default();
-    let fields = (2..command.len()).step_by(2).map(|index| (arg(index), arg(index + 1)));
-    Hash::read(ctx)?.set(ctx, fields).map(Reply::count)
+    let update = |index| (arg(index), Update::Set(arg(index + 1), None));
+    let updates: Vec<_> = (2..command.len()).step_by(2).map(update).collect();
+    Hash::read(ctx)?.update(ctx, &updates).map(Reply::count)
 }
 
 /// Reads the hash, and the value of the field that follows its key.
@@ -240,7 +289,7 @@ pub(super) fn values(ctx: &mut Context<'_>) -> CommandResult {
 pub(super) fn len(ctx: &mut Context<'_>) -> CommandResult {
     Ok(match Hash::read(ctx)? {
         Hash::Small { bytes, .. } => Reply::count(hash_fields(&bytes).ok_or(DAMAGED)?.0),
-        Hash::Large(tree) => length(&tree),
+        Hash::Large(tree) => Reply::count(tree::n_live(ctx, &tree)? as usize),
     })
 }
 
@@ -249,9 +298,11 @@ pub(super) fn random_fields(ctx: &mut Context<'_>) -> CommandResult {
     let count = options.map_or(1, |(count, _)| count);
     let mut fields = match Hash::read(ctx)? {
         Hash::Small { bytes, .. } => random_items(ctx, decode(&bytes).ok_or(DAMAGED)?, count)?,
+        Hash::Large(tree) if tree.kind() == Kind::ExpiringHash => random_live(ctx, tree, count)?,
         Hash::Large(tree) => {
             let entries = random_entries(ctx, &tree, count)?.into_iter();
-            entries.map(|(key, value)| field_of(&key, value)).collect::<Result<_, _>>()?
+            let field_of = |(key, value)| member_of(&[], &key).map(|name| (name, value));
+            entries.map(field_of).collect::<Result<_, _>>()?
         }
     };
     match options {
@@ -261,18 +312,33 @@ pub(super) fn random_fields(ctx: &mut Context<'_>) -> CommandResult {
     }
 }
 
-pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
-    let (bytes, expiry_ms) = match Hash::read(ctx)? {
-        Hash::Small { bytes, expiry_ms } => (bytes, expiry_ms),
-        Hash::Large(tree) => return remove_named(ctx, tree),
-    };
-    let changed =
-        Changes::new(ctx.command.args().skip(2).map(|name| (name, None))).apply(&bytes)?;
-    let n_removed = changed.n_fields_before - changed.n_fields;
-    if n_removed > 0 {
-        store(ctx, changed, expiry_ms)?;
+/// Picks fields that have not expired. If too many picks have, it starts over with twice as many.
+fn random_live(
+    ctx: &mut Context<'_>,
+    tree: Collection,
+    count: i64,
+) -> Result<Vec<Field>, CommandError> {
+    let n_stored = tree::n_stored(&tree);
+    let mut n_picks = count;
+    while n_picks.unsigned_abs() < n_stored / FIELDS_PER_PICK {
+        let mut picks = Vec::new();
+        for rank in random_ranks(ctx, n_stored, n_picks)? {
+            picks.append(&mut tree::read(ctx, &tree, rank..rank + 1)?);
+        }
+        let mut picks = tree::without_expired(ctx, &tree, picks)?;
+        if picks.len() as u64 >= count.unsigned_abs() {
+            picks.truncate(count.unsigned_abs() as usize);
+            return Ok(picks);
+        }
+        n_picks *= 2;
     }
-    Ok(Reply::count(n_removed))
+    let fields = Hash::Large(tree).fields(ctx)?;
+    random_items(ctx, fields, count)
+}
+
+pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
+    let updates: Vec<_> = ctx.command.args().skip(2).map(|name| (name, Update::Delete)).collect();
+    Hash::read(ctx)?.update(ctx, &updates).map(Reply::count)
 }
 
 pub(super) fn incr_by(ctx: &mut Context<'_>) -> CommandResult {
@@ -298,22 +364,28 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> CommandResult {
 
 /// Runs HSCAN. For a small hash, a single call returns all matching fields.
 pub(super) fn scan(ctx: &mut Context<'_>) -> CommandResult {
-    resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
-    let bytes = match Hash::read(ctx)? {
-        Hash::Small { bytes, .. } => bytes,
+    let cursor = scan_cursor(ctx)?;
+    let hash = Hash::read(ctx)?;
+    if matches!(&hash, Hash::Small { bytes, .. } if bytes.is_empty()) {
+        return Ok(scan_reply(0, Vec::new()));
+    }
+    let options = ScanOptions::parse(ctx)?;
+    let (next, fields) = match hash {
+        Hash::Small { bytes, .. } => {
+            let mut fields = Vec::new();
+            for field in decode(&bytes).ok_or(DAMAGED)? {
+                fields.extend(options.matches(&field.0)?.then_some(field));
+            }
+            (0, fields)
+        }
         Hash::Large(tree) => {
-            return tree.scan(ctx, &[], |fields| {
-                Ok(fields.into_iter().flat_map(<[Bytes; 2]>::from).collect())
-            });
+            let (next, fields) =
+                tree.scan_from(ctx, &[], tree::n_stored(&tree), cursor, &options)?;
+            (next, tree::without_expired(ctx, &tree, fields)?)
         }
     };
-    let pattern: Option<Glob> = if bytes.is_empty() { None } else { scan_options(ctx)?.0 };
-    let mut items = Vec::new();
-    for (name, value) in decode(&bytes).ok_or(DAMAGED)? {
-        let matches = pattern.as_ref().map_or(Ok(true), |glob| glob.matches(&name));
-        if matches.map_err(CommandError::limit)? {
-            items.extend([name, value].map(Reply::Bulk));
-        }
-    }
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(items)]))
+    let n_words = 1 + usize::from(options.has_values);
+    let words =
+        fields.into_iter().flat_map(|field| <[Bytes; 2]>::from(field).into_iter().take(n_words));
+    Ok(scan_reply(next, words.collect()))
 }

@@ -43,6 +43,7 @@ pub use dump::Elements;
 pub use effects::{Change, Growth};
 pub use error::CommandError;
 pub use hash::hash_fields;
+pub use hash::ttl::{ExpiredFields, expire_fields};
 pub use keys::destination;
 
 /// The records that a command operates on. Expired records and tombstones appear as missing.
@@ -398,6 +399,18 @@ fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
         Id::PfAdd | Id::PfCount | Id::PfMerge => hyperloglog::run(id, ctx),
         Id::Sort | Id::SortRo => sort::run(id, ctx),
         Id::HRandField => hash::random_fields(ctx),
+        Id::HExpire => hash::ttl::expire(ctx, SECONDS),
+        Id::HPExpire => hash::ttl::expire(ctx, MILLISECONDS),
+        Id::HExpireAt => hash::ttl::expire(ctx, AT_SECONDS),
+        Id::HPExpireAt => hash::ttl::expire(ctx, AT_MILLISECONDS),
+        Id::HTtl => hash::ttl::ttl(ctx, SECONDS),
+        Id::HPTtl => hash::ttl::ttl(ctx, MILLISECONDS),
+        Id::HExpireTime => hash::ttl::ttl(ctx, AT_SECONDS),
+        Id::HPExpireTime => hash::ttl::ttl(ctx, AT_MILLISECONDS),
+        Id::HPersist => hash::ttl::persist(ctx),
+        Id::HGetDel => hash::ttl::get_del(ctx),
+        Id::HGetEx => hash::ttl::get_ex(ctx),
+        Id::HSetEx => hash::ttl::set_ex(ctx),
         Id::RingkvLoad => dump::load(ctx),
         other => Err(not_a_command(other)),
     }

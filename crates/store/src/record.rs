@@ -35,6 +35,8 @@ const EXPIRY: u8 = 0b10;
 const KIND_SHIFT: u32 = 2;
 const HEADER_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
+/// In the head of a tree, the metadata follows the generation and its own length.
+const HEAD_METADATA_OFFSET: usize = 10;
 
 /// The storage key of a record: its point followed by the client's key. Sorts by point.
 #[derive(Clone)]
@@ -196,11 +198,13 @@ pub enum Kind {
     SortedSet = 5,
     /// A log of entries, with consumer groups.
     Stream = 6,
+    /// A hash that is stored as a tree, and in which a field has a TTL.
+    ExpiringHash = 7,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::String,
         Self::Hash,
         Self::LargeHash,
@@ -208,6 +212,7 @@ impl Kind {
         Self::Set,
         Self::SortedSet,
         Self::Stream,
+        Self::ExpiringHash,
     ];
 
     /// Whether the value is the head of a tree, which may have pages in other records.
@@ -221,12 +226,47 @@ impl Kind {
     pub const fn name(self) -> &'static str {
         match self {
             Self::String => "string",
-            Self::Hash | Self::LargeHash => "hash",
+            Self::Hash | Self::LargeHash | Self::ExpiringHash => "hash",
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
         }
+    }
+}
+
+/// When the fields of a [`Kind::ExpiringHash`] expire. This is the metadata in its head: the three
+/// numbers in this order, in 8 bytes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FieldExpiry {
+    /// When the first field expires, in Unix milliseconds.
+    pub first_ms: u64,
+    /// When the last field expires, and the key with it. `u64::MAX` if a field has no TTL.
+    pub last_ms: u64,
+    /// The number of fields, including expired ones.
+    pub n_fields: u64,
+}
+
+impl FieldExpiry {
+    /// Reads the value of a record. Returns `None` for any other kind, and for a hidden record,
+    /// which is an incomplete copy whose fields must not expire yet.
+    #[inline]
+    pub fn of(key: &RecordKey, kind: Kind, value: &[u8]) -> Option<Self> {
+        if kind != Kind::ExpiringHash || key.as_page().is_some() {
+            return None;
+        }
+        Self::decode(value.get(HEAD_METADATA_OFFSET..)?)
+    }
+
+    /// Decodes the start of `bytes`. Returns `None` if they are too few.
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut next = || bytes.try_get_u64().ok();
+        Some(Self { first_ms: next()?, last_ms: next()?, n_fields: next()? })
+    }
+
+    /// Encodes the metadata.
+    pub fn encode(self) -> Bytes {
+        [self.first_ms, self.last_ms, self.n_fields].map(u64::to_be_bytes).concat().into()
     }
 }
 
@@ -339,6 +379,11 @@ impl RecordHeader {
 }
 
 impl Record {
+    /// See [`FieldExpiry::of`].
+    pub fn field_expiry(&self, key: &RecordKey) -> Option<FieldExpiry> {
+        FieldExpiry::of(key, self.kind, self.value.as_ref()?)
+    }
+
     /// Applies a header that was written without the value, unless the record is newer.
     #[must_use]
     pub fn with_header(self, header: RecordHeader) -> Self {

@@ -4,6 +4,8 @@
 //! bytes, big-endian) followed by the record key; any part that exceeds the engine's key limit is
 //! stored as the value. Entries of overwritten or removed records are stale. The sweeper drops them
 //! when they are due, or earlier if they become the majority.
+//!
+//! A hash with field TTLs has a further entry, for the time at which its first field expires.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Change, ColumnFamily};
 use tokio::time::Instant;
 
-use super::{ReadMode, RecordKey, Store, StoreError, TRANSACTION_EXPIRY_MS};
+use super::{Kind, Op, ReadMode, Record, RecordKey, Store, StoreError, TRANSACTION_EXPIRY_MS};
 
 /// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
@@ -32,6 +34,12 @@ pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
     entry.put_u64(expiry_ms);
     entry.put(key);
     (entry.freeze(), rest)
+}
+
+/// Returns the index entry for the fields of the hash that `op` writes, if they have TTLs.
+pub(super) fn field_entry(op: &Op) -> Option<(Bytes, Bytes)> {
+    let expiry = Record::decode(op.record()?.clone()).ok()?.field_expiry(op.key())?;
+    Some(index_entry(expiry.first_ms, op.key()))
 }
 
 pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> {
@@ -66,8 +74,8 @@ impl Store {
 /// The result of one step of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiredKeys {
-    /// Keys whose committed record has expired. The executor must check each again, because it may
-    /// have overwritten the key since or may not be allowed to remove it.
+    /// Keys whose committed record has expired, or has expired fields. The executor must check each
+    /// again, because it may have overwritten the key since or may not be allowed to remove it.
     pub keys: Vec<RecordKey>,
     /// Whether more entries may be due.
     pub has_more: bool,
@@ -158,8 +166,8 @@ impl Sweeper {
 
     /// Whether an index entry still matches its record's expiry.
     fn is_current(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
-        match self.store.records.header(key.as_bytes(), ReadMode::Blocking) {
-            Ok(header) => Ok(header.is_some_and(|header| header.expiry_ms == Some(expiry_ms))),
+        match self.expires_at(expiry_ms, key) {
+            Ok(is_current) => Ok(is_current),
             Err(error @ StoreError::Corrupt(_)) => {
                 tracing::warn!(?key, %error, "cannot expire a corrupt record");
                 // After a restart, only this entry keeps the slot of a damaged intent closed.
@@ -169,5 +177,18 @@ impl Sweeper {
             Err(error) if !error.is_fatal() => Ok(true),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether a record, or the first of its fields, expires at this time.
+    fn expires_at(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
+        let records = &self.store.records;
+        Ok(match records.header(key.as_bytes(), ReadMode::Blocking)? {
+            Some(header) if header.expiry_ms == Some(expiry_ms) => true,
+            Some(header) if header.kind == Kind::ExpiringHash => records
+                .read(key.as_bytes(), ReadMode::Blocking)?
+                .and_then(|record| record.field_expiry(key))
+                .is_some_and(|fields| fields.first_ms == expiry_ms),
+            _ => false,
+        })
     }
 }

@@ -10,7 +10,7 @@ use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE};
 use ring::{PageRange, Point, RingRange};
 use shard_api::router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
 use shard_api::{PageQuery, SnapshotPage};
-use store::{Kind, Record, RecordKey, Snapshot, StoreError};
+use store::{FieldExpiry, Kind, Record, RecordKey, Snapshot, StoreError};
 
 /// A page ends at the first new point or part after it has reached this size.
 const MAX_PAGE_BYTES: usize = 1 << 20;
@@ -65,7 +65,8 @@ pub(crate) fn read_page(
         page.scanned_bytes += KEY_OVERHEAD_BYTES + key.key().len();
         let Some(Record { value: Some(value), expiry_ms, kind, .. }) = record else { continue };
         page.scanned_bytes += value.len();
-        if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
+        let last_field_ms = FieldExpiry::of(&key, kind, &value).map(|fields| fields.last_ms);
+        if expiry_ms.into_iter().chain(last_field_ms).any(|end_ms| end_ms <= now_ms) {
             continue;
         }
         let database = key

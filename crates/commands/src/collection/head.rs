@@ -3,7 +3,7 @@
 use btree::{Corrupt, Tree};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use ring::PageRange;
-use store::{Kind, RecordKey};
+use store::{FieldExpiry, Kind, RecordKey};
 
 /// A collection's head. It is stored as the generation (8 bytes, big-endian), the length of the
 /// metadata (2 bytes), the metadata, and the root of the tree.
@@ -37,9 +37,10 @@ impl Head {
 
     /// The number of elements in a collection of this kind, if the head alone tells. A stream's
     /// tree also holds its consumer groups, and a sorted set has two entries for each member.
-    pub const fn n_elements(&self, kind: Kind) -> Option<u64> {
+    pub fn n_elements(&self, kind: Kind) -> Option<u64> {
         match kind {
             Kind::LargeHash | Kind::List | Kind::Set => Some(self.tree.len()),
+            Kind::ExpiringHash => FieldExpiry::decode(&self.metadata).map(|it| it.n_fields),
             Kind::SortedSet => Some(self.tree.len() / 2),
             Kind::Stream | Kind::String | Kind::Hash => None,
         }

@@ -36,62 +36,104 @@ pub fn member_of(prefix: &[u8], key: &Bytes) -> Result<Bytes, Corrupt> {
 }
 
 impl Collection {
-    /// Runs HSCAN, SSCAN or ZSCAN on the members with `prefix`. `format` turns the names and values
-    /// of those that match into the reply's elements.
+    /// Runs SSCAN or ZSCAN on the members with `prefix`. `format` turns the names and values of
+    /// those that match into the reply's elements.
     pub fn scan(
         &self,
         ctx: &mut Context<'_>,
         prefix: &[u8],
         format: impl FnOnce(Vec<(Bytes, Bytes)>) -> Result<Vec<Bytes>, CommandError>,
     ) -> CommandResult {
-        let cursor = std::str::from_utf8(ctx.arg(2)).ok().and_then(|text| text.parse().ok());
-        let cursor: u64 = cursor.ok_or("ERR invalid cursor")?;
-        let (mut items, mut next) = (Vec::new(), 0);
-        if let Some(cursor) = u32::try_from(cursor).ok().filter(|_| self.exists()) {
-            let (pattern, count) = scan_options(ctx)?;
-            let count = if self.len() <= MAX_ENTRIES_AT_ONCE { MAX_SCAN_COUNT } else { count };
-            let start = self.find(ctx, &[prefix, &cursor.to_be_bytes()].concat())?.rank;
-            let (mut n_examined, mut n_bytes, mut last_hash) = (0, 0, None);
-            self.visit(ctx, start..u64::MAX, Direction::Forward, |key, value| {
-                let Some(rest) = key.strip_prefix(prefix) else {
-                    return Ok(ControlFlow::Break(()));
-                };
-                let hash = u32::from_be_bytes(*rest.first_chunk().ok_or(Corrupt)?);
-                // A cursor cannot point between two members that have the same hash.
-                if (n_examined >= count || n_bytes >= MAX_SCAN_BYTES) && last_hash != Some(hash) {
-                    next = hash;
-                    return Ok(ControlFlow::Break(()));
-                }
-                (n_examined, last_hash) = (n_examined + 1, Some(hash));
-                n_bytes += key.len() + value.len();
-                let name = member_of(prefix, &key)?;
-                let matches = pattern.as_ref().map_or(Ok(true), |glob| glob.matches(&name));
-                if matches.map_err(CommandError::limit)? {
-                    items.push((name, value));
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
+        let cursor = scan_cursor(ctx)?;
+        if !self.exists() {
+            return Ok(scan_reply(0, Vec::new()));
         }
-        let items = format(items)?.into_iter().map(Reply::Bulk).collect();
-        Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(items)]))
+        let options = ScanOptions::parse(ctx)?;
+        let (next, members) = self.scan_from(ctx, prefix, self.len(), cursor, &options)?;
+        Ok(scan_reply(next, format(members)?))
+    }
+
+    /// Examines some of the members that have `prefix` and a rank below `end`. Returns the next
+    /// cursor, and the names and values of those that match.
+    pub(crate) fn scan_from(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &[u8],
+        end: u64,
+        cursor: u64,
+        options: &ScanOptions,
+    ) -> Result<(u32, Vec<(Bytes, Bytes)>), CommandError> {
+        let Ok(cursor) = u32::try_from(cursor) else { return Ok((0, Vec::new())) };
+        let (mut items, mut next) = (Vec::new(), 0);
+        let count = if end <= MAX_ENTRIES_AT_ONCE { MAX_SCAN_COUNT } else { options.count };
+        let start = self.find(ctx, &[prefix, &cursor.to_be_bytes()].concat())?.rank;
+        let (mut n_examined, mut n_bytes, mut last_hash) = (0, 0, None);
+        self.visit(ctx, start..end, Direction::Forward, |key, value| {
+            let Some(rest) = key.strip_prefix(prefix) else {
+                return Ok(ControlFlow::Break(()));
+            };
+            let hash = u32::from_be_bytes(*rest.first_chunk().ok_or(Corrupt)?);
+            // A cursor cannot point between two members that have the same hash.
+            if (n_examined >= count || n_bytes >= MAX_SCAN_BYTES) && last_hash != Some(hash) {
+                next = hash;
+                return Ok(ControlFlow::Break(()));
+            }
+            (n_examined, last_hash) = (n_examined + 1, Some(hash));
+            n_bytes += key.len() + value.len();
+            let name = member_of(prefix, &key)?;
+            if options.matches(&name)? {
+                items.push((name, value));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((next, items))
     }
 }
 
-/// Parses the MATCH and COUNT options that follow the cursor.
-pub fn scan_options(ctx: &Context<'_>) -> Result<(Option<Glob>, usize), CommandError> {
-    let (mut pattern, mut count) = (None, DEFAULT_SCAN_COUNT);
-    let mut args = ctx.command.args().skip(3);
-    while let Some(arg) = args.next() {
-        let value = args.next().ok_or(SYNTAX_ERROR)?;
-        if is_keyword(arg, "MATCH") {
-            pattern = Some(Glob::new(value));
-        } else if is_keyword(arg, "COUNT") {
-            count = parse_count(value)?.min(MAX_SCAN_COUNT);
-        } else {
-            return Err(SYNTAX_ERROR.into());
+/// Parses the cursor of HSCAN, SSCAN or ZSCAN.
+pub(crate) fn scan_cursor(ctx: &Context<'_>) -> Result<u64, CommandError> {
+    let digits = Some(ctx.arg(2)).filter(|word| word.iter().all(u8::is_ascii_digit));
+    Ok(digits.and_then(|it| str::from_utf8(it).ok()?.parse().ok()).ok_or("ERR invalid cursor")?)
+}
+
+/// The reply of HSCAN, SSCAN or ZSCAN.
+pub(crate) fn scan_reply(next: u32, words: Vec<Bytes>) -> Reply {
+    let words = words.into_iter().map(Reply::Bulk).collect();
+    Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(words)])
+}
+
+/// The options that follow the cursor of a scan.
+pub(crate) struct ScanOptions {
+    pattern: Option<Glob>,
+    count: usize,
+    /// False with NOVALUES.
+    pub(crate) has_values: bool,
+}
+
+impl ScanOptions {
+    pub(crate) fn parse(ctx: &Context<'_>) -> Result<Self, CommandError> {
+        let mut options = Self { pattern: None, count: DEFAULT_SCAN_COUNT, has_values: true };
+        let mut args = ctx.command.args().skip(3);
+        while let Some(arg) = args.next() {
+            if is_keyword(arg, "MATCH") {
+                options.pattern = Some(Glob::new(args.next().ok_or(SYNTAX_ERROR)?));
+            } else if is_keyword(arg, "COUNT") {
+                options.count = parse_count(args.next().ok_or(SYNTAX_ERROR)?)?.min(MAX_SCAN_COUNT);
+            } else if !is_keyword(arg, "NOVALUES") {
+                return Err(SYNTAX_ERROR.into());
+            } else if ctx.command.arg_is(0, "HSCAN") {
+                options.has_values = false;
+            } else {
+                return Err("ERR NOVALUES option can only be used in HSCAN".into());
+            }
         }
+        Ok(options)
     }
-    Ok((pattern, count))
+
+    pub(crate) fn matches(&self, name: &[u8]) -> Result<bool, CommandError> {
+        let matches = self.pattern.as_ref().map_or(Ok(true), |glob| glob.matches(name));
+        matches.map_err(CommandError::limit)
+    }
 }
 
 /// Picks ranks below `len` for a command such as SRANDMEMBER. A positive `count` yields distinct

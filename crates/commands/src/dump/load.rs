@@ -11,6 +11,7 @@ use store::RecordKey;
 use super::write::{Draft, kind_of};
 use super::{BAD_DATA, BUSY_KEY, limits, rejected};
 use crate::collection::{Builder, Collection};
+use crate::hash::tree;
 use crate::{CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
 
 /// The hidden records expire this long after the latest part. A client gives up far sooner.
@@ -94,7 +95,11 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
     let key = if is_whole { ctx.key } else { &staging };
     let collection = match offset {
         0 => Collection::new(key, kind, Builder::default()),
-        _ => Some(Collection::open(ctx, key, kind)?).filter(Collection::exists).ok_or(GAP)?,
+        // Only some of the parts of a hash may have TTLs.
+        _ => match ctx.keyspace.get(key)?.ok_or(GAP)? {
+            staged if staged.kind.name() == kind.name() => Collection::of(key, &staged)?,
+            _ => return Err(CommandError::WrongType),
+        },
     };
     let mut draft = Draft::new(collection, n_unowned);
     draft.extend(ctx, key, value)?;
@@ -119,7 +124,7 @@ pub(super) fn store(
     mut collection: Collection,
     expiry_ms: Option<u64>,
 ) -> Result<(), CommandError> {
-    if ctx.is_past(expiry_ms) {
+    if ctx.is_past(expiry_ms) || !tree::summarize(ctx, &mut collection)? {
         ctx.keyspace.remove(ctx.key);
         return Ok(());
     }

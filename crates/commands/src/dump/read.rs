@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use btree::{Corrupt, Direction, PageNo, PageSource};
+use btree::{Corrupt, Cursor, Direction, PageNo, PageSource};
 use bytes::Bytes;
 use rdb::{StreamItem, Value};
 use ring::PageRange;
@@ -10,6 +10,7 @@ use store::{Kind, RecordKey};
 
 use crate::CommandError;
 use crate::collection::{Head, member_of};
+use crate::hash::tree::{decode_time, ttl_key};
 use crate::sorted_set::layout::Member;
 use crate::stream::layout::{self, Delivery, Key, Metadata, Prefix, Progress, StreamId};
 
@@ -63,12 +64,9 @@ impl Elements {
     }
 
     /// The number of elements, as [`Value`] counts them. It is at least 1.
-    pub const fn count(&self) -> u64 {
-        match self.kind {
-            Kind::SortedSet => self.head.tree.len() / 2,
-            Kind::Stream => self.head.tree.len().saturating_add(1),
-            _ => self.head.tree.len(),
-        }
+    pub fn count(&self) -> u64 {
+        // The metadata of a stream is an element too.
+        self.head.n_elements(self.kind).unwrap_or(self.head.tree.len().saturating_add(1))
     }
 
     /// Reads the elements at `indexes`, but only as many as fit into `max_bytes`, and at least one.
@@ -85,6 +83,7 @@ impl Elements {
             Kind::SortedSet => Value::SortedSet(Vec::new()),
             Kind::Stream => Value::Stream(Vec::new()),
             Kind::LargeHash => Value::Hash(Vec::new()),
+            Kind::ExpiringHash => Value::ExpiringHash(Vec::new()),
             Kind::String | Kind::Hash => return Err(Corrupt.into()),
         };
         let (start, end) = (indexes.start, indexes.end.min(self.count()));
@@ -104,6 +103,12 @@ impl Elements {
             let ranks = start.saturating_sub(1).max(n_before)..end.saturating_sub(1);
             self.append(pages, ranks, &mut output)?;
         }
+        if let Value::ExpiringHash(fields) = &mut output.value {
+            let mut ttls = Cursor::new(&self.head.tree, 0);
+            for field in fields {
+                field.expiry_ms = decode_time(ttls.seek(pages, &ttl_key(&field.name))?)?;
+            }
+        }
         if output.value.n_elements() == 0 { Err(Corrupt.into()) } else { Ok(output.value) }
     }
 
@@ -121,6 +126,7 @@ impl Elements {
                 Value::List(elements) => elements.push(value),
                 Value::Set(members) => members.push(member_of(&[], &key)?),
                 Value::Hash(fields) => fields.push((member_of(&[], &key)?, value)),
+                Value::ExpiringHash(fields) => fields.push((member_of(&[], &key)?, value).into()),
                 Value::SortedSet(members) => {
                     let Member { name, score } = Member::from_score_key(&key)?;
                     members.push((name, score));

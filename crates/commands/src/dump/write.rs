@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rdb::{StreamItem, Value};
+use rdb::{HashField, StreamItem, Value};
 use store::{Kind, RecordKey};
 
 use super::BAD_DATA;
 use crate::collection::{Builder, Collection, member_key};
+use crate::hash::tree::{allow_ttls, decode_time, field_key, time_key, ttl_key};
 use crate::sorted_set::layout::{decode_score, encode_score, name_key, score_key};
 use crate::stream::layout::{self, Delivery, Metadata, Prefix, Progress, StreamId};
 use crate::{CommandError, Context};
@@ -22,11 +23,11 @@ pub(super) struct Draft {
     changes: BTreeMap<Vec<u8>, Option<Bytes>>,
 }
 
-/// The kind of tree that stores `value`. Fails for a string.
+/// The kind of tree that stores `value`, until a field gets a TTL. Fails for a string.
 pub(super) fn kind_of(value: &Value) -> Result<Kind, CommandError> {
     Ok(match value {
         Value::String(_) => return Err(BAD_DATA.into()),
-        Value::Hash(_) => Kind::LargeHash,
+        Value::Hash(_) | Value::ExpiringHash(_) => Kind::LargeHash,
         Value::List(_) => Kind::List,
         Value::Set(_) => Kind::Set,
         Value::SortedSet(_) => Kind::SortedSet,
@@ -47,7 +48,7 @@ impl Draft {
         key: &RecordKey,
         value: Value,
     ) -> Result<(), CommandError> {
-        let (kind, mut metadata) = (kind_of(&value)?, Bytes::new());
+        let mut metadata = Bytes::new();
         match value {
             Value::String(_) => {}
             Value::List(elements) => {
@@ -55,9 +56,13 @@ impl Draft {
             }
             Value::Set(members) => members.iter().for_each(|it| self.set(member_key(&[], it), "")),
             Value::Hash(fields) => {
-                fields
-                    .into_iter()
-                    .for_each(|(name, value)| self.set(member_key(&[], &name), value));
+                fields.into_iter().try_for_each(|field| self.add_field(ctx, field.into()))?;
+            }
+            Value::ExpiringHash(fields) => {
+                if fields.iter().any(|field| field.expiry_ms.is_some()) {
+                    allow_ttls(ctx, &mut self.collection)?;
+                }
+                fields.into_iter().try_for_each(|field| self.add_field(ctx, field))?;
             }
             Value::SortedSet(members) => {
                 members.iter().try_for_each(|(name, score)| self.add_member(ctx, name, *score))?;
@@ -83,7 +88,7 @@ impl Draft {
             let mut tree = Builder::default();
             let entries = changes.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
             entries.for_each(|(key, value)| tree.push(key, value));
-            self.collection = Collection::new(key, kind, tree);
+            self.collection = Collection::new(key, self.collection.kind(), tree);
         }
         self.collection.set_metadata(metadata);
         Ok(())
@@ -99,6 +104,24 @@ impl Draft {
 
     fn set(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
         self.changes.insert(key.into(), Some(value.into()));
+    }
+
+    fn add_field(&mut self, ctx: &mut Context<'_>, field: HashField) -> Result<(), CommandError> {
+        let HashField { name, value, expiry_ms } = field;
+        self.set(field_key(self.collection.kind(), &name), value);
+        if self.collection.kind() != Kind::ExpiringHash {
+            return Ok(());
+        }
+        let key = ttl_key(&name);
+        if let Some(previous_ms) = decode_time(self.get(ctx, &key)?)? {
+            self.changes.insert(time_key(previous_ms, &name), None);
+            self.changes.insert(key.clone(), None);
+        }
+        if let Some(expiry_ms) = expiry_ms {
+            self.set(key, expiry_ms.to_be_bytes().to_vec());
+            self.set(time_key(expiry_ms, &name), "");
+        }
+        Ok(())
     }
 
     fn add_member(

@@ -110,6 +110,11 @@ impl<'a> Changes<'a> {
         Ok(Changed { bytes: bytes.freeze(), n_fields: n_untouched + n_set, n_fields_before })
     }
 
+    /// Whether any field is set, rather than deleted.
+    pub(super) fn has_values(&self) -> bool {
+        self.list.iter().any(|(_, value)| value.is_some())
+    }
+
     fn index_of(&self, field: &[u8]) -> Option<usize> {
         match &self.indexes {
             Some(indexes) => indexes.get(field).copied(),

@@ -1,11 +1,11 @@
 //! Shell. A transaction's reads, and what it does about records that are not in memory.
 
 use bytes::Bytes;
-use commands::{Entry, Keyspace as _};
+use commands::{CommandError, Entry, ExpiredFields, Keyspace as _};
 use ring::RingRange;
 use store::{
-    BatchNo, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError, Writer,
-    Written, key_range, next_overlaid,
+    BatchNo, Kind, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope, Store,
+    StoreError, Writer, Written, key_range, next_overlaid,
 };
 
 use super::{OnCold, Transaction};
@@ -48,7 +48,10 @@ impl Transaction<'_> {
         if self.remove_if_expired(key, expiry_ms) {
             return Ok(None);
         }
-        Ok(Some(Entry { kind, value, expiry_ms, version }))
+        let entry = Entry { kind, value, expiry_ms, version };
+        let is_gone =
+            kind == Kind::ExpiringHash && self.expire_fields(key, &entry, 0)? == ExpiredFields::All;
+        Ok((!is_gone).then_some(entry))
     }
 
     /// Like [`Self::load`], but does not read a large value.
@@ -60,6 +63,10 @@ impl Transaction<'_> {
             Some(written) => written.header()?,
             None => self.read_applied(key, Extent::Header, Writer::header)?,
         };
+        if header.is_some_and(|header| header.kind == Kind::ExpiringHash) {
+            // Only the value tells whether all fields have expired.
+            return Ok(self.load(key)?.map(|entry| entry.header()));
+        }
         if let Some(header) = header {
             self.look_up_pages(key, header)?;
         }
@@ -78,6 +85,25 @@ impl Transaction<'_> {
         has_expired
     }
 
+    /// Removes up to `max_fields` expired fields of a hash, or its key if all have expired. Every
+    /// expiry of fields is stored through this function. A lookup passes 0, and leaves single
+    /// fields to the sweeper, because a router may hold copies of the hash's pages.
+    pub(in crate::executor) fn expire_fields(
+        &mut self,
+        key: &RecordKey,
+        entry: &Entry,
+        max_fields: usize,
+    ) -> Result<ExpiredFields, StoreError> {
+        match commands::expire_fields(self, key, entry, max_fields) {
+            Ok(expired) => Ok(expired),
+            Err(CommandError::Store(error)) => Err(error),
+            Err(error) => {
+                tracing::debug!(%error, "cannot remove expired fields now");
+                Ok(ExpiredFields::None)
+            }
+        }
+    }
+
     /// Iterates over the headers of `range` that follow `after`, including staged ones. A
     /// scan waits for the disk, so the transaction is not abandoned afterwards.
     pub(in crate::executor) fn scan<'scan>(
@@ -93,11 +119,16 @@ impl Transaction<'_> {
         let staged = self.staged.as_ref().zip(key_range(range, after));
         let staged = staged.map(|(staged, bounds)| staged.writes.range(bounds));
         let mut staged = staged.unwrap_or_default().peekable();
+        let store = self.data.writer.store().clone();
+        let now_ms = self.now_ms;
         let (mut applied, depends_on) =
             (self.data.writer.scan_scope(scope, range, after), &mut self.depends_on);
         let applied = std::iter::from_fn(move || {
-            let entry = applied.next();
+            let mut entry = applied.next();
             *depends_on = applied.depends_on().max(*depends_on);
+            if let Some(Ok((key, Ok(header)))) = &mut entry {
+                header.is_tombstone |= has_only_expired_fields(&store, key, *header, now_ms);
+            }
             entry
         });
         let mut applied = applied.peekable();
@@ -152,4 +183,19 @@ impl Transaction<'_> {
         self.depends_on = self.depends_on.max(batch);
         Ok(found)
     }
+}
+
+/// Whether a scanned record is a committed hash whose last field has expired.
+#[inline]
+fn has_only_expired_fields(
+    store: &Store,
+    key: &RecordKey,
+    header: RecordHeader,
+    now_ms: u64,
+) -> bool {
+    header.kind == Kind::ExpiringHash
+        && store.get(key).ok().flatten().is_some_and(|record| {
+            record.version == header.version
+                && record.field_expiry(key).is_some_and(|fields| fields.last_ms <= now_ms)
+        })
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rdb::payload::MAX_ELEMENTS;
-use rdb::{StreamId, StreamItem, Value};
+use rdb::{HashField, StreamId, StreamItem, Value};
 use resp::Command;
 
 use super::{Fixture, Reply};
@@ -54,6 +54,32 @@ fn a_last_part_is_stored_once_even_if_the_time_limit_is_exceeded() {
     fixture.limits().max_transaction_time = usual;
     assert_eq!(load(&mut fixture, "l 7 3 REPLACE LAST 0", &last), "OK");
     assert_eq!(fixture.call("LLEN l"), "4");
+}
+
+#[test]
+fn some_parts_of_a_hash_may_have_ttls_which_elapse_only_at_its_key() {
+    let mut fixture = Fixture::at(1_000);
+    let field = |name: &'static str, expiry_ms| HashField {
+        name: name.into(),
+        value: "v".into(),
+        expiry_ms,
+    };
+    let part = |name, expiry_ms| Value::ExpiringHash(vec![field(name, expiry_ms)]).simplified();
+    for (line, name, expiry_ms) in [
+        ("h 7 0", "a", None),
+        ("h 7 1", "a", Some(1)),
+        ("h 7 2", "b", Some(1)),
+        ("h 7 3", "b", Some(3_000)),
+        ("h 7 4", "c", Some(2_000)),
+        ("h 7 5 LAST 0", "c", None),
+    ] {
+        assert_eq!(load(&mut fixture, line, &part(name, expiry_ms)), "OK", "{line}");
+    }
+    let expected = Value::ExpiringHash(vec![field("c", None), field("b", Some(3_000))]);
+    assert_eq!(dump(&mut fixture, "h"), expected);
+    assert_eq!(fixture.call("HLEN h"), "2");
+    assert_eq!(load(&mut fixture, "h 8 0 REPLACE LAST 0", &part("a", Some(1))), "OK");
+    assert_eq!(fixture.call("EXISTS h"), "0");
 }
 
 #[test]

@@ -64,6 +64,91 @@ scripts! {
         SET h v -> OK
         TYPE h -> string
     "#
+
+    field_ttls_are_set_under_conditions_and_rounded_up r#"
+        HEXPIRE h 9 FIELDS 2 a b -> [-2, -2]
+        HSET h a 1 b 2 c 3 -> 3
+        HPEXPIRE h 1001 FIELDS 2 a none -> [1, -2]
+        HTTL h FIELDS 3 a b none -> [2, -1, -2]
+        HPTTL h FIELDS 1 a -> [1001]
+        HEXPIRETIME h FIELDS 1 a -> [1002]
+        HPEXPIRETIME h FIELDS 1 a -> [1001001]
+        HEXPIRE h 9 GT FIELDS 3 a a b -> [1, 0, 0]
+        HEXPIREAT h 1020 LT FIELDS 2 a b -> [0, 1]
+        HEXPIRE h 30 XX FIELDS 2 b c -> [1, 0]
+        HEXPIRE h 40 FIELDS 2 b c NX -> [0, 1]
+        HPERSIST h FIELDS 3 a a none -> [1, -1, -2]
+        TTL h -> -1
+        HPEXPIREAT h 1000000 FIELDS 4 a a b c -> [2, -2, 2, 2]
+        EXISTS h -> 0
+    "#
+
+    expired_fields_are_hidden_and_the_last_takes_its_key_along r#"
+        HSETEX h PX 10 FIELDS 4 a 1 b 2 c 3 d 4 -> 1
+        HSETEX h PX 20 FIELDS 1 z 5 -> 1
+        +10
+        HMGET h a z -> [(nil), "5"]
+        HEXISTS h a -> 0
+        HSTRLEN h a -> 0
+        HLEN h -> 1
+        HVALS h -> ["5"]
+        HRANDFIELD h -3 -> ["z", "z", "z"]
+        HSCAN h 0 NOVALUES -> ["0", ["z"]]
+        HTTL h FIELDS 1 a -> [-2]
+        RPUSH {h}l h -> 1
+        SORT {h}l BY nosort GET *->a GET *->z -> [(nil), "5"]
+        HDEL h a -> 0
+        HSETNX h a 9 -> 1
+        HINCRBY h b 7 -> 7
+        HSET h c 1 -> 1
+        HPTTL h FIELDS 3 a b c -> [-1, -1, -1]
+        HDEL h a b c -> 3
+        +10
+        TYPE h -> none
+        HSETEX h PX 10 FIELDS 1 a 1 -> 1
+        HSET h b 2 -> 1
+        +10
+        HDEL h b -> 1
+        EXISTS h -> 0
+    "#
+
+    only_increments_and_keepttl_keep_a_fields_ttl r#"
+        HSET h old 0 -> 1
+        EXPIRE h 100 -> 1
+        HSETEX h EX 9 FIELDS 5 a 1 b 1 c 1 d 1 e 1 -> 1
+        HINCRBY h a 1 -> 2
+        HINCRBYFLOAT h b 0.5 -> "1.5"
+        HSETEX h FXX KEEPTTL FIELDS 1 c 2 -> 1
+        HSET h d 2 -> 0
+        HSETEX h FIELDS 1 e 2 -> 1
+        HTTL h FIELDS 5 a b c d e -> [9, 9, 9, -1, -1]
+        HSETEX h FNX FIELDS 2 new 1 a 1 -> 0
+        HSETEX h FXX FIELDS 2 a 1 new 1 -> 0
+        HGETEX h PERSIST FIELDS 2 a new -> ["2", (nil)]
+        HGETEX h EXAT 1005 FIELDS 1 b -> ["1.5"]
+        HGETEX h FIELDS 1 c -> ["2"]
+        HTTL h FIELDS 3 a b c -> [-1, 5, 9]
+        HGETEX h PX 0 FIELDS 2 a a -> ["2", (nil)]
+        HGETDEL h FIELDS 2 b b -> ["1.5", (nil)]
+        HSETEX h PXAT 1 FIELDS 1 c 1 -> 1
+        HLEN h -> 3
+        TTL h -> 100
+    "#
+
+    invalid_field_clauses_are_rejected r#"
+        HEXPIRE h -1 FIELDS 1 a -> ERR invalid expire time, must be >= 0
+        HPEXPIREAT h 70368744177663 FIELDS 1 a -> [-2]
+        HPEXPIREAT h 70368744177664 FIELDS 1 a -> ERR invalid expire time in 'hpexpireat' command
+        HEXPIRE h 1 NX XX FIELDS 1 a -> ERR Multiple condition flags specified
+        HEXPIRE h 1 FIELDS 0 a -> ERR Parameter `numFields` should be greater than 0
+        HEXPIRE h 1 FIELDS 1 a b -> ERR unknown argument: b
+        HTTL h FIELDS 2 a -> ERR The `numfields` parameter must match the number of arguments
+        HGETEX h FIELDS 1 a EX -> ERR missing expire time
+        HSETEX h FIELDS 2 a 1 b -> ERR wrong number of arguments
+        HSETEX h FNX FXX FIELDS 1 a 1 -> ERR Only one of FXX or FNX arguments can be specified
+        SADD s a -> 1
+        SSCAN s 0 NOVALUES -> ERR NOVALUES option can only be used in HSCAN
+    "#
 }
 
 #[test]
