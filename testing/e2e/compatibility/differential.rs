@@ -1,12 +1,11 @@
-//! Shell. Differential test: sends the same random commands to ringkv and to Debian's redis-server,
-//! and requires byte-identical replies.
+//! Shell. Differential test: sends the same random commands to ringkv and to redis-server, and
+//! requires byte-identical replies.
 
 use std::env;
 
 use anyhow::Context;
 use e2e::differential::{Plan, Workload, run};
 use e2e::redis_server::{Flavor, RedisServer};
-use stages::skips::is_installed;
 
 use crate::Target;
 
@@ -29,15 +28,17 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts redis-server. Returns `None` if it is not installed and the test may be skipped.
+    /// Starts Debian's redis-server. Returns `None` if it is not installed and the test may be
+    /// skipped.
     pub(crate) async fn start() -> anyhow::Result<Option<Self>> {
-        if !is_installed("redis-server", "redis-server") {
-            return Ok(None);
-        }
+        Self::start_flavor(Flavor::Redis).await
+    }
+
+    async fn start_flavor(flavor: Flavor) -> anyhow::Result<Option<Self>> {
         let seed = number("RINGKV_COMPATIBILITY_SEED", SEED)?;
         // The cluster has no password either, and both sides must reply alike.
-        let server = RedisServer::start(Flavor::Redis, &["--requirepass", ""]).await?;
-        let server = server.context("redis-server is not installed")?;
+        let server = RedisServer::start(flavor, &["--requirepass", ""]).await?;
+        let Some(server) = server else { return Ok(None) };
         let info = server.client().await?.words("INFO server").await?;
         let version = info.lines().find(|line| line.starts_with("redis_version:"));
         println!("    seed {seed}, against {}", version.context("INFO without a version")?);
@@ -46,7 +47,9 @@ impl Redis {
 }
 
 async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
-    let Some(redis) = Redis::start().await? else { return Ok(()) };
+    let flavor =
+        if matches!(workload, Workload::FieldTtls) { Flavor::Redis8 } else { Flavor::Redis };
+    let Some(redis) = Redis::start_flavor(flavor).await? else { return Ok(()) };
     let commands =
         usize::try_from(number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)?)? / share;
     let (theirs, seed) = (redis.server.address.clone(), redis.seed);
@@ -65,6 +68,11 @@ fn random_commands_through_the_router() -> anyhow::Result<()> {
 fn random_commands_on_collections() -> anyhow::Result<()> {
     let workload = Workload::Collections(env::var("RINGKV_COMPATIBILITY_TYPE").ok());
     Target::Sharded.run(async |address| compare(address, 1, workload).await)
+}
+
+#[test]
+fn random_commands_on_field_ttls() -> anyhow::Result<()> {
+    Target::Sharded.run(async |address| compare(address, 2, Workload::FieldTtls).await)
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod collections;
 mod compare;
 mod difference;
 mod family;
+mod field_ttls;
 mod generate;
 mod geo;
 mod hashes;
@@ -60,6 +61,8 @@ pub enum Workload {
     WithinSlots,
     /// Collections of all types, or only those of the named type, such as `list`.
     Collections(Option<String>),
+    /// Hashes whose fields have TTLs. This needs Redis 8.
+    FieldTtls,
 }
 
 /// Statistics of a differential run.
@@ -124,6 +127,11 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
             let steps = collections::Steps::new(plan.seed, only.as_deref());
             let mut steps = steps.with_context(|| format!("there is no type {only:?}"))?;
             Box::new(move || steps.step())
+        }
+        Workload::FieldTtls => {
+            let mut steps = collections::Steps::of(plan.seed, vec![("h", field_ttls::FAMILY)]);
+            let mut random = arguments::ArgGenerator::new(plan.seed);
+            Box::new(move || field_ttls::expiring(&mut random).unwrap_or_else(|| steps.step()))
         }
     };
     let mut sent = Vec::new();

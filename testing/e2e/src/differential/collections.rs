@@ -50,8 +50,12 @@ impl Steps {
     pub(super) fn new(seed: u64, only: Option<&str>) -> Option<Self> {
         let chosen = FAMILIES.iter().filter(|(name, ..)| only.is_none_or(|only| only == *name));
         let families: Vec<_> = chosen.map(|(_, prefix, family)| (*prefix, *family)).collect();
-        let random = ArgGenerator::new(seed);
-        (!families.is_empty()).then_some(Self { random, families, n_steps: 0 })
+        (!families.is_empty()).then(|| Self::of(seed, families))
+    }
+
+    /// Generates commands of at least one family, each given with the prefix of its keys.
+    pub(super) fn of(seed: u64, families: Vec<(&'static str, Family)>) -> Self {
+        Self { random: ArgGenerator::new(seed), families, n_steps: 0 }
     }
 
     /// Generates the next step.

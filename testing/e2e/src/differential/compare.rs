@@ -189,6 +189,8 @@ fn same_but_identity(ours: &Reply, theirs: &Reply) -> Option<Difference> {
             .flatten()
             .cloned()
             .collect::<Vec<_>>()
+        let is_own = |name: &Reply| matches!(name.bytes(), Some(b"id" | b"version" | b"modules"));
+        pairs.filter(|pair| !is_own(&pair[0])).flatten().cloned().collect::<Vec<_>>()
     };
     let (ours, theirs) = (without_id(ours), without_id(theirs));
     (!ours.is_empty() && ours == theirs).then_some(Difference::Identity)

@@ -2,7 +2,7 @@
 //! random.
 
 use super::arguments::ArgGenerator;
-use super::difference::{Difference, same_groups};
+use super::difference::{Difference, clock, same_groups};
 use super::family::{Family, Phase, Template, from_templates};
 use super::sets::{name, same_picks, same_scan};
 use super::step::{Args, Request};
@@ -62,13 +62,25 @@ fn value(random: &mut ArgGenerator) -> Vec<u8> {
     }
 }
 
-fn compare(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
+pub(super) fn compare(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
     match request.name().as_slice() {
         _ if request.args.get(1).is_some_and(|key| key == ORDERED) => None,
         b"HKEYS" | b"HVALS" => same_groups(ours, theirs, 1).then_some(Difference::Order),
         b"HGETALL" => same_groups(ours, theirs, 2).then_some(Difference::Order),
+        b"HSCAN" if request.args.iter().any(|arg| arg == b"NOVALUES") => same_scan(ours, theirs, 1),
         b"HSCAN" => same_scan(ours, theirs, 2),
+        b"HTTL" | b"HEXPIRETIME" => same_times(ours, theirs, 1_000),
+        b"HPTTL" | b"HPEXPIRETIME" => same_times(ours, theirs, 1),
         b"HRANDFIELD" => same_picks(request, ours, theirs, 1 + usize::from(request.args.len() > 3)),
         _ => None,
     }
+}
+
+/// Accepts two arrays of times that differ only by clock skew.
+fn same_times(ours: &Reply, theirs: &Reply, unit_ms: i64) -> Option<Difference> {
+    let mut pairs = ours.items().iter().zip(theirs.items());
+    let is_near = !ours.items().is_empty()
+        && ours.items().len() == theirs.items().len()
+        && pairs.all(|(ours, theirs)| ours == theirs || clock(ours, theirs, unit_ms, 1).is_some());
+    is_near.then_some(Difference::Clock)
 }
