@@ -24,6 +24,8 @@ const SWEEP_RECORDS: usize = 256;
 const SWEEP_IDLE_DELAY: Duration = Duration::from_millis(500);
 /// Delay between sweeps when there is a backlog, so that clients are served in between.
 const SWEEP_BUSY_DELAY: Duration = Duration::from_millis(2);
+/// For how long sweeps stay busy after one has left expired fields behind.
+const BACKLOG_TIME: Duration = Duration::from_millis(50);
 const ABANDONED_INTERVAL: Duration = Duration::from_millis(500);
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
@@ -145,6 +147,8 @@ async fn manage_space(store: Store, drain: DrainToken) {
 /// Removes expired records.
 async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain: DrainToken) {
     let mut sweeper = Sweeper::new(store);
+    // When expired fields were last left over. Their hash may take a few sweeps to come up again.
+    let mut backlog_at = None;
     loop {
         let now_ms = clock.expiry_now();
         let batch = shell::blocking::run(move || {
@@ -160,16 +164,12 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
         if !expired.keys.is_empty() {
             let (removed, reply) = oneshot::channel();
             let _ = requests.send(ControlRequest::Expire { keys: expired.keys, removed });
-            if reply.await.is_err() {
-                return;
-            }
+            let Ok(has_backlog) = reply.await else { return };
+            backlog_at = has_backlog.then(Instant::now).or(backlog_at);
         }
-        if !sleep_unless_draining(
-            &drain,
-            if expired.has_more { SWEEP_BUSY_DELAY } else { SWEEP_IDLE_DELAY },
-        )
-        .await
-        {
+        let is_busy = expired.has_more || backlog_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME);
+        let delay = if is_busy { SWEEP_BUSY_DELAY } else { SWEEP_IDLE_DELAY };
+        if !sleep_unless_draining(&drain, delay).await {
             return;
         }
     }

@@ -33,6 +33,7 @@ pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
     let results = [
         packages::ensure_installed(&TOOLS, options.install),
         conda::test_servers().install(options.install),
+        conda::redis().install(options.install),
         conda::nextest().install(options.install),
     ];
     if options.ci {

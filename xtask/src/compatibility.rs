@@ -10,7 +10,7 @@ use std::thread;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use stages::{Options, Report, packages, release, root};
+use stages::{Options, Report, conda, packages, release, root};
 
 use crate::filters;
 
@@ -77,11 +77,13 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
 /// Checks or installs the third-party software. Outside CI, only redis-server is required.
 pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
     packages::ensure_installed(&[REDIS_SERVER], options.install)?;
+    let mut errors = Vec::from_iter(conda::redis().install(options.install).err());
     if options.full {
-        for missing in locations(options).into_iter().filter_map(Result::err) {
-            ensure!(!options.ci, missing);
-            println!("optional: {missing:#}");
-        }
+        errors.extend(locations(options).into_iter().filter_map(Result::err));
+    }
+    for missing in errors {
+        ensure!(!options.ci, missing);
+        println!("optional: {missing:#}");
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod collections;
 mod databases;
+mod field_ttls;
 mod files;
 mod redis_cluster;
 mod safety;

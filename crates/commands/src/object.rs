@@ -43,7 +43,7 @@ fn encoding(ctx: &mut Context<'_>, header: RecordHeader) -> Result<&'static str,
     Ok(match header.kind {
         Kind::String if header.value_bytes > MAX_EMBEDDED_BYTES => "raw",
         Kind::String => parse_integer(&value()?).map_or("embstr", |_| "int"),
-        Kind::LargeHash | Kind::Set => "hashtable",
+        Kind::LargeHash | Kind::ExpiringHash | Kind::Set => "hashtable",
         Kind::List => "quicklist",
         Kind::SortedSet => "skiplist",
         Kind::Stream => "stream",

@@ -44,7 +44,9 @@ use ring::RingRange;
 use shell::blocking::{self, Thread};
 
 pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
-pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range};
+pub use record::{
+    FieldExpiry, Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range,
+};
 
 pub use apply::ApplyStats;
 pub use clock::{HybridClock, unix_ms_of};

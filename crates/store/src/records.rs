@@ -15,8 +15,8 @@ use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
 
 use super::database_index::{DatabaseIndexes, put_entry, remove_entry};
 use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
-use super::sweep::index_entry;
-use super::{OWNER_PAGE, Op, StoreError};
+use super::sweep::{field_entry, index_entry};
+use super::{Kind, OWNER_PAGE, Op, StoreError};
 
 /// The header of a scanned record. An error concerns only that record, and the scan can continue.
 pub type ScannedHeader = Result<RecordHeader, StoreError>;
@@ -149,7 +149,11 @@ impl Records {
                 Op::PutHeaderOnly(_, header, _) => Some(*header),
                 _ => op.record().and_then(|record| RecordHeader::decode(record).ok()),
             };
-            if let Op::PutHeader(.., Some(previous_expiry_ms))
+            if header.is_some_and(|header| header.kind == Kind::ExpiringHash) {
+                // The entry of the previous expiry stays, because a field may have the same one.
+                let entry = field_entry(op);
+                changes.extend(entry.map(|(at, rest)| Change::Put(ColumnFamily::Expiry, at, rest)));
+            } else if let Op::PutHeader(.., Some(previous_expiry_ms))
             | Op::PutHeaderOnly(.., Some(previous_expiry_ms)) = op
             {
                 changes.push(Change::Remove(

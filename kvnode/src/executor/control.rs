@@ -2,6 +2,7 @@
 
 mod barrier;
 mod databases;
+pub(super) mod expiry;
 pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
@@ -9,13 +10,10 @@ mod transactions;
 
 use std::time::Duration;
 
-use planted::Bug;
 use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::{Durability, RecordKey};
 
-use super::check::check_point;
-use super::keys::check_captures;
 use super::range_table::Stats;
 use super::transaction::Capture;
 use super::{ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable, ReplicaSample};
@@ -56,9 +54,7 @@ impl Executor {
                 let _ = counted.send(self.metrics.total_commands());
             }
             ControlRequest::Expire { keys, removed } => {
-                let now_ms = self.now_ms();
-                keys.iter().for_each(|key| self.expire(key, now_ms));
-                let _ = removed.send(());
+                let _ = removed.send(self.expire(&keys));
             }
             ControlRequest::Collect { range, list, from, done } => {
                 let _ = done.send(self.collect(range, list, from));
@@ -129,20 +125,5 @@ impl Executor {
             }
             has_changed
         });
-    }
-
-    /// Removes a record if it has expired, is not locked, and this shard serves it.
-    fn expire(&mut self, key: &RecordKey, now_ms: u64) {
-        let point = key.point();
-        let is_held = check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
-        let is_locked = self.locks.is_locked(point) && !planted::is(Bug::ExpiryIgnoresLocks);
-        if is_held || is_locked || check_point(&self.range_table, point).is_err() {
-            return;
-        }
-        // Loading an expired record removes it.
-        if let Err(error) = self.transaction(now_ms).load_header(key) {
-            let error = error.or_fatal();
-            tracing::debug!(%error, "cannot read a record to check its expiry");
-        }
     }
 }

@@ -7,6 +7,7 @@ mod colocation;
 mod control;
 mod exec;
 mod expiry;
+mod field_ttls;
 mod flush;
 mod handoff;
 mod large_values;

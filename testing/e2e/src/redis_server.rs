@@ -23,6 +23,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum Flavor {
     /// Debian's redis-server.
     Redis,
+    /// conda-forge's redis-server, for what Debian's version lacks.
+    Redis8,
     /// conda-forge's valkey-server.
     Valkey,
 }
@@ -36,6 +38,7 @@ impl Flavor {
     pub fn program(self) -> PathBuf {
         match self {
             Self::Redis => "redis-server".into(),
+            Self::Redis8 => conda::redis().programs().join("redis-server"),
             Self::Valkey => conda::test_servers().program("valkey-server"),
         }
     }
@@ -45,6 +48,8 @@ impl Flavor {
     pub fn is_installed(self) -> bool {
         match self {
             Self::Redis => skips::is_installed("redis-server", "redis-server"),
+            // The program of that name on the `PATH` would be too old.
+            Self::Redis8 => conda::redis().provides(&self.program().to_string_lossy()),
             Self::Valkey => conda::test_servers().provides("valkey-server"),
         }
     }

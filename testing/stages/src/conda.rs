@@ -24,6 +24,13 @@ pub fn test_servers() -> Environment {
     Environment::new("test-servers", &["garage=2.2.0", "valkey-server=9.1.0"])
 }
 
+/// A Redis with the commands that Debian's version lacks. Valkey's package has programs of the same
+/// names, so the two cannot share an environment.
+#[must_use]
+pub fn redis() -> Environment {
+    Environment::new("redis", &["redis-server=8.8.0"])
+}
+
 /// The test runner cargo-nextest.
 #[must_use]
 pub fn nextest() -> Environment {

@@ -153,7 +153,7 @@ fn a_killed_import_can_be_repeated() -> Result<()> {
 
 /// Adds one of everything that does not fit if values are limited to 1,000 bytes. Returns the names
 /// under which these are reported.
-async fn add_unsupported(server: &RedisServer, flavor: Flavor) -> Result<BTreeSet<String>> {
+async fn add_unsupported(server: &RedisServer) -> Result<BTreeSet<String>> {
     let mut client = server.client().await?;
     run(&mut client, "SETRANGE long 1000 x; SELECT 20; SET high 1; SELECT 0").await?;
     let long = [b'x'; 1_001];
@@ -169,6 +169,8 @@ async fn add_unsupported(server: &RedisServer, flavor: Flavor) -> Result<BTreeSe
         run(&mut client, "HSET volatile a 1 b 2; HEXPIRE volatile 1000 FIELDS 1 b").await?;
         names.push("volatile");
     }
+    client.call(&[b"FUNCTION", b"LOAD", library]).await?;
+    let names = ["stream", "long", "high", "00ff", "wide", "library"];
     Ok(names.into_iter().map(str::to_owned).collect())
 }
 
@@ -187,7 +189,7 @@ fn what_does_not_fit_is_never_dropped_silently() -> Result<()> {
             let Some(server) = RedisServer::start(flavor, &arguments).await? else { continue };
             run(&mut server.client().await?, "SET fits 1").await?;
             assert_eq!(import_of(&server).arg("--check").json().await?["keys"], 1);
-            let expected = add_unsupported(&server, flavor).await?;
+            let expected = add_unsupported(&server).await?;
             let list = server.directory().join("skipped.jsonl");
             for import in [import(&save(&server).await?), import_of(&server)] {
                 let import = import.url(&cluster).args(["--max-value-bytes", "1000"]);

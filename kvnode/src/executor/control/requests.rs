@@ -62,8 +62,13 @@ pub(crate) enum ControlRequest {
     Sample(ReplicaSample),
     /// Returns the number of commands received so far, including the routers' long polls.
     CountCommands { counted: oneshot::Sender<u64> },
-    /// Removes these records if they are still expired and this shard serves them.
-    Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
+    /// Removes these records if they are still expired and this shard serves them. Of a hash, it
+    /// removes some expired fields.
+    Expire {
+        keys: Vec<RecordKey>,
+        /// Receives whether expired fields may remain.
+        removed: oneshot::Sender<bool>,
+    },
     /// Deletes a batch of the pages that a garbage list stands for, if they are served.
     Collect {
         range: PageRange,

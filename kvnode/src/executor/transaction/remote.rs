@@ -6,7 +6,7 @@ use bytes::Bytes;
 use commands::collection::nominate;
 use commands::{Change, CommandError, Keyspace as _};
 use ring::{PageRange, Point};
-use store::{RecordKey, StoreError, TRANSACTION_EXPIRY_MS, TransactionRecord};
+use store::{FieldExpiry, RecordKey, StoreError, TRANSACTION_EXPIRY_MS, TransactionRecord};
 use transactions::{Extent, Fetched, Lock, LockMode, Write};
 
 use super::Transaction;
@@ -108,6 +108,8 @@ impl Transaction<'_> {
         }
         let Some(entry) = self.load(key)? else { return Ok(Fetched::Missing) };
         copies.note_expiry(entry.expiry_ms);
+        let fields = FieldExpiry::of(key, entry.kind, &entry.value);
+        copies.note_expiry(fields.map(|it| it.first_ms).filter(|ms| *ms > self.now_ms));
         if entry.value.len() > max_bytes {
             copies.is_crowded = true;
             return Ok(Fetched::Header(entry.header()));

@@ -334,7 +334,7 @@ impl Replica {
         let state = state.with_context(|| format!("{} serves while it replays", self.name()))?;
         for kind in checks::take_over(shared, &self.name(), state, &before, &self.ranges)?.paged {
             shared.coverage.count(match kind {
-                Kind::LargeHash => Situation::PagedHash,
+                Kind::LargeHash | Kind::ExpiringHash => Situation::PagedHash,
                 Kind::List => Situation::PagedList,
                 Kind::Set => Situation::PagedSet,
                 Kind::SortedSet => Situation::PagedSortedSet,

@@ -97,7 +97,6 @@ fn restore_accepts_foreign_hashes_and_names_what_it_rejects() {
     for (payload, reply) in [
         (&ziplist[..], "OK"),
         (listpack, "OK"),
-        (field_ttl, "ERR Bad data format: hash fields with a TTL are not supported"),
         (&listpack[1..], "ERR DUMP payload version or checksum are wrong"),
     ] {
         let restore = Command::new(&[&b"RESTORE"[..], b"h", b"0", payload, b"REPLACE"]);
@@ -106,6 +105,11 @@ fn restore_accepts_foreign_hashes_and_names_what_it_rejects() {
         assert_eq!(fixture.call("HLEN h"), "2");
         assert_eq!(fixture.call("HMGET h f 300"), "[\"v\", \"-70000\"]");
     }
+    assert_eq!(
+        fixture.call_command(&Command::new(&[&b"RESTORE"[..], b"t", b"0", field_ttl])),
+        "OK"
+    );
+    assert_eq!(fixture.call("HEXPIRETIME t FIELDS 2 f g"), "[-1, 1898329373]");
 }
 
 #[test]
