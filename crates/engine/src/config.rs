@@ -29,6 +29,9 @@ pub struct StoreConfig {
     pub disk_reserve_bytes: u64,
     /// How often to estimate the space that deleted and overwritten records occupy in SSTs.
     pub garbage_interval: Duration,
+    /// Whether to reclaim that space before the volume is full. A store that evicts needs this,
+    /// because its writes never stop to let compaction catch up.
+    pub reclaims_early: bool,
 }
 
 impl StoreConfig {
@@ -43,6 +46,7 @@ impl StoreConfig {
             wal_bytes: 128 << 20,
             disk_reserve_bytes: 64 << 20,
             garbage_interval: Duration::from_secs(10),
+            reclaims_early: false,
         }
     }
 }

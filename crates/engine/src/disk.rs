@@ -104,6 +104,8 @@ struct BackgroundState {
     needs_compaction: bool,
     /// The volume is full, so the space of deleted and overwritten records must be reclaimed.
     is_disk_full: bool,
+    /// The volume is not full yet, but that space is reclaimed as if it were.
+    is_reclaiming_early: bool,
     /// When deletions were last flushed early to reclaim space.
     flushed_at: Option<Instant>,
     /// When commits last filled a memtable.

@@ -1,6 +1,6 @@
 //! Shell. Detects that the volume is nearly full, without querying the file system for every write.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::Engine;
@@ -17,6 +17,8 @@ const RECHECK_DIVISOR: u64 = 8;
 const SHARED_DIVISOR: u64 = 4;
 /// The space that is kept for deletions however small the reserve is.
 const MIN_KEPT_BYTES: u64 = 8 << 20;
+/// The volume is short of space from this many bytes before it is full.
+const SHORTAGE_BYTES: u64 = 8 << 20;
 
 /// A cached check of the volume's free space.
 pub(super) struct DiskWatch {
@@ -25,12 +27,19 @@ pub(super) struct DiskWatch {
     unchecked_bytes: AtomicU64,
     /// When the volume was last checked, and whether it was full.
     last_check: Mutex<Option<(Instant, bool)>>,
+    /// Whether it was short of space at that check.
+    was_short: AtomicBool,
 }
 
 impl DiskWatch {
     pub(super) const fn new(reserve_bytes: u64) -> Self {
         let unchecked_bytes = AtomicU64::new(0);
-        Self { reserve_bytes, unchecked_bytes, last_check: Mutex::new(None) }
+        Self {
+            reserve_bytes,
+            unchecked_bytes,
+            last_check: Mutex::new(None),
+            was_short: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn record_write(&self, n_bytes: usize) {
@@ -49,6 +58,11 @@ impl DiskWatch {
     }
 
     #[inline]
+    pub(super) fn is_short(&self, engine: &dyn Engine) -> bool {
+        self.is_full(engine) || self.was_short.load(Ordering::Relaxed)
+    }
+
+    #[inline]
     pub(super) fn is_full(&self, engine: &dyn Engine) -> bool {
         // Release the lock before the system call, so that the data thread does not block on it.
         let last_check = *self.last_check.lock();
@@ -59,13 +73,12 @@ impl DiskWatch {
             return was_full;
         }
         self.unchecked_bytes.store(0, Ordering::Relaxed);
-        let is_full = match self.left_bytes(engine) {
-            Ok(left_bytes) => left_bytes.is_none(),
-            Err(error) => {
-                tracing::warn!(%error, "cannot read the free space of the volume");
-                false
-            }
-        };
+        let left_bytes = self.left_bytes(engine).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the free space of the volume");
+            Some(u64::MAX)
+        });
+        let is_full = left_bytes.is_none();
+        self.was_short.store(left_bytes.is_none_or(|it| it < SHORTAGE_BYTES), Ordering::Relaxed);
         *self.last_check.lock() = Some((now, is_full));
         if is_full && !was_full {
             let reserve_bytes = self.reserve_bytes + engine.headroom_bytes();

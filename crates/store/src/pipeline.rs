@@ -155,6 +155,12 @@ impl Pipeline {
         self.disk.is_full(&*self.engine)
     }
 
+    /// Whether the disk is full or about to be. The result is cached, so this is cheap.
+    #[inline]
+    pub fn is_short_of_space(&self) -> bool {
+        self.disk.is_short(&*self.engine)
+    }
+
     /// Counts the engine's memtables against `budget` from now on.
     pub fn charge_memtables_to(&self, budget: &MemoryBudget) {
         self.engine.charge_memtables_to(budget);

@@ -24,6 +24,11 @@ impl Slice {
         Self((point.0 >> OFFSET_BITS) as usize)
     }
 
+    /// Returns the first point after the slice, unless it is the last one.
+    pub fn end(self) -> Option<Point> {
+        Point((self.0 as u128) << OFFSET_BITS | u128::MAX >> SLICE_BITS).next()
+    }
+
     /// Splits `range` at the boundaries of slices.
     pub fn split(range: RingRange) -> impl Iterator<Item = (Self, RingRange)> {
         (Self::of(range.start()).0..=Self::of(range.last()).0).filter_map(move |index| {

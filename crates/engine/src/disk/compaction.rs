@@ -69,16 +69,17 @@ impl Shared {
                 return Ok(());
             }
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
+            let is_reclaiming = is_full || work.is_reclaiming_early;
             drop(work);
             self.revoke_snapshots_if_needed(is_full)?;
             if Instant::now() >= paused_until {
                 scope = CompactionScope::All;
             }
-            if is_full || scope != CompactionScope::All {
+            if is_reclaiming || scope != CompactionScope::All {
                 collector.postpone(self);
             }
             let compacted = match scope {
-                CompactionScope::All if is_full => self.tables.reclaim(&mut pass),
+                CompactionScope::All if is_reclaiming => self.tables.reclaim(&mut pass),
                 CompactionScope::All => match self.tables.compact(self.is_flush_behind()) {
                     Ok(false) => collector.step(self, &mut pass),
                     compacted => compacted,

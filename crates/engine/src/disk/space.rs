@@ -12,34 +12,74 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{BackgroundState, MAX_IMMUTABLE, Shared};
-use crate::StoreError;
+use crate::{StoreConfig, StoreError};
 
 /// Minimum interval between early flushes of deletions.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before retrying a flush or compaction that ran out of space.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A store that reclaims early acts as on a full volume from this many memtables before that.
+const URGENT_MARGIN_MEMTABLES: u64 = 2;
+/// It starts to reclaim when it could grow by no more than that, plus its size divided by this.
+const EARLY_MARGIN_DIVISOR: u64 = 4;
+/// The number of level 0 runs while compaction keeps up.
+const USUAL_L0_RUNS: u64 = 4;
+
+impl StoreConfig {
+    /// The size that the SSTs can reach before a volume of `volume_bytes` counts as full.
+    #[must_use]
+    pub fn max_table_bytes(&self, volume_bytes: u64) -> u64 {
+        let (flushed_bytes, compacted_bytes) = self.working_bytes(USUAL_L0_RUNS);
+        let usable_bytes = volume_bytes.saturating_sub(self.disk_reserve_bytes + flushed_bytes);
+        usable_bytes - compacted_bytes.min(usable_bytes / 2)
+    }
+
+    /// The space to flush all memtables, and the space to then compact level 0. That compaction
+    /// rewrites the level's SSTs and about as many overlapping ones.
+    const fn working_bytes(&self, n_l0_runs: u64) -> (u64, u64) {
+        let n_memtables = MAX_IMMUTABLE as u64 + 1;
+        let n_compacted = 2 * (n_l0_runs + n_memtables);
+        (
+            self.memtable_bytes.saturating_mul(n_memtables),
+            self.memtable_bytes.saturating_mul(n_compacted),
+        )
+    }
+}
 
 impl Shared {
-    /// Enough space to flush all memtables and then compact level 0. That compaction rewrites the
-    /// level's SSTs and about as many overlapping ones.
+    /// Enough space to flush all memtables and then compact level 0.
     pub(super) fn headroom_bytes(&self) -> u64 {
-        let memtable_bytes = self.config.memtable_bytes;
-        let n_memtables = MAX_IMMUTABLE as u64 + 1;
-        let n_compacted = 2 * (self.tables.n_l0_runs() as u64 + n_memtables);
-        let compacted_bytes = memtable_bytes.saturating_mul(n_compacted);
-        self.tables.n_bytes().min(compacted_bytes) + memtable_bytes.saturating_mul(n_memtables)
+        let n_l0_runs = self.tables.n_l0_runs() as u64;
+        let (flushed_bytes, compacted_bytes) = self.config.working_bytes(n_l0_runs);
+        self.tables.n_bytes().min(compacted_bytes) + flushed_bytes
+    }
+
+    /// Whether the store reclaims early, and the volume is within `margin_bytes` of being full.
+    fn is_within(&self, margin_bytes: u64) -> Result<bool, StoreError> {
+        let free_bytes = || self.reserve.free_bytes().map(|it| it + self.snapshots.pinned_bytes());
+        let needed_bytes = || self.config.disk_reserve_bytes + self.headroom_bytes();
+        Ok(self.config.reclaims_early && free_bytes()? < needed_bytes() + margin_bytes)
     }
 
     /// Implements [`Engine::manage_space`](super::Engine::manage_space).
     pub(super) fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
         self.reserve.maintain()?;
+        let urgent_margin = URGENT_MARGIN_MEMTABLES * self.config.memtable_bytes;
+        let early_margin = urgent_margin + self.tables.n_bytes() / EARLY_MARGIN_DIVISOR;
+        let is_urgent = self.is_within(urgent_margin)?;
+        let is_early = self.is_within(early_margin)?;
+        let is_full = is_full || is_urgent;
+        // Writers may be waiting for the space, so no memtable would fill up.
+        let flush_interval = if is_urgent { Duration::ZERO } else { FLUSH_INTERVAL };
         let mut is_due = false;
         // The compactor revokes snapshots, because deleting their files may take seconds.
         let has_pinned_ssts = self.snapshots.pinned_bytes() > 0;
         self.notify(|work| {
             work.needs_compaction |= has_pinned_ssts || is_full && !work.is_disk_full;
+            work.needs_compaction |= is_early && !work.is_reclaiming_early;
             work.is_disk_full = is_full;
-            is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= FLUSH_INTERVAL);
+            work.is_reclaiming_early = is_early;
+            is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= flush_interval);
         });
         if is_due && self.flush_removals()? {
             self.background.lock().flushed_at = Some(Instant::now());

@@ -31,7 +31,11 @@ impl Sweeper {
         let started = Instant::now();
         self.paused_until.take_if(|until| *until <= started);
         let Some(manifest) = shared.tables.manifest_if_has_blobs() else { return Ok(false) };
-        let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
+        let work = shared.background.lock();
+        // A store that is running out of space cannot tolerate more garbage for being busy.
+        let filled_at = work.filled_at.filter(|_| !work.is_reclaiming_early);
+        drop(work);
+        let since_full_memtable = filled_at.map(|at| at.elapsed());
         let percent = dead_blob_percent(&shared.config, since_full_memtable, is_full);
         let pass = Some((manifest, percent, shared.tables.n_damaged_blob_tables()));
         if self.paused_until.is_some()
