@@ -17,6 +17,7 @@ use tokio::task::JoinError;
 
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume};
+use crate::eviction_scan::{self, EvictionScan};
 use crate::executor::{Executor, ExecutorLimits, Succession};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
@@ -150,9 +151,10 @@ pub(crate) fn assemble(
     let (requests, receiver) = mpsc::unbounded_channel();
     let (drain, token) = drain::channel();
     let Listeners { resp, http, peer } = listeners;
+    let executor = executor.with_access(config.access.clone()).with_memory(config.memory.clone());
     let data = DataServer {
         listener: resp,
-        executor: executor.with_access(config.access.clone()).with_memory(config.memory.clone()),
+        executor: executor.with_eviction(config.eviction),
         requests: receiver,
         config: config.clone(),
         metrics: Arc::clone(&metrics),
@@ -199,6 +201,17 @@ pub(crate) async fn supervise(
         parts.requests.clone(),
         drain.token(),
     ));
+    if !parts.config.eviction.is_empty() {
+        let scan = EvictionScan {
+            policies: parts.config.eviction,
+            store: opened.store.clone(),
+            clock: opened.clock.clone(),
+            requests: parts.requests.clone(),
+        };
+        shell::task::spawn(scan.run(drain.token()));
+        let config = parts.config.clone();
+        shell::task::spawn(eviction_scan::set_limit(config, parts.requests.clone(), drain.token()));
+    }
     if let Some(replica) = &opened.replica {
         let lacks_routers = Arc::clone(&replica.lacks_routers);
         shell::task::spawn(router_silence::watch(

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use store::{Durability, MAX_KEY_BYTES, StoreConfig};
 
 use crate::Access;
+use crate::eviction::Policies;
 use crate::memory::ShardMemory;
 use crate::ownership::RingSource;
 use crate::transfer::{HandoffLimits, ScanPauses};
@@ -51,6 +52,10 @@ pub struct Config {
     pub exit_with_stdin: bool,
     /// The store's durability mode, and its memory and WAL limits.
     pub store: StoreConfig,
+    /// The eviction policies, which [`Config::with_eviction`] sets.
+    pub eviction: Policies,
+    /// The size of the data that eviction stays below, or `None` for a share of the volume.
+    pub eviction_bytes: Option<u64>,
     /// The maximum size of a value, in bytes.
     pub value_bytes_max: usize,
     /// The maximum size of the reply to one command, in bytes.
@@ -102,6 +107,8 @@ impl Config {
             access: Access::default(),
             exit_with_stdin: false,
             store: StoreConfig::small(Durability::Always),
+            eviction: Policies::default(),
+            eviction_bytes: None,
             value_bytes_max: 16 * MIB,
             reply_bytes_max: 256 * MIB,
             script_time_max: scripting::DEFAULT_TIME_LIMIT,
@@ -126,6 +133,13 @@ impl Config {
         let ring_source = RingSource::Coordinator(String::new());
         let addresses = Addresses { resp: any, http: any, peer: any, ring_source };
         Self::new(name, cluster, data_dir, addresses)
+    }
+
+    /// Lets databases evict keys, to keep the data below `max_bytes` or a share of the volume.
+    #[must_use]
+    pub fn with_eviction(mut self, policies: Policies, max_bytes: Option<u64>) -> Self {
+        self.store.reclaims_early = !policies.is_empty();
+        Self { eviction: policies, eviction_bytes: max_bytes, ..self }
     }
 
     /// How long connections may take to drain. The rest of the shutdown time is for syncing data.

@@ -35,6 +35,8 @@ pub(crate) struct Metrics {
     hits: Counter,
     misses: Counter,
     expired: Counter,
+    evicted: Counter,
+    eviction_limit: Gauge,
     keys: Gauge,
     bytes: Gauge,
 }
@@ -143,6 +145,14 @@ impl Metrics {
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),
+            evicted: register(registry, "evicted_keys", "Keys removed by an eviction policy"),
+            eviction_limit: register_with_unit(
+                registry,
+                "eviction_limit",
+                "Size of the data that eviction keeps the shard below; 0 if no database evicts",
+                Unit::Bytes,
+                Gauge::default(),
+            ),
             keys: register(registry, "keys", "Live keys in the ranges that the shard owns"),
             bytes: register_with_unit(
                 registry,
@@ -168,9 +178,18 @@ impl Metrics {
         self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
+    pub(crate) fn set_eviction_limit(&self, n_bytes: u64) {
+        self.eviction_limit.set(i64::try_from(n_bytes).unwrap_or(i64::MAX));
+    }
+
     /// Advances the lookup counters to these totals, which the data thread counts without atomics.
-    pub(crate) fn set_lookups(&self, Lookups { hits, misses, expired }: Lookups) {
-        let totals = [(&self.hits, hits), (&self.misses, misses), (&self.expired, expired)];
+    pub(crate) fn set_lookups(&self, Lookups { hits, misses, expired, evicted }: Lookups) {
+        let totals = [
+            (&self.hits, hits),
+            (&self.misses, misses),
+            (&self.expired, expired),
+            (&self.evicted, evicted),
+        ];
         for (counter, total) in totals {
             counter.inc_by(total.saturating_sub(counter.get()));
         }

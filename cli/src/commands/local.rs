@@ -28,6 +28,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use handoff::ClusterId;
+use kvnode::DatabasePolicy;
 use rebalance::{FileRingStore, RingStore as _};
 use ring::{DatabaseSet, Placement};
 use shell::open_files::{self, Purpose};
@@ -117,6 +118,10 @@ pub(crate) struct LocalArgs {
     /// Spread the keys of database N over all shards again, once it is empty; takes a list
     #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
     no_colocate_db: Vec<u8>,
+    /// Let database N evict keys, by a policy of Redis such as allkeys-lru or volatile-ttl, or stop
+    /// it with noeviction; takes a list [default: no database evicts; saved]
+    #[arg(long, value_name = "N=POLICY", value_delimiter = ',')]
+    eviction: Vec<DatabasePolicy>,
     /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
@@ -163,6 +168,7 @@ Examples:
   ringkv local --shards 5 --data /var/lib/ringkv
   ringkv local --replication-factor 3              survive the loss of any one replica
   ringkv local --colocate-db 2                     put database 2 on one shard, for a busy queue
+  ringkv local --eviction 1=allkeys-lru            use database 1 as a cache
   ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
   ringkv local --password-file password.txt        require AUTH, now and after restarts

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use handoff::ClusterId;
 use kvnode::{
-    Access, Addresses, Config, HandoffLimits, LeaseDuration, ReplicaAssignment, ReplicaConfig,
-    RingSource, RunError, ScanPauses, StoreConfig,
+    Access, Addresses, Config, DatabasePolicy, HandoffLimits, LeaseDuration, Policies,
+    ReplicaAssignment, ReplicaConfig, RingSource, RunError, ScanPauses, StoreConfig,
 };
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
@@ -103,6 +103,14 @@ pub(crate) struct NodeArgs {
     /// Disk space to reserve so that deletes still work when the disk is full
     #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = size::any::<u64>)]
     disk_reserve_bytes: u64,
+    /// Let database N evict keys, by a policy of Redis such as allkeys-lru or volatile-ttl; takes a
+    /// list [default: no database evicts]
+    #[arg(long, value_name = "N=POLICY", value_delimiter = ',')]
+    eviction: Vec<DatabasePolicy>,
+    /// Size of a shard's data, in all databases, that eviction keeps it below, or 0 for about half
+    /// of the disk space that it can use
+    #[arg(long, value_name = "BYTES", default_value = "0", value_parser = size::eviction_limit)]
+    eviction_bytes: u64,
     /// How long to keep data on disk after it has moved to another shard
     #[arg(long, value_name = "SECONDS", default_value_t = DELETE_AFTER)]
     delete_after: u64,
@@ -222,6 +230,8 @@ fn config(args: NodeArgs) -> Config {
         cache_bytes: args.cache_bytes,
         max_clients_bytes: args.max_clients_bytes,
     });
+    let policies = Policies::default().with(&args.eviction);
+    let defaults = defaults.with_eviction(policies, Some(args.eviction_bytes).filter(|it| *it > 0));
     Config {
         lease: args.lease_ms.map_or(defaults.lease, LeaseDuration::from_millis),
         replica_logs: args.replica_logs,

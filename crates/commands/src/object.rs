@@ -17,6 +17,17 @@ const LISTPACK_LIMITS: (usize, usize) = (128, 64);
 const RECORD_OVERHEAD_BYTES: usize = 48;
 /// The number of entries from which the size of a collection is estimated.
 const SIZE_SAMPLES: u64 = 16;
+/// OBJECT FREQ grows by this much when the accesses double. It is at most 255, as in Redis.
+const FREQUENCY_PER_DOUBLING: f64 = 8.0;
+
+/// When and how often a key has been used.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct KeyAccess {
+    /// The time of the last known access, in Unix milliseconds.
+    pub last_ms: u64,
+    /// The estimated number of accesses, of which the older ones count less.
+    pub count: f64,
+}
 
 pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
     let subcommand = ctx.arg(1).to_ascii_lowercase();
@@ -30,10 +41,16 @@ pub(super) fn object(ctx: &mut Context<'_>) -> CommandResult {
         b"encoding" => Ok(Reply::text(encoding(ctx, header)?)),
         b"refcount" => Ok(Reply::Integer(1)),
         b"idletime" => {
-            let idle_ms = ctx.keyspace.now_ms().saturating_sub(unix_ms_of(header.version));
+            let read_ms = ctx.keyspace.access(ctx.key).map_or(0, |access| access.last_ms);
+            let used_ms = read_ms.max(unix_ms_of(header.version));
+            let idle_ms = ctx.keyspace.now_ms().saturating_sub(used_ms);
             Ok(Reply::Integer(i64::try_from(idle_ms / 1_000).unwrap_or(i64::MAX)))
         }
-        _ => Err("ERR ringkv does not evict keys, so access frequency is not tracked".into()),
+        _ => {
+            let count = ctx.keyspace.access(ctx.key).map_or(0.0, |access| access.count);
+            let frequency = (FREQUENCY_PER_DOUBLING * (1.0 + count).log2()).round() as u8;
+            Ok(Reply::Integer(frequency.into()))
+        }
     }
 }
 

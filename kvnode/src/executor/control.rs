@@ -3,6 +3,7 @@
 mod barrier;
 mod databases;
 pub(super) mod expiry;
+mod eviction;
 pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
@@ -68,6 +69,7 @@ impl Executor {
                 let _ = reported.send(self.report_renames());
             }
             ControlRequest::Databases(request) => self.control_databases(request),
+            ControlRequest::Eviction(request) => return self.control_eviction(request),
             ControlRequest::Barrier(request) => return self.barrier(request),
             ControlRequest::MigrateTags { request, done } => {
                 let _ = done.send(self.migrate_tags(request));
@@ -85,6 +87,8 @@ impl Executor {
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.data.watched_streams.clear();
             self.load_renames();
+            self.data.evictor.ownership_changed();
+            self.resume_scan();
         }
         self.update_locks(&previous);
         self.publish_view();
@@ -92,6 +96,9 @@ impl Executor {
 
     /// Refreshes the statistics in INFO, the metrics and the view.
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
+        self.data.evictor.end_interval(self.data.clock.expiry_now());
+        self.observe_disk();
+        self.resume_scan();
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use handoff::ClusterId;
+use kvnode::Policies;
 use ring::{DatabaseSet, Placement};
 use serde::{Deserialize, Serialize};
 use shard_api::ReplicaPorts;
@@ -40,6 +41,8 @@ pub(super) struct ClusterFile {
     /// The databases to colocate. The ring document records which of them are.
     #[serde(default, skip_serializing_if = "DatabaseSet::is_empty")]
     pub(super) colocated_databases: DatabaseSet,
+    #[serde(default, skip_serializing_if = "Policies::is_empty")]
+    pub(super) eviction: Policies,
     /// The desired replication factor.
     #[serde(rename = "copies", default = "one", skip_serializing_if = "is_one")]
     pub(super) replication_factor: u16,

@@ -188,7 +188,9 @@ impl Fleet {
         let paths = paths.into_iter().flat_map(|(option, path)| [option.into(), path.into()]);
         let n_hosts = cluster.hosts.len().max(cluster.desired.len());
         let memory = memory_option(limit_bytes(), physical_bytes(), n_hosts);
-        let limits = cluster.limits.host_options().chain(memory).map(OsString::from);
+        let eviction = cluster.eviction.iter().map(|policy| format!("--eviction={policy}"));
+        let limits =
+            cluster.limits.host_options().chain(memory).chain(eviction).map(OsString::from);
         let Connectivity { secrets, certificates, .. } = &self.connectivity;
         let access = secrets.host_options().chain(certificates.host_options());
         Ok(args.chain(paths).chain(limits).chain(access).collect())

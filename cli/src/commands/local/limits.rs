@@ -27,6 +27,11 @@ pub(super) struct Limits {
     #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_reserve_bytes: Option<u64>,
+    /// Size of each shard's data, in all databases, that eviction keeps it below, or 0 for about
+    /// half of the disk space that it can use [default: 0; saved]
+    #[arg(long, value_name = "BYTES", value_parser = size::eviction_limit)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    eviction_bytes: Option<u64>,
     /// Maximum size of a value [default: 16 MiB; saved]
     #[arg(long, value_name = "BYTES", value_parser = size::within::<u64>(1..=MAX_VALUE_BYTES))]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +69,7 @@ impl Limits {
         Self {
             cache_bytes: self.cache_bytes.or(stored.cache_bytes),
             disk_reserve_bytes: self.disk_reserve_bytes.or(stored.disk_reserve_bytes),
+            eviction_bytes: self.eviction_bytes.or(stored.eviction_bytes),
             max_value_bytes: self.max_value_bytes.or(stored.max_value_bytes),
             max_clients: self.max_clients.or(stored.max_clients),
             max_clients_bytes: self.max_clients_bytes.or(stored.max_clients_bytes),
@@ -94,6 +100,7 @@ impl Limits {
             .chain(option("cache-bytes", self.cache_bytes))
             .chain(option("lease-ms", self.lease_ms))
             .chain(option("disk-reserve-bytes", self.disk_reserve_bytes))
+            .chain(option("eviction-bytes", self.eviction_bytes))
     }
 
     fn shared_options(self) -> impl Iterator<Item = String> {

@@ -1,6 +1,7 @@
 //! Pure. Merges the options of `ringkv local` with the settings saved in the data directory.
 
 use handoff::ClusterId;
+use kvnode::Policies;
 use ring::DatabaseSet;
 
 use super::LocalArgs;
@@ -44,6 +45,7 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         virtual_nodes: args.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         colocated_databases: colocated(args, DatabaseSet::EMPTY),
+        eviction: Policies::default().with(&args.eviction),
         replication_factor: args.replication_factor.unwrap_or(1),
         no_leases: args.leases == Some(false),
         highest_group_id: None,
@@ -89,6 +91,7 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .or(stored.max_bytes_per_second)
             .filter(|rate| *rate > 0),
         colocated_databases: colocated(args, stored.colocated_databases),
+        eviction: stored.eviction.with(&args.eviction),
         replication_factor: args.replication_factor.unwrap_or(stored.replication_factor),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
@@ -200,6 +203,17 @@ mod tests {
         let cluster = check("--colocate-db 0 --no-colocate-db 15", stored).cluster;
         assert!(cluster.colocated_databases.iter().eq([0, 2]));
         assert!(Line::try_parse_from(["local", "--colocate-db", "16"]).is_err());
+    }
+
+    #[test]
+    fn eviction_policies_are_kept_until_they_are_changed() {
+        let first = "--eviction 1=allkeys-lru,2=volatile-ttl --eviction-bytes 1MiB";
+        let json = serde_json::to_vec(&check(first, None).cluster).expect("JSON");
+        let second = "--eviction 1=noeviction --eviction 3=allkeys-lfu";
+        let cluster = check(second, ClusterFile::from_json(&json).ok()).cluster;
+        assert_eq!(Vec::from(cluster.eviction), ["2=volatile-ttl", "3=allkeys-lfu"]);
+        assert!(cluster.limits.host_options().eq(["--eviction-bytes=1048576"]));
+        assert!(Line::try_parse_from(["local", "--eviction-bytes", "512"]).is_err());
     }
 
     #[test]

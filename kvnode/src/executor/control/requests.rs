@@ -15,6 +15,7 @@ use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, Flushes, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::eviction::{Found, Sizes};
 use crate::executor::range_table::Claims;
 use crate::executor::{Bookmark, CaptureQueue, Collected, RangeTable};
 
@@ -85,6 +86,8 @@ pub(crate) enum ControlRequest {
     },
     /// Concerns the flushes or indexes of databases.
     Databases(DatabaseRequest),
+    /// Concerns eviction.
+    Eviction(EvictionRequest),
     /// Runs one step of a snapshot's barrier.
     Barrier(BarrierRequest),
     /// Runs one step of the migration of keys to the slots of their hash tags.
@@ -110,6 +113,39 @@ pub(crate) enum DatabaseRequest {
     Nominate { pages: Vec<PageRange>, done: oneshot::Sender<()> },
     /// Chooses the databases that should have an index, unless the store's format allows none.
     PlanIndexes { wanted: oneshot::Sender<Option<DatabaseSet>> },
+}
+
+/// A request of the background tasks of eviction.
+#[derive(Debug)]
+pub(crate) enum EvictionRequest {
+    /// Sets the size of the data to stay below, in bytes.
+    SetLimit(u64),
+    /// Responds as soon as the scan should take its next step.
+    NextStep(oneshot::Sender<ScanStep>),
+    /// Evicts some of the keys that a step has found.
+    Evict {
+        scanned: ScanResult,
+        /// Receives whether any key has stayed only because it cannot be written now.
+        is_blocked: oneshot::Sender<bool>,
+    },
+}
+
+/// Asks the eviction scan for a step.
+#[derive(Debug)]
+pub(crate) struct ScanStep {
+    pub(crate) owned: RangeSet,
+    /// The running total of the writes that the step will see.
+    pub(crate) written: Sizes,
+}
+
+/// The result of a [`ScanStep`].
+#[derive(Debug)]
+pub(crate) struct ScanResult {
+    /// In the order of the ring.
+    pub(crate) found: Vec<Found>,
+    pub(crate) written: Sizes,
+    /// Whether the step has reached the end of the ring.
+    pub(crate) ends_lap: bool,
 }
 
 /// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.

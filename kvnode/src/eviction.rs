@@ -1,0 +1,297 @@
+//! Pure. Decides which keys a shard evicts, and when writes must wait for that (ADR 45).
+//!
+//! A scan goes around the ring like the hand of a clock. It moves only while the [`ledger`] cannot
+//! rule out that the data exceeds its limit. The closer the records that it has found come to the
+//! limit, the larger the share of the lowest [`ranks`] that it evicts.
+
+mod accesses;
+mod ledger;
+mod policy;
+mod ranks;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use commands::KeyAccess;
+use ring::{PAGE_DATABASE, Point};
+use shard_api::router_protocol::EvictionSettings;
+use shell::rng::SplitMix64;
+use store::{RecordHeader, RecordKey, unix_ms_of};
+
+use accesses::{AccessTable, SampledAccesses};
+use ledger::Ledger;
+pub(crate) use ledger::Sizes;
+pub(crate) use policy::Order;
+pub use policy::{DatabasePolicy, InvalidPolicy, Policies};
+use ranks::Ranks;
+
+/// What a record takes on disk besides its key and value, as in MEMORY USAGE.
+const RECORD_OVERHEAD_BYTES: usize = 48;
+/// While the evictable data grows through these fractions of its allowance, the evicted share of
+/// the keys grows from 0 to [`MAX_EVICTED_SHARE`]. The rest is room for the writes during a lap.
+const EVICTING_FILL: Range<f64> = 0.85..0.95;
+/// A lap evicts at most this share of the keys. More would empty one part of the ring, hot keys
+/// included, while cold keys remain in another.
+const MAX_EVICTED_SHARE: f64 = 0.5;
+/// The evictable data may always use the limit divided by this, however much other data there is.
+const MIN_ALLOWANCE_DIVISOR: u64 = 16;
+/// Writes may get ahead of the scan by a size divided by this.
+const SLACK_DIVISOR: u64 = 8;
+/// If the disk stays short of space for this long, it is not for want of eviction or compaction, so
+/// writes stop waiting. This is less than the time for which a command may be held.
+const MAX_RECLAIM_WAIT: Duration = Duration::from_secs(8);
+/// A restore or an import ends by comparing the keys with their source, which may be a full cache of
+/// the same size. The limit is therefore this much higher until some time after its last write.
+const BULK_LOAD_LIMIT_PERCENT: u64 = 150;
+const BULK_LOAD_GRACE_MS: u64 = 60_000;
+
+/// The size that a key and its value count for.
+pub(crate) fn record_bytes(key: &RecordKey, value_bytes: usize) -> u64 {
+    (RECORD_OVERHEAD_BYTES + key.key().len() + value_bytes) as u64
+}
+
+/// A key that its policy allows to evict.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) key: RecordKey,
+    pub(crate) header: RecordHeader,
+    pub(crate) order: Order,
+}
+
+/// A live key that the scan has found, or adjacent pages of one.
+#[derive(Debug)]
+pub(crate) struct Found {
+    /// Where the scan has found it.
+    pub(crate) point: Point,
+    pub(crate) n_bytes: u64,
+    pub(crate) candidate: Option<Candidate>,
+}
+
+/// The state of a shard's eviction.
+#[derive(Debug)]
+pub(crate) struct Evictor {
+    policies: Policies,
+    /// The size of the data to stay below. `None` if no database evicts, or until it is known.
+    limit_bytes: Option<u64>,
+    /// The time of the last write of a restore or an import, in Unix milliseconds, if it is recent.
+    bulk_load_ms: Option<u64>,
+    /// Every access to the databases whose policy depends on accesses. `None` if there are none.
+    accesses: Option<AccessTable>,
+    sampled: SampledAccesses,
+    ledger: Ledger,
+    ranks: [Ranks; Order::COUNT],
+    random: SplitMix64,
+    /// The running total of writes, by whether their database evicts.
+    written: Sizes,
+    /// The last key written, and whether its database evicts. Most pages follow their key.
+    last_key: (Point, bool),
+    /// The writes whose database is not known yet, because they are pages that precede their key.
+    n_unassigned_bytes: u64,
+    /// Writes to databases that evict wait once their running total exceeds this.
+    n_admitted_bytes: u64,
+    /// Since when the disk has been short of space, and when that was last seen.
+    shortage: Option<Range<Duration>>,
+}
+
+impl Evictor {
+    /// Creates an evictor that may use `table_bytes` to remember accesses.
+    pub(crate) fn new(policies: Policies, table_bytes: usize) -> Self {
+        Self {
+            policies,
+            limit_bytes: None,
+            bulk_load_ms: None,
+            accesses: policies.need_accesses().then(|| AccessTable::new(table_bytes)),
+            sampled: SampledAccesses::new(),
+            ledger: Ledger::new(),
+            ranks: Default::default(),
+            random: SplitMix64::new(0),
+            written: Sizes::default(),
+            last_key: (Point::MIN, false),
+            n_unassigned_bytes: 0,
+            n_admitted_bytes: u64::MAX,
+            shortage: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) const fn is_enabled(&self) -> bool {
+        self.limit_bytes.is_some()
+    }
+
+    pub(crate) const fn has_access_table(&self) -> bool {
+        self.accesses.is_some()
+    }
+
+    pub(crate) fn set_limit(&mut self, limit_bytes: u64) {
+        if self.limit_bytes.replace(limit_bytes).is_none() {
+            self.n_admitted_bytes = self.written.evictable;
+        }
+        self.admit(0);
+    }
+
+    pub(crate) fn settings(&self) -> EvictionSettings {
+        let max_bytes = self.limit_bytes.unwrap_or(0);
+        EvictionSettings { policies: self.policies.names().collect(), max_bytes }
+    }
+
+    /// Records that a command has used a key.
+    #[inline]
+    pub(crate) fn touch(&mut self, key: &RecordKey, now_ms: u64) {
+        if let Some(table) = &mut self.accesses
+            && let Some(order) = key.database().and_then(|it| self.policies.order(it, true))
+            && order.needs_accesses()
+        {
+            table.record(key.point(), order, 1.0, now_ms);
+        } else if self.sampled.is_due() {
+            self.sampled.sample(key.point(), now_ms);
+        }
+    }
+
+    /// What is remembered of the accesses to a key.
+    pub(crate) fn access(&self, key: &RecordKey, now_ms: u64) -> Option<KeyAccess> {
+        let mut tables = self.accesses.iter().chain([&self.sampled.table]);
+        tables.find_map(|table| table.get(key.point(), now_ms))
+    }
+
+    /// Call every few seconds.
+    pub(crate) fn end_interval(&mut self, now_ms: u64) {
+        self.sampled.speed_up();
+        self.bulk_load_ms.take_if(|last_ms| last_ms.abs_diff(now_ms) > BULK_LOAD_GRACE_MS);
+    }
+
+    /// Records that a restore or an import is writing.
+    pub(crate) fn record_bulk_load(&mut self, now_ms: u64) {
+        self.bulk_load_ms = Some(now_ms);
+        self.admit(0);
+    }
+
+    /// Counts a record that has been written, which may or may not have replaced another.
+    pub(crate) fn record_write(&mut self, key: &RecordKey, value_bytes: usize) {
+        self.n_unassigned_bytes += record_bytes(key, value_bytes);
+        let database = key.database();
+        if database != Some(PAGE_DATABASE) {
+            self.last_key = (key.point(), database.is_some_and(|database| self.evicts(database)));
+        }
+        let (point, evicts) = self.last_key;
+        if point.slot().contains(key.point()) {
+            self.written.add(Sizes::of(evicts, std::mem::take(&mut self.n_unassigned_bytes)));
+        }
+    }
+
+    /// Records that the shard has gained or lost ranges.
+    pub(crate) const fn ownership_changed(&mut self) {
+        self.ledger.invalidate();
+    }
+
+    /// Whether the scan should take another step.
+    pub(crate) fn needs_scan(&self) -> bool {
+        let Some(limit_bytes) = self.current_limit() else { return false };
+        let found = self.ledger.found();
+        let unscanned = self.ledger.unscanned(self.written);
+        let others_may_have_grown = found.total() + unscanned.total() > limit_bytes
+            && unscanned.permanent > limit_bytes.max(found.total()) / SLACK_DIVISOR;
+        !self.ledger.is_valid()
+            || found.evictable + unscanned.evictable > self.allowance()
+            || others_may_have_grown
+    }
+
+    /// The running total of the writes that a scan will see, if `pending_bytes` are uncommitted.
+    pub(crate) const fn visible_writes(&self, pending_bytes: u64) -> Sizes {
+        self.written.saturating_sub(Sizes { evictable: pending_bytes, permanent: pending_bytes })
+    }
+
+    /// Decides whether to evict a key that the scan has found.
+    pub(crate) fn selects(&mut self, candidate: &Candidate) -> bool {
+        let rank = self.rank(candidate);
+        let fill = self.ledger.found().evictable as f64 / self.allowance() as f64;
+        let urgency = (fill - EVICTING_FILL.start) / (EVICTING_FILL.end - EVICTING_FILL.start);
+        let ranks = &mut self.ranks[candidate.order as usize];
+        ranks.observe(rank, &mut self.random);
+        ranks.is_among_lowest(rank, urgency.min(1.0) * MAX_EVICTED_SHARE)
+    }
+
+    /// Moves the scan past what it has found. `written` is from [`Self::visible_writes`].
+    pub(crate) fn advance(&mut self, found: &Found, is_evicted: bool, written: Sizes) {
+        let n_bytes = if is_evicted { 0 } else { found.n_bytes };
+        self.ledger.advance(found.point, Sizes::of(found.candidate.is_some(), n_bytes), written);
+        self.admit(found.n_bytes);
+    }
+
+    /// Moves the scan from the end of the ring to its start.
+    pub(crate) fn end_lap(&mut self, written: Sizes) {
+        self.ledger.end_lap(written);
+        self.ranks.iter_mut().for_each(Ranks::end_lap);
+        self.admit(0);
+    }
+
+    /// Records whether the disk is short of space. `now` is from a monotonic clock.
+    pub(crate) fn observe_disk(&mut self, is_short: bool, now: Duration) {
+        let since = self.shortage.as_ref().map_or(now, |shortage| shortage.start);
+        self.shortage = is_short.then_some(since..now);
+    }
+
+    /// Whether a full disk is expected to have space again soon.
+    pub(crate) fn expects_space(&self) -> bool {
+        self.is_enabled()
+            && self.shortage.as_ref().is_none_or(|it| it.end < it.start + MAX_RECLAIM_WAIT)
+    }
+
+    /// Whether a write that adds data must wait, because eviction or compaction has fallen behind.
+    /// `database` is `None` if it may be any.
+    pub(crate) fn delays_write(&self, database: Option<u8>) -> bool {
+        let is_ahead = self.written.evictable > self.n_admitted_bytes;
+        is_ahead && database.is_none_or(|database| self.evicts(database))
+            || self.shortage.is_some() && self.expects_space()
+    }
+
+    fn evicts(&self, database: u8) -> bool {
+        self.policies.order(database, true).is_some()
+    }
+
+    fn current_limit(&self) -> Option<u64> {
+        let percent = if self.bulk_load_ms.is_some() { BULK_LOAD_LIMIT_PERCENT } else { 100 };
+        self.limit_bytes.map(|n_bytes| n_bytes.saturating_mul(percent).div_ceil(100))
+    }
+
+    /// The part of the limit that is left for evictable data.
+    fn allowance(&self) -> u64 {
+        let limit_bytes = self.current_limit().unwrap_or(u64::MAX);
+        let left_bytes = limit_bytes.saturating_sub(self.ledger.found().permanent);
+        left_bytes.max(limit_bytes.div_ceil(MIN_ALLOWANCE_DIVISOR))
+    }
+
+    /// Admits the writes that are certain to fit. Beyond those, it admits the slack once per lap, so
+    /// that writers follow the pace of the scan instead of waiting for it to finish.
+    fn admit(&mut self, n_scanned_bytes: u64) {
+        let found = self.ledger.found();
+        let allowance = self.allowance();
+        let slack = allowance / SLACK_DIVISOR;
+        let max_bytes = found.evictable + self.ledger.unscanned(self.written).evictable;
+        self.n_admitted_bytes = match allowance.saturating_add(slack).checked_sub(max_bytes) {
+            Some(room) => self.written.evictable.saturating_add(room),
+            None => {
+                let share_of_lap = n_scanned_bytes as f64 / found.total().max(allowance) as f64;
+                self.n_admitted_bytes.saturating_add((share_of_lap * slack as f64).ceil() as u64)
+            }
+        };
+    }
+
+    /// Keys with a lower rank are evicted first. A key whose accesses are unknown, as after a
+    /// restart, counts as used once, when it was last written.
+    fn rank(&self, Candidate { key, header, order }: &Candidate) -> f64 {
+        let point = key.point();
+        let written_ms = unix_ms_of(header.version) as f64;
+        let tie_breaker = SplitMix64::new((point.0 as u64).wrapping_add(self.ledger.lap())).unit();
+        tie_breaker
+            + match order {
+                Order::Recency | Order::Frequency => {
+                    let used_ms = self.accesses.as_ref().and_then(|it| it.rank(point, *order));
+                    used_ms.map_or(written_ms, |used_ms| used_ms.max(written_ms))
+                }
+                Order::Random => 0.0,
+                Order::Expiry => header.expiry_ms.unwrap_or(u64::MAX) as f64,
+            }
+    }
+}

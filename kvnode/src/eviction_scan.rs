@@ -1,0 +1,216 @@
+//! Shell. The background work of eviction: scans the committed records for the data thread, which
+//! decides what to evict, and derives the default limit from the volume.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use resp::redis::DATABASES;
+use ring::{PageRange, Point};
+use shell::drain::DrainToken;
+use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey, Slice};
+use store::{Store, StoreConfig, StoreError};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::config::Config;
+use crate::eviction::{Candidate, Found, Policies, record_bytes};
+use crate::executor::{
+    ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
+};
+
+/// A step ends after this many records. The data thread judges them all between two commands.
+const MAX_STEP_RECORDS: usize = 512;
+/// Pause after a step that has met keys that cannot be evicted now, or records that cannot be read.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
+/// Interval between measurements of the volume.
+const VOLUME_INTERVAL: Duration = Duration::from_secs(5);
+/// The default limit is a multiple of this, and at least this.
+const LIMIT_UNIT_BYTES: u64 = 1 << 20;
+
+/// The inputs and outputs of the scan.
+#[derive(Clone)]
+pub(crate) struct EvictionScan {
+    pub(crate) policies: Policies,
+    pub(crate) store: Store,
+    pub(crate) clock: HybridClock,
+    pub(crate) requests: ControlSender,
+}
+
+impl EvictionScan {
+    /// Takes steps whenever the data thread asks for them, until the drain signal.
+    pub(crate) async fn run(self, drain: DrainToken) -> Option<()> {
+        let mut after = None;
+        loop {
+            let step = tokio::select! {
+                biased;
+                () = drain.signaled() => return None,
+                step = self.request(EvictionRequest::NextStep) => step?,
+            };
+            let scan = self.clone();
+            let work = move || (scan.step(&step, &mut after), after);
+            let ((scanned, has_failed), last) = shell::blocking::run(work).await.ok()?;
+            after = last;
+            let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
+            if self.request(evict).await? || has_failed {
+                tokio::time::sleep(BLOCKED_PAUSE).await;
+            }
+        }
+    }
+
+    async fn request<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> EvictionRequest,
+    ) -> Option<T> {
+        let (sender, response) = oneshot::channel();
+        self.requests.send(ControlRequest::Eviction(request(sender))).ok()?;
+        response.await.ok()
+    }
+
+    /// Scans the records that follow `after`, and advances it. Also returns whether a read has
+    /// failed, in which case it skips a slice of the ring.
+    pub(crate) fn step(
+        &self,
+        step: &ScanStep,
+        after: &mut Option<RecordKey>,
+    ) -> (ScanResult, bool) {
+        let mut found = Vec::new();
+        let failure = self.scan(step, after, &mut found).err().map(StoreError::or_fatal);
+        if let Some(error) = &failure {
+            tracing::debug!(%error, "cannot scan for keys to evict");
+            let next_slice = Slice::of(after.as_ref().map_or(Point::MIN, RecordKey::point)).end();
+            *after = next_slice.map(|point| RecordKey::with_point(point, &[]));
+        }
+        (ScanResult { found, written: step.written, ends_lap: after.is_none() }, failure.is_some())
+    }
+
+    fn scan(
+        &self,
+        step: &ScanStep,
+        after: &mut Option<RecordKey>,
+        found: &mut Vec<Found>,
+    ) -> Result<(), StoreError> {
+        let flushes = self.store.flushes()?;
+        let now_ms = self.clock.expiry_now();
+        let start = after.clone();
+        let entries = step.owned.iter().flat_map(|it| self.store.scan_headers(it, start.as_ref()));
+        // The pages that are being scanned, and whether a live key has them.
+        let mut collection: Option<(PageRange, bool)> = None;
+        for (n_records, entry) in (1..).zip(entries) {
+            let (key, header) = entry?;
+            *after = Some(key.clone());
+            let point = key.point();
+            let n_bytes = record_bytes(&key, header.as_ref().map_or(0, |it| it.value_bytes));
+            let header = header.ok().filter(|it| it.is_live(now_ms));
+            match (header, key.as_page()) {
+                (Some(_), Some((range, _))) => {
+                    if collection.is_none_or(|(current, _)| current != range) {
+                        let owner = self.owner_of(range, &flushes)?;
+                        collection = Some((range, owner.is_some()));
+                        found.extend(owner.map(|(key, header)| self.found(key, header, point, 0)));
+                    }
+                    if let (Some((_, true)), Some(pages)) = (collection, found.last_mut()) {
+                        pages.point = point;
+                        pages.n_bytes += n_bytes;
+                    }
+                }
+                (Some(header), None) if !flushes.hides(&key, header.version) => {
+                    collection = None;
+                    found.push(self.found(key, header, point, n_bytes));
+                }
+                _ => {}
+            }
+            if n_records == MAX_STEP_RECORDS {
+                return Ok(());
+            }
+        }
+        *after = None;
+        Ok(())
+    }
+
+    fn found(&self, key: RecordKey, header: RecordHeader, point: Point, n_bytes: u64) -> Found {
+        let database = key.database().unwrap_or(DATABASES);
+        let order = self.policies.order(database, header.expiry_ms.is_some());
+        Found { point, n_bytes, candidate: order.map(|order| Candidate { key, header, order }) }
+    }
+
+    /// The key that has the pages in `range`, or `None` if they are garbage.
+    fn owner_of(
+        &self,
+        range: PageRange,
+        flushes: &Flushes,
+    ) -> Result<Option<(RecordKey, RecordHeader)>, StoreError> {
+        if live_head(&mut self.store.clone(), range)?.is_none() {
+            return Ok(None);
+        }
+        let owner = self.store.get(&RecordKey::page(range, OWNER_PAGE))?.and_then(|it| it.value);
+        let Some(key) = owner.and_then(RecordKey::from_raw) else { return Ok(None) };
+        let header = self.store.header(&key, ReadMode::Blocking)?;
+        Ok(header.filter(|it| !flushes.hides(&key, it.version)).map(|header| (key, header)))
+    }
+}
+
+/// Tells the data thread the configured limit, or else keeps it informed of the default one.
+pub(crate) async fn set_limit(config: Config, requests: ControlSender, drain: DrainToken) {
+    let set = |n_bytes| requests.send(ControlRequest::Eviction(EvictionRequest::SetLimit(n_bytes)));
+    if let Some(limit_bytes) = config.eviction_bytes {
+        let _ = set(limit_bytes);
+        return;
+    }
+    // A simulation must not depend on the machine that runs it.
+    if cfg!(feature = "simulation") {
+        return;
+    }
+    loop {
+        let data_dir = config.data_dir.clone();
+        match shell::blocking::run(move || volume_bytes(&data_dir)).await {
+            Ok(Ok(volume_bytes)) => drop(set(default_limit(&config.store, volume_bytes))),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot measure the volume for eviction"),
+            Err(_) => return,
+        }
+        if timeout(VOLUME_INTERVAL, drain.signaled()).await.is_ok() {
+            return;
+        }
+    }
+}
+
+/// Half of what the store can hold. The other half is for the records that have been evicted or
+/// overwritten: the less room they have, the more often compaction must copy the live ones.
+fn default_limit(store: &StoreConfig, volume_bytes: u64) -> u64 {
+    (store.max_table_bytes(volume_bytes) / 2 / LIMIT_UNIT_BYTES).max(1) * LIMIT_UNIT_BYTES
+}
+
+/// The part of the volume that nothing else uses. Shards that share a volume thereby leave room for
+/// each other, without knowing their number.
+fn volume_bytes(data_dir: &Path) -> io::Result<u64> {
+    let used_bytes = allocated_bytes(data_dir);
+    let space = rustix::fs::statvfs(data_dir)?;
+    Ok(space.f_bavail.saturating_mul(space.f_frsize).saturating_add(used_bytes))
+}
+
+/// The disk space of the files below `directory`, except those that vanish meanwhile.
+fn allocated_bytes(directory: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
+        Err(_) => 0,
+    });
+    sizes.sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use store::Durability;
+
+    use super::*;
+
+    #[test]
+    fn the_default_limit_approaches_half_of_a_large_volume() {
+        let store = StoreConfig::small(Durability::Always);
+        let limit_mib = |volume_mib: u64| default_limit(&store, volume_mib << 20) >> 20;
+        assert_eq!([0, 256, 1_024, 10_240].map(limit_mib), [1, 28, 296, 4_904]);
+    }
+}

@@ -1,0 +1,158 @@
+use super::*;
+use crate::eviction::Policies;
+use crate::eviction_scan::EvictionScan;
+
+const LIMIT_BYTES: u64 = 100_000;
+
+/// A shard whose database 0 evicts, and the scan that it drives.
+struct Cache {
+    shard: Fixture,
+    scan: EvictionScan,
+    after: Option<RecordKey>,
+}
+
+impl Cache {
+    fn new(policy: &str) -> Self {
+        let policies = Policies::try_from(vec![format!("0={policy}")]).unwrap();
+        let mut shard = Fixture::new();
+        shard.executor = shard.executor.with_memory(ShardMemory::new(20 << 20, usize::MAX));
+        shard.executor = shard.executor.with_eviction(policies);
+        let clock = shard.executor.data.clock.clone();
+        let requests = tokio::sync::mpsc::unbounded_channel().0;
+        let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
+        let mut cache = Self { shard, scan, after: None };
+        cache.set_limit(LIMIT_BYTES);
+        cache
+    }
+
+    fn set_limit(&mut self, n_bytes: u64) {
+        self.shard.executor.control(ControlRequest::Eviction(EvictionRequest::SetLimit(n_bytes)));
+    }
+
+    /// Takes a step of the scan, unless the shard needs none.
+    fn scan(&mut self) -> Option<ScanResult> {
+        self.shard.sync();
+        let (sender, mut step) = oneshot::channel();
+        self.shard.executor.control(ControlRequest::Eviction(EvictionRequest::NextStep(sender)));
+        Some(self.scan.step(&step.try_recv().ok()?, &mut self.after).0)
+    }
+
+    fn evict(&mut self, scanned: ScanResult) -> bool {
+        self.shard.control(|is_blocked| {
+            ControlRequest::Eviction(EvictionRequest::Evict { scanned, is_blocked })
+        })
+    }
+
+    fn settle(&mut self) {
+        while let Some(scanned) = self.scan() {
+            assert!(!self.evict(scanned));
+        }
+    }
+
+    fn set(&mut self, key: impl std::fmt::Display) {
+        self.shard.time.advance(1);
+        assert_eq!(self.shard.reply(&format!("SET {key} {}", "v".repeat(1_000))), Reply::Ok);
+        self.settle();
+    }
+
+    /// Measures the keys, lowers the limit below their size, and scans them again.
+    fn scan_over_limit(&mut self) -> ScanResult {
+        self.set_limit(LIMIT_BYTES);
+        self.shard.executor.data.evictor.ownership_changed();
+        self.settle();
+        self.set_limit(1);
+        self.scan().unwrap()
+    }
+}
+
+#[test]
+fn keys_that_are_read_stay_and_the_reads_write_nothing() {
+    let mut cache = Cache::new("allkeys-lru");
+    cache.shard.call("SELECT 1");
+    cache.set("permanent");
+    cache.shard.call("SELECT 0");
+    cache.set("read");
+    cache.set("inspected");
+    for number in 0..300 {
+        cache.set(number);
+        cache.shard.call("OBJECT FREQ inspected");
+        assert_eq!(cache.shard.call("STRLEN read"), "1000");
+        assert!(!cache.shard.executor.has_open_writes());
+    }
+    assert_eq!(cache.shard.call("EXISTS inspected"), "0");
+    let n_evicted = cache.shard.executor.data.stats.lookups.evicted;
+    assert!((208..230).contains(&n_evicted), "{n_evicted}");
+    let info = cache.shard.call("INFO");
+    for field in ["maxmemory:100000", "policy:allkeys-lru", &format!("evicted_keys:{n_evicted}")] {
+        assert!(info.contains(field), "{field} in {info}");
+    }
+    cache.shard.call("SELECT 1");
+    assert_eq!(cache.shard.call("EXISTS permanent"), "1");
+    assert!(cache.shard.call("CONFIG GET maxmemory-policy").contains("noeviction"));
+}
+
+#[test]
+fn a_collection_counts_with_its_pages_and_leaves_them_to_the_collector() {
+    let mut cache = Cache::new("allkeys-lru");
+    let elements = format!(" {}", "e".repeat(1_000)).repeat(200);
+    cache.shard.call(&format!("RPUSH list{elements}"));
+    cache.settle();
+    assert_eq!(cache.shard.call("EXISTS list"), "0");
+    assert_eq!(cache.shard.store.garbage_lists(None).count(), 1);
+    (0..50).for_each(|number| cache.set(number));
+    assert_eq!(cache.shard.executor.data.stats.lookups.evicted, 1, "garbage does not count");
+}
+
+#[test]
+fn a_key_that_has_changed_since_the_scan_stays() {
+    let mut cache = Cache::new("volatile-ttl");
+    cache.shard.call("SET k v EX 100");
+    let scanned = cache.scan_over_limit();
+    cache.shard.call("PERSIST k");
+    cache.evict(scanned);
+    cache.settle();
+    assert_eq!(cache.shard.call("EXISTS k"), "1");
+}
+
+#[test]
+fn a_key_is_evicted_only_while_it_is_served_and_a_handoff_learns_of_it() {
+    let mut cache = Cache::new("volatile-ttl");
+    cache.shard.call("SET k v EX 100");
+    for range_table in [frozen("k"), without("k")] {
+        cache.shard.publish(&serving());
+        let scanned = cache.scan_over_limit();
+        cache.shard.publish(&range_table);
+        assert!(cache.evict(scanned));
+    }
+    cache.shard.publish(&serving());
+    assert_eq!(cache.shard.call("EXISTS k"), "1");
+    let queue = cache.shard.open_capture(range_of("k").into(), 1 << 20);
+    cache.settle();
+    assert_eq!(cache.shard.stored("k").map(|tombstone| tombstone.value), Some(None));
+    assert_eq!(queue.drain_durable(u64::MAX, usize::MAX).len(), 1);
+}
+
+#[test]
+fn writes_that_add_data_wait_while_the_scan_is_behind() {
+    let mut cache = Cache::new("allkeys-lru");
+    cache.shard.call(&format!("SET large {}", "v".repeat(2 * LIMIT_BYTES as usize)));
+    for line in ["SET k v", "EVAL return 0"] {
+        assert!(matches!(cache.shard.run(line), CommandOutcome::Hold(Hold::Eviction)), "{line}");
+    }
+    assert_eq!([cache.shard.call("DEL k"), cache.shard.call("EXISTS large")], ["0", "1"]);
+    cache.settle();
+    cache.set("k");
+}
+
+#[test]
+fn object_reports_accesses_with_and_without_eviction() {
+    for mut shard in [Fixture::new(), Cache::new("allkeys-lfu").shard] {
+        shard.call("SET hot v");
+        shard.call("SET cold v");
+        shard.time.advance(5_000);
+        (0..254).for_each(|_| drop(shard.call("GET hot")));
+        let mut ask = |what| ["hot", "cold"].map(|key| shard.call(&format!("OBJECT {what} {key}")));
+        assert_eq!(ask("FREQ"), ["64", "8"]);
+        assert_eq!(ask("IDLETIME"), ["0", "5"]);
+    }
+}
