@@ -58,6 +58,14 @@ hashTags: null
 # removed only once it is empty. With null, the cluster keeps its colocated databases.
 colocatedDatabases: null
 
+eviction:
+  # The databases that evict keys, such as [{database: 1, policy: allkeys-lru}]. The policies are
+  # those of Redis. All other databases keep their keys.
+  databases: []
+  # Size of each shard's data that eviction keeps it below, in bytes. With null, about half of the
+  # space that the shard can use.
+  maxBytes: null
+
 # Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null
 

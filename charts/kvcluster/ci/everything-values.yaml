@@ -11,6 +11,10 @@ virtualNodes: 64
 placement: Classic
 hashTags: true
 colocatedDatabases: [2]
+eviction:
+  databases:
+    - { database: 1, policy: allkeys-lru }
+  maxBytes: 536870912
 durability: EverySec
 storage:
   size: 2Gi

@@ -35,6 +35,10 @@ spec:
   {{- if kindIs "slice" .Values.colocatedDatabases }}
   colocatedDatabases: {{ toJson .Values.colocatedDatabases }}
   {{- end }}
+  {{- with include "kvcluster.omitEmpty" .Values.eviction }}
+  eviction:
+    {{- . | nindent 4 }}
+  {{- end }}
   {{- with .Values.durability }}
   durability: {{ . }}
   {{- end }}

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{Backup, Restore};
+use crate::eviction::Eviction;
 use crate::pods::{RouterSettings, StoragePodSettings};
 use crate::status::KvClusterStatus;
 use crate::tls::Tls;
@@ -120,6 +121,10 @@ pub struct KvClusterSpec {
     #[x_kube(validation = rules::DATABASE_NUMBERS)]
     #[x_kube(validation = rules::DATABASES_UNIQUE)]
     pub colocated_databases: Option<Vec<i32>>,
+    /// Lets databases evict keys, so that they can serve as caches. A change restarts the storage
+    /// pods. If unset, no key is evicted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<Eviction>,
     /// Whether writes are acknowledged after their fsync (Always) or before it (EverySec).
     #[serde(default)]
     pub durability: Durability,

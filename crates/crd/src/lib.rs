@@ -5,6 +5,7 @@ mod accessors;
 pub mod api;
 mod backup;
 mod cluster;
+mod eviction;
 mod exit_report;
 pub mod names;
 mod pods;
@@ -23,6 +24,7 @@ pub use cluster::{
     Auth, Durability, ImagePullPolicy, KvCluster, KvClusterSpec, Placement, PvcRetention,
     PvcRetentionPolicy, Rebalance, Storage,
 };
+pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
 pub use pods::{PodSettings, RouterSettings, ServiceSettings, ServiceType, StoragePodSettings};
 pub use status::{

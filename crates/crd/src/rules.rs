@@ -80,6 +80,10 @@ pub(crate) const DATABASES_UNIQUE: Rule = (
     "self.all(one, self.exists_one(other, other == one))",
     "colocatedDatabases lists a database twice: remove one of the entries",
 );
+pub(crate) const EVICTING_DATABASES_UNIQUE: Rule = (
+    "self.all(one, self.exists_one(other, other.database == one.database))",
+    "eviction.databases lists a database twice: remove one of the entries",
+);
 pub(crate) const RESTORED_DATABASES_UNIQUE: Rule = (
     "self.all(a, self.exists_one(b, a.source == b.source || \
      (has(a.target) ? a.target : a.source) == (has(b.target) ? b.target : b.source)))",

@@ -1,11 +1,11 @@
 //! Pure. The StatefulSet of the storage pods. The operator decides how many pods there are and
 //! replaces them one at a time; the StatefulSet controller creates each pod and its PVC.
 
-use crd::Durability;
 use crd::names::{
     CLUSTER_ID_LABEL, CLUSTER_LABEL, Component, DATA_VOLUME, STORAGE_HTTP_PORT,
     STORAGE_METRICS_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
+use crd::{Durability, Eviction};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Value, json};
 
@@ -69,9 +69,11 @@ fn container(cluster: &ValidCluster) -> Value {
         ("--lease-ms", node.lease_milliseconds),
         ("--max-script-ms", node.max_script_milliseconds),
     ];
+    let mut arguments = pod::arguments(cluster, "node", options, limits);
+    arguments.extend(cluster.spec.eviction.iter().flat_map(eviction_arguments));
     json!({
         "name": "node",
-        "args": pod::arguments(cluster, "node", options, limits),
+        "args": arguments,
         "env": [
             { "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } },
             // Older images ignore the variable, but would reject the flag.
@@ -89,6 +91,14 @@ fn container(cluster: &ValidCluster) -> Value {
         "livenessProbe": probe("/healthz", 10, 6),
         "volumeMounts": [{ "name": DATA_VOLUME, "mountPath": DATA_DIRECTORY }],
     })
+}
+
+fn eviction_arguments(eviction: &Eviction) -> impl Iterator<Item = String> {
+    let policies = eviction.databases.iter().map(|it| {
+        // The field and the flag both take the policy's name in Redis.
+        format!("--eviction={}={}", it.database, json!(it.policy).as_str().unwrap_or_default())
+    });
+    policies.chain(eviction.max_bytes.map(|n_bytes| format!("--eviction-bytes={n_bytes}")))
 }
 
 /// Builds the PVC template. It is immutable, so it has only the labels that identify the PVCs, and

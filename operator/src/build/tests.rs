@@ -276,6 +276,16 @@ fn an_empty_security_context_leaves_the_uid_to_the_platform() {
 }
 
 #[test]
+fn eviction_becomes_flags_of_the_storage_pods() {
+    let databases = json!([{ "database": 1, "policy": "allkeys-lru" }]);
+    let spec = json!({ "eviction": { "databases": databases, "maxBytes": 1 << 20 } });
+    let set = build(&spec, "StatefulSet", "demo");
+    let arguments = set["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap();
+    let expected = [json!("--eviction=1=allkeys-lru"), json!("--eviction-bytes=1048576")];
+    assert!(arguments.ends_with(&expected), "{arguments:?}");
+}
+
+#[test]
 fn a_users_variable_replaces_the_routers_script_limit() {
     let own = json!({ "name": "RINGKV_MAX_SCRIPT_MS", "value": "200" });
     let spec = json!({ "node": { "maxScriptMilliseconds": 900 }, "router": { "env": [own] } });

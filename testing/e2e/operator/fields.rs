@@ -49,6 +49,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     let restore = json!({ "location": "/demo", "volumeClaim": "backups" });
     let backup = json!({ "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly" });
     let auth = json!({ "existingSecret": "ours", "usersSecret": "ours", "allowRemoval": true });
+    let eviction = json!({ "databases": [{ "database": 1, "policy": "allkeys-lru" }] });
     let null = || Value::Null;
     vec![
         ("replicas", json!(4), json!(3)),
@@ -56,6 +57,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("replaceAfterSeconds", json!(60), json!(REPLACE_AFTER.as_secs())),
         ("hashTags", json!(true), json!(false)),
         ("colocatedDatabases", json!([2]), json!([])),
+        ("eviction", eviction, null()),
         ("durability", json!("EverySec"), json!("Always")),
         ("pvcRetentionPolicy.whenScaled", json!("Retain"), json!("Delete")),
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),

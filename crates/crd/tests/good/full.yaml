@@ -10,6 +10,11 @@ spec:
   virtualNodes: 1000
   placement: Classic
   colocatedDatabases: [2]
+  eviction:
+    databases:
+      - { database: 1, policy: allkeys-lru }
+      - { database: 15, policy: noeviction }
+    maxBytes: 1048576
   durability: EverySec
   storage:
     size: 1.5Ti
