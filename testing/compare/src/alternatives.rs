@@ -9,6 +9,7 @@ mod dataset;
 mod disk;
 mod encryption;
 pub(crate) mod etcd;
+mod eviction;
 mod larger_than_memory;
 mod measurement;
 mod path;
@@ -79,6 +80,9 @@ pub(crate) enum Comparison {
     /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
     /// limit; requires root and cgroup v1
     Disk(larger_than_memory::DiskBenchmark),
+    /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally many
+    /// keys
+    Eviction(eviction::EvictionBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -137,7 +141,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     {
         packages::ensure_installed(&[("etcd", "etcd-server")], options.install)?;
     }
-    if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_)) {
+    if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_) | Comparison::Eviction(_)) {
         conda::test_servers().install(options.install)?;
     }
     let program = release::given_or_built(options.program.as_deref())?;
@@ -167,6 +171,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
+        Comparison::Eviction(eviction) => eviction.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();
