@@ -29,15 +29,16 @@ use resp::redis::ScriptCache;
 use ring::RangeSet;
 use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
+use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use control::garbage::{Bookmark, Collected, live_head};
 pub(crate) use control::requests::{
-    BarrierRequest, BegunHold, ControlRequest, ControlSender, DatabaseRequest, OpenedCapture,
-    ReplicaSample,
+    BarrierRequest, BegunHold, ControlRequest, ControlSender, DatabaseRequest, EvictionRequest,
+    OpenedCapture, ReplicaSample, ScanResult, ScanStep,
 };
 pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::Rehearsal;
@@ -51,6 +52,7 @@ pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
 use crate::Access;
+use crate::eviction::{Evictor, Policies};
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use clock_step::ProvisionalTtls;
@@ -92,6 +94,10 @@ pub(crate) struct Executor {
     owned: watch::Sender<RangeSet>,
     metrics: Arc<Metrics>,
     traffic: Traffic,
+    /// The eviction scan, while it waits until it is needed.
+    idle_scan: Option<oneshot::Sender<ScanStep>>,
+    /// The memory in which the evictor remembers accesses.
+    _access_table: Option<Reservation>,
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
     scripts: Scripts,
@@ -126,6 +132,7 @@ impl Executor {
                 paged_keys: PagedKeys::default(),
                 max_buffer_bytes: limits.max_atomic_bytes / BUFFERS_PER_TRANSACTION,
                 stats,
+                evictor: Evictor::new(Policies::default(), 0),
                 broker: Broker::default(),
                 waiters: Waiters::default(),
                 written_points: None,
@@ -146,6 +153,8 @@ impl Executor {
             owned: watch::Sender::default(),
             metrics,
             traffic: Traffic::new(),
+            idle_scan: None,
+            _access_table: None,
             sampled_batch: 0,
             scripts: Scripts::default(),
             script_cache: ScriptCache::default(),
@@ -201,6 +210,7 @@ impl Executor {
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
         self.wake_waiters();
+        self.resume_scan();
         self.data.writer.seal(blocking_limit)
     }
 

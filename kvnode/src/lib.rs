@@ -10,6 +10,8 @@ mod control;
 mod counting;
 mod databases;
 mod encryption;
+mod eviction;
+mod eviction_scan;
 mod executor;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
@@ -43,6 +45,7 @@ pub mod volumes;
 pub use app::Listeners;
 pub use config::{Addresses, Config, MemoryOptions, ReplicaAssignment, ReplicaConfig};
 pub use consensus::LeaseDuration;
+pub use eviction::{DatabasePolicy, InvalidPolicy, Policies};
 pub use host::{HostEntry, create_host_file, run_on_pool};
 pub use memory::ShardMemory;
 pub use ownership::RingSource;

@@ -12,6 +12,7 @@ mod command_line;
 mod crashes;
 mod data_directories;
 mod data_loss;
+mod eviction;
 mod formats;
 mod full_disk;
 mod full_log;

@@ -65,7 +65,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
         } else if is_keyword(arg, "ABSTTL") {
             is_absolute = true;
         } else if is_keyword(arg, "IDLETIME") || is_keyword(arg, "FREQ") {
-            // ringkv never evicts, so access statistics are validated and ignored.
+            // A restored key counts as just used, so these are only validated.
             let number = parse_integer(args.next().ok_or(SYNTAX_ERROR)?).ok_or(NOT_AN_INTEGER)?;
             if number < 0 {
                 let option = String::from_utf8_lossy(arg).to_ascii_uppercase();

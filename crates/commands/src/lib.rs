@@ -45,6 +45,7 @@ pub use error::CommandError;
 pub use hash::hash_fields;
 pub use hash::ttl::{ExpiredFields, expire_fields};
 pub use keys::destination;
+pub use object::KeyAccess;
 
 /// The records that a command operates on. Expired records and tombstones appear as missing.
 pub trait Keyspace {
@@ -92,6 +93,8 @@ pub trait Keyspace {
     fn supports_collections(&self) -> bool;
     /// See [`ring::RingDocument::supports_redis_7_4`].
     fn supports_redis_7_4(&self) -> bool;
+    /// Returns what is remembered of the accesses to a key, which may be only a sample.
+    fn access(&self, key: &RecordKey) -> Option<KeyAccess>;
     /// Returns 64 random bits.
     fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.

@@ -354,6 +354,9 @@ pub struct ShardView {
     /// Key lookup counters, up to a few seconds old.
     #[serde(default)]
     pub lookups: Lookups,
+    /// Which databases evict, and at what size.
+    #[serde(default, skip_serializing_if = "EvictionSettings::is_off")]
+    pub eviction: EvictionSettings,
     /// The recent load and replication lag.
     #[serde(default)]
     pub activity: Activity,
@@ -391,6 +394,9 @@ pub struct Lookups {
     pub misses: u64,
     /// Keys that were found expired, and removed.
     pub expired: u64,
+    /// Keys that were evicted.
+    #[serde(default)]
+    pub evicted: u64,
 }
 
 impl AddAssign for Lookups {
@@ -398,6 +404,22 @@ impl AddAssign for Lookups {
         self.hits = self.hits.saturating_add(other.hits);
         self.misses = self.misses.saturating_add(other.misses);
         self.expired = self.expired.saturating_add(other.expired);
+        self.evicted = self.evicted.saturating_add(other.evicted);
+    }
+}
+
+/// How a shard evicts keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EvictionSettings {
+    /// The names of the policies of the databases that evict.
+    pub policies: BTreeMap<u8, String>,
+    /// The size of the data that the shard stays below, in bytes, or 0.
+    pub max_bytes: u64,
+}
+
+impl EvictionSettings {
+    fn is_off(&self) -> bool {
+        self.policies.is_empty()
     }
 }
 

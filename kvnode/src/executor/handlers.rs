@@ -99,7 +99,8 @@ impl Executor {
                 immediate_reply(SlowLog::default().execute(command))
             }
             Kind::Server => {
-                let info = self.add_shard_info(server_info());
+                let mut info = self.add_shard_info(server_info());
+                info.database = invocation.database;
                 immediate_reply(execute_server_command(spec.id, command, &info))
             }
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
@@ -213,12 +214,16 @@ impl Executor {
             guards.check(key, is_write)?;
         }
         self.locks.note_served(session, keys);
-        self.check_capacity(match database {
+        let growth = match database {
             _ if !is_write => Growth::None,
             // A worker that starts must be able to load its scripts.
             SCRIPT_DATABASE => Growth::of(spec.id, command).min(Growth::Incidental),
             _ => Growth::of(spec.id, command),
-        })
+        };
+        if growth == Growth::Data || is_write && spec.is_script() {
+            self.check_room(Some(database))?;
+        }
+        self.check_capacity(growth)
     }
 
     /// Decides what happens to a command that did not run. If its range is unavailable, a router
@@ -229,6 +234,7 @@ impl Executor {
             NotRun::Failed(error) => return error_reply(error.into_text()),
             NotRun::Escaped => return error_reply(alone::DECLINED),
             NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
+            NotRun::Eviction => return CommandOutcome::Hold(Hold::Eviction),
             NotRun::Memory => return CommandOutcome::Hold(Hold::Memory),
             NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
             NotRun::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),

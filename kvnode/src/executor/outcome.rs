@@ -49,6 +49,8 @@ pub(crate) enum Hold {
     CaptureFull(Arc<CaptureQueue>),
     /// The commit of the pending batches.
     Backlog,
+    /// Eviction, or the compaction that frees the space of evicted keys.
+    Eviction,
     /// The sending of earlier replies, which have filled the memory budget.
     Memory,
     /// Records that have to be read from disk.
@@ -66,6 +68,9 @@ impl Hold {
             Self::RangeTable(text) => text.clone(),
             Self::CaptureFull(_) => WRITES_SLOWED.into(),
             Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
+            Self::Eviction => {
+                "TRYAGAIN eviction cannot keep up; the command was not applied".into()
+            }
             Self::Memory => MEMORY_IN_USE.into(),
             Self::Read => "TRYAGAIN the disk is slow to read; the command was not applied".into(),
             Self::Barrier(_) => {
@@ -91,6 +96,8 @@ pub(super) enum NotRun {
     CaptureFull(RingRange, Arc<CaptureQueue>),
     /// The uncommitted writes exceed their limit.
     Backlog,
+    /// Eviction or compaction has yet to make room.
+    Eviction,
     /// Earlier replies have filled the memory budget.
     Memory,
     /// These records are not in memory.

@@ -6,7 +6,9 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
-use shard_api::router_protocol::{AbandonedTransaction, Lookups, Replication, Stored};
+use shard_api::router_protocol::{
+    AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
+};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 
@@ -109,6 +111,7 @@ impl RangeTable {
             colocated: self.colocated,
             stored: stats.stored.clone(),
             lookups: stats.lookups,
+            eviction: stats.eviction.clone(),
             activity: stats.activity.clone(),
             large_keys: stats.large_keys.clone(),
             replication: stats.replication,
@@ -131,6 +134,7 @@ pub(crate) struct Stats {
     pub(super) has_moved: bool,
     pub(super) large_keys: Vec<LargeKey>,
     pub(super) lookups: Lookups,
+    pub(super) eviction: EvictionSettings,
     pub(super) activity: Activity,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,

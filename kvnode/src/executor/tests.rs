@@ -5,6 +5,7 @@ mod check;
 mod cold;
 mod colocation;
 mod control;
+mod eviction;
 mod exec;
 mod expiry;
 mod field_ttls;

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use commands::{Change, CommandError, Growth, Keyspace, ResolveKey, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
-use resp::commands::Kind;
+use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::{Point, RangeSet};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
@@ -37,6 +37,7 @@ use super::messaging::broker::Broker;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite};
+use crate::eviction::Evictor;
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
 use reads::RecordRead;
@@ -66,6 +67,7 @@ pub(super) struct ShardData {
     /// See [`Keyspace::max_buffer_bytes`].
     pub(super) max_buffer_bytes: usize,
     pub(super) stats: Stats,
+    pub(super) evictor: Evictor,
     pub(super) broker: Broker,
     pub(super) waiters: Waiters,
     /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
@@ -84,6 +86,10 @@ impl ShardData {
         match growth {
             Growth::None => true,
             Growth::Incidental => !self.writer.store().is_disk_exhausted(),
+            // Such a write would have waited if the disk had been short of space a moment ago.
+            Growth::Data if self.evictor.expects_space() => {
+                !self.writer.store().is_disk_exhausted()
+            }
             Growth::Data => !self.writer.store().is_disk_full(),
         }
     }
@@ -186,6 +192,13 @@ impl<'a> Transaction<'a> {
         let result = call.run(self, resolve_key, limits);
         self.change = Change::Content;
         self.counts_hits = false;
+        if matches!(spec.id, Id::RingkvInsert | Id::RingkvLoad | Id::Restore) {
+            self.data.evictor.record_bulk_load(self.now_ms);
+        }
+        // A command that is rehearsed or abandoned will run again.
+        if self.on_cold != OnCold::Fail && self.cold_reads.is_empty() && !only_inspects(spec.id) {
+            keys.iter().for_each(|key| self.data.evictor.touch(key, self.now_ms));
+        }
         result
     }
 
@@ -357,6 +370,11 @@ impl<'a> Transaction<'a> {
             }
         }
         self.data.missing.written(key.point());
+        if self.data.evictor.is_enabled()
+            && let Op::Put(key, record) = &op
+        {
+            self.data.evictor.record_write(key, record.len());
+        }
         if let Some(written) = &mut self.data.written_points {
             written.push(key.point());
         }
@@ -369,6 +387,21 @@ impl<'a> Transaction<'a> {
         writer.write(op);
         self.depends_on = batch;
     }
+}
+
+/// Whether a command does not count as an access to its keys, as in Redis.
+const fn only_inspects(id: Id) -> bool {
+    matches!(
+        id,
+        Id::Object
+            | Id::Memory
+            | Id::Type
+            | Id::Exists
+            | Id::Ttl
+            | Id::PTtl
+            | Id::ExpireTime
+            | Id::PExpireTime
+    )
 }
 
 /// Whether this is one of the cluster's own keys, which routers poll.

@@ -25,6 +25,8 @@ use crate::metrics::Metrics;
 
 /// How long a write for which no client waits may stay uncommitted, to join the commit of another.
 const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(5);
+/// How often a write that waits for eviction checks whether the disk has space again.
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state shared by all connections of a shard.
 pub(super) struct DataThread {
@@ -186,6 +188,7 @@ impl DataThread {
                 Hold::Barrier(until) => {
                     tokio::time::sleep(until.saturating_sub(since_boot())).await;
                 }
+                Hold::Eviction => tokio::time::sleep(SPACE_POLL_INTERVAL).await,
                 Hold::Lease(lease, arrived) => lease.wait(*arrived).await,
                 Hold::Memory => {
                     // Commands that have waited longer go first.

@@ -6,7 +6,7 @@ use std::mem::take;
 
 use handoff::Incarnation;
 use serde::{Deserialize, Serialize};
-use shard_api::router_protocol::{Lookups, Stored};
+use shard_api::router_protocol::{EvictionSettings, Lookups, Stored};
 use shard_api::{Activity, KeyName, LargeKey, ShardView};
 
 use crate::routing::table::{Owner, Table};
@@ -21,6 +21,7 @@ pub(crate) struct ShardStatistics {
     pub(crate) is_serving: bool,
     pub(crate) stored: Stored,
     pub(crate) lookups: Lookups,
+    pub(crate) eviction: EvictionSettings,
     /// Empty while the shard is unreachable or not serving.
     pub(crate) activity: Activity,
     pub(crate) large_keys: Vec<LargeKey>,
@@ -44,6 +45,14 @@ pub(crate) fn totals(statistics: &Statistics) -> (Stored, Lookups) {
         lookups += shard.lookups;
     }
     (stored, lookups)
+}
+
+/// Sums the limits of all shards. A database evicts if it does so on any of them.
+pub(crate) fn eviction(statistics: &Statistics) -> EvictionSettings {
+    EvictionSettings {
+        policies: statistics.values().flat_map(|it| it.eviction.policies.clone()).collect(),
+        max_bytes: sum(statistics, |shard| shard.eviction.max_bytes),
+    }
 }
 
 /// Sums one figure over all shards.
@@ -79,6 +88,7 @@ impl Reports {
             is_serving: true,
             stored: take(&mut view.stored),
             lookups: take(&mut view.lookups),
+            eviction: take(&mut view.eviction),
             activity: take(&mut view.activity),
             large_keys: take(&mut view.large_keys),
         };

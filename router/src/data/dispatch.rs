@@ -455,7 +455,9 @@ impl ClientState {
             }
             // A data command is local only if it asks for HELP.
             Kind::Server | Kind::Read | Kind::Write => {
-                execute_server_command(spec.id, command, &worker.server_info())
+                let mut info = worker.server_info();
+                info.database = self.session.database();
+                execute_server_command(spec.id, command, &info)
             }
             _ => self.execute_connection_command(spec.id, command),
         };

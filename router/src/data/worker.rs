@@ -288,6 +288,8 @@ impl Worker {
         let Thread { config, metrics, clock, .. } = &*self.thread;
         let (stored, _) = statistics::totals(&metrics.statistics());
         let totals = metrics.totals();
+        let (stored, lookups) = statistics::totals(&metrics.statistics());
+        let eviction = statistics::eviction(&metrics.statistics());
         let run_id = format!("{:040x}", metrics.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
         let mut stats = vec![
@@ -330,6 +332,14 @@ impl Worker {
             keyspace_hits: totals.keyspace_hits,
             keyspace_misses: totals.keyspace_misses,
             expired_keys: totals.expired_keys,
+            rejected_connections: metrics.sum(|of| &of.clients_refused),
+            evicted_clients: metrics.sum(|of| &of.clients_disconnected),
+            keyspace_hits: lookups.hits,
+            keyspace_misses: lookups.misses,
+            expired_keys: lookups.expired,
+            evicted_keys: lookups.evicted,
+            max_stored_bytes: eviction.max_bytes,
+            eviction_policies: eviction.policies,
             followers: table.replication.followers,
             quorum_followers: table.replication.quorum_followers,
             syncs_writes: table.replication.syncs_writes,

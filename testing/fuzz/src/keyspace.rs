@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use commands::collection::Work;
-use commands::{CommandError, Context, Entry, Keyspace, Value};
+use commands::{CommandError, Context, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
@@ -155,6 +155,10 @@ impl Keyspace for Records {
 
     fn supports_collections(&self) -> bool {
         true
+    }
+
+    fn access(&self, _: &RecordKey) -> Option<KeyAccess> {
+        None
     }
 
     fn random(&mut self) -> u64 {

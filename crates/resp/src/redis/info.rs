@@ -10,12 +10,9 @@ use super::{DATABASES, REDIS_VERSION, Reply};
 /// Section, name and value.
 type Line = (&'static str, &'static str, String);
 
-/// Fields that never change, mostly because ringkv does not evict or fork.
+/// Fields that never change, mostly because ringkv does not fork.
 const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Clients", "tracking_clients", "0"),
-    ("Memory", "maxmemory", "0"),
-    ("Memory", "maxmemory_human", "0B"),
-    ("Memory", "maxmemory_policy", "noeviction"),
     ("Memory", "active_defrag_running", "0"),
     ("Memory", "lazyfree_pending_objects", "0"),
     ("Persistence", "async_loading", "0"),
@@ -37,7 +34,6 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Persistence", "module_fork_last_cow_size", "0"),
     // A failed write terminates the process.
     ("Persistence", "aof_last_write_status", "ok"),
-    ("Stats", "evicted_keys", "0"),
     ("Stats", "latest_fork_usec", "0"),
     ("Stats", "total_forks", "0"),
     ("Stats", "migrate_cached_sockets", "0"),
@@ -126,6 +122,7 @@ fn latencystats_line(stats: &CommandStats) -> Option<String> {
 fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
     let peak_bytes = server_info.sampler.peak_stored_bytes.max(server_info.stored_bytes);
     let [channels, patterns, shard_channels] = server_info.topics;
+    let (max_bytes, policy) = server_info.eviction();
     let mut lines = vec![
         ("Server", "redis_version", REDIS_VERSION.to_owned()),
         ("Server", "redis_mode", "standalone".to_owned()),
@@ -144,6 +141,9 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Memory", "used_memory_peak", peak_bytes.to_string()),
         ("Memory", "used_memory_peak_human", human_size(peak_bytes)),
         ("Memory", "used_memory_dataset", server_info.stored_bytes.to_string()),
+        ("Memory", "maxmemory", max_bytes.to_string()),
+        ("Memory", "maxmemory_human", human_size(max_bytes)),
+        ("Memory", "maxmemory_policy", policy.to_owned()),
         ("Persistence", "loading", u8::from(server_info.is_loading).to_string()),
         ("Stats", "total_connections_received", server_info.total_connections.to_string()),
         ("Stats", "total_commands_processed", server_info.total_commands.to_string()),
@@ -151,6 +151,7 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Stats", "rejected_connections", server_info.rejected_connections.to_string()),
         ("Stats", "evicted_clients", server_info.evicted_clients.to_string()),
         ("Stats", "expired_keys", server_info.expired_keys.to_string()),
+        ("Stats", "evicted_keys", server_info.evicted_keys.to_string()),
         ("Stats", "keyspace_hits", server_info.keyspace_hits.to_string()),
         ("Stats", "keyspace_misses", server_info.keyspace_misses.to_string()),
         ("Stats", "pubsub_channels", channels.to_string()),

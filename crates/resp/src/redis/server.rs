@@ -59,6 +59,25 @@ pub fn execute_acl(command: &Command, user: &str) -> CommandResult {
     subcommand_help(Id::Acl, command).map_or_else(whoami, Ok)
 }
 
+/// The reply to HELP, for the commands whose help only lists their subcommands. Returns `None` for
+/// any other command or subcommand.
+pub fn subcommand_help(id: Id, command: &Command) -> Option<Reply> {
+    let text = match id {
+        Id::Acl => "ACL subcommands: WHOAMI, HELP",
+        Id::Command => "COMMAND subcommands: COUNT, DOCS, GETKEYS, INFO, LIST, HELP",
+        Id::Config => "CONFIG subcommands: GET, RESETSTAT, HELP",
+        Id::Memory => "MEMORY subcommands: USAGE, HELP",
+        Id::Module => "MODULE subcommands: LIST, HELP",
+        Id::Object => "OBJECT subcommands: ENCODING, FREQ, IDLETIME, REFCOUNT, HELP",
+        Id::XGroup => {
+            "XGROUP subcommands: CREATE, CREATECONSUMER, DELCONSUMER, DESTROY, SETID, HELP"
+        }
+        Id::XInfo => "XINFO subcommands: CONSUMERS, GROUPS, STREAM, HELP",
+        _ => return None,
+    };
+    command.arg_is(1, "help").then(|| Reply::Array(vec![Reply::text(text)]))
+}
+
 /// Handles a command that has a single subcommand besides HELP.
 fn single_subcommand(id: Id, command: &Command, subcommand: &str, reply: Reply) -> CommandResult {
     let is_valid = command.len() == 2 && command.arg_is(1, subcommand);
@@ -118,7 +137,8 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
         }
         (b"resetstat", 2) => Ok(Reply::Ok),
         (b"set", _) if command.arg_is(2, "maxmemory") || command.arg_is(2, "maxmemory-policy") => {
-            Err("ERR the configuration is fixed, and ringkv never evicts keys; give them a TTL"
+            Err("ERR eviction is set at startup, for each database; use --eviction 0=allkeys-lru \
+                 and --eviction-bytes, or spec.eviction in a KvCluster"
                 .into())
         }
         (b"set" | b"rewrite", _) => {
@@ -136,12 +156,13 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
 /// The settings that CONFIG GET reports, sorted by name.
 fn settings(server_info: &ServerInfo) -> InfoFields {
     let fsync = server_info.appendfsync.map(|word| ("appendfsync", word.to_owned()));
+    let (max_bytes, policy) = server_info.eviction();
     let others = [
         ("appendonly", "yes".to_owned()),
         ("databases", DATABASES.to_string()),
         ("maxclients", server_info.max_clients.to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
+        ("maxmemory", max_bytes.to_string()),
+        ("maxmemory-policy", policy.to_owned()),
         ("port", server_info.port.to_string()),
         ("proto-max-bulk-len", server_info.max_value_bytes.to_string()),
         ("save", String::new()),

@@ -54,6 +54,14 @@ pub struct ServerInfo {
     pub keyspace_misses: u64,
     /// Keys that were removed because their TTL had run out.
     pub expired_keys: u64,
+    /// Keys that were removed to stay below `max_stored_bytes`.
+    pub evicted_keys: u64,
+    /// The size of the data that eviction keeps the shards below, or 0.
+    pub max_stored_bytes: u64,
+    /// The names of the policies of the databases that evict.
+    pub eviction_policies: BTreeMap<u8, String>,
+    /// The database that the client has selected.
+    pub database: u8,
     /// The number of in-sync followers, as the minimum across shards.
     pub followers: u8,
     /// How many followers are guaranteed to have a write once it is acknowledged, as the minimum
@@ -102,6 +110,12 @@ pub struct CommandLatency {
 impl CommandLatency {
     /// The percentiles that INFO reports, which are Redis' defaults.
     pub const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
+impl ServerInfo {
+    /// The `maxmemory` and the `maxmemory-policy` of the selected database.
+    pub(super) fn eviction(&self) -> (u64, &str) {
+        let policy = self.eviction_policies.get(&self.database);
+        policy.map_or((0, "noeviction"), |policy| (self.max_stored_bytes, policy.as_str()))
+    }
 }
 
 /// The resources that a process uses.

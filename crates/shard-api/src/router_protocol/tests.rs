@@ -122,6 +122,7 @@ fn the_view_has_a_stable_wire_format() {
         colocated: ring::DatabaseSet::EMPTY,
         stored: Stored::default(),
         lookups: Lookups::default(),
+        eviction: EvictionSettings::default(),
         activity: Activity::default(),
         large_keys: Vec::new(),
         replication: Replication::default(),
@@ -131,7 +132,7 @@ fn the_view_has_a_stable_wire_format() {
         "view": 7, "ring_epoch": 4, "admitted": true,
         "arcs": [{ "start": LOW, "last": HIGH, "value": { "epoch": 3, "frozen": true } }],
         "takes_databases": true, "stored": { "databases": {}, "bytes": 0 },
-        "lookups": { "hits": 0, "misses": 0, "expired": 0 },
+        "lookups": { "hits": 0, "misses": 0, "expired": 0, "evicted": 0 },
         "activity": { "commands_per_second": 0, "hot_keys": [], "leader": null, "lag_ms": {} },
         "large_keys": [],
         "replication": { "followers": 0, "quorum_followers": 0, "syncs_writes": false },
@@ -140,5 +141,6 @@ fn the_view_has_a_stable_wire_format() {
     assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
     // Older releases do not send these fields.
     wire_form.as_object_mut().unwrap().retain(|name, _| name != "activity" && name != "large_keys");
+    wire_form["lookups"].as_object_mut().unwrap().remove("evicted");
     assert_eq!(ShardView::deserialize(&wire_form).unwrap(), view);
 }

@@ -78,6 +78,9 @@ impl Executor {
             queued.push((command, spec, keys));
         }
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));
+        if growth == Growth::Data || queued.iter().any(|(_, spec, _)| spec.is_script()) {
+            self.check_room(Some(invocation.database))?;
+        }
         self.check_capacity(growth)?;
         self.run_unless_changed(session, invocation, &versions, &queued)
     }

@@ -16,12 +16,15 @@ impl Executor {
             ("ringkv_ring_share", format!("{:.6}", ranges.ranges().share())),
         ];
         server_info.unix_micros = self.data.clock.expiry_now().saturating_mul(1_000);
-        let Stats { stored, lookups, replication, sampler, .. } = &self.data.stats;
+        let Stats { stored, lookups, replication, sampler, eviction, .. } = &self.data.stats;
         server_info.keyspace = stored.databases.clone();
         server_info.stored_bytes = stored.bytes;
         server_info.keyspace_hits = lookups.hits;
         server_info.keyspace_misses = lookups.misses;
         server_info.expired_keys = lookups.expired;
+        server_info.evicted_keys = lookups.evicted;
+        server_info.max_stored_bytes = eviction.max_bytes;
+        server_info.eviction_policies = eviction.policies.clone();
         server_info.followers = replication.followers;
         server_info.quorum_followers = replication.quorum_followers;
         server_info.syncs_writes = replication.syncs_writes;

@@ -59,6 +59,9 @@ impl Executor {
             return Ok(CommandOutcome::ReplyWhenDurable(reply, self.data.writer.last_batch()));
         }
         let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
+        if request.growth() == Growth::Data {
+            self.check_room(None)?;
+        }
         self.check_step(&request)?;
         // Reading the time may correct TTLs, and those writes revoke soft locks too.
         let now_ms = self.now_ms();
@@ -151,6 +154,7 @@ impl Executor {
         let Copies { records, versions, pages, .. } = copies?;
         // A batch does not tell how many commands it has, so each key counts as one.
         keys.for_each(|key| self.traffic.record(0, std::slice::from_ref(key)));
+        lock.keys.iter().for_each(|(key, _)| self.data.evictor.touch(key, now_ms));
         let max_growth = [Growth::Data, Growth::Incidental]
             .into_iter()
             .find(|growth| self.data.has_space_for(*growth))

@@ -79,7 +79,7 @@ fn a_sample_publishes_lookups_and_followers() {
     assert_eq!(fixture.call("WAIT 2 0"), "1");
     assert_eq!(fixture.call("WAITAOF 1 2 0"), "[1, 1]");
     let view = fixture.view();
-    assert_eq!(view.lookups, Lookups { hits: 3, misses: 2, expired: 1 });
+    assert_eq!(view.lookups, Lookups { hits: 3, misses: 2, expired: 1, evicted: 0 });
     assert_eq!(view.replication, replication);
 }
 

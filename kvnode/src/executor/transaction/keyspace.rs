@@ -1,7 +1,7 @@
 //! Shell. A transaction as the commands see it.
 
 use bytes::Bytes;
-use commands::{CommandError, Entry, Keyspace, Value};
+use commands::{CommandError, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use planted::Bug;
 use ring::PageRange;
@@ -66,6 +66,10 @@ impl Keyspace for Transaction<'_> {
 
     fn supports_redis_7_4(&self) -> bool {
         self.data.supports_redis_7_4
+    }
+
+    fn access(&self, key: &RecordKey) -> Option<KeyAccess> {
+        self.data.evictor.access(key, self.now_ms)
     }
 
     /// The operating system's generator would cost a system call for each element.

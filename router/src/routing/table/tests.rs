@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use shard_api::router_protocol::{Lookups, Stored};
+use shard_api::router_protocol::{EvictionSettings, Lookups, Stored};
 use shard_api::{RangeClaim, ShardAddresses};
 
 use super::*;
@@ -47,6 +47,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             colocated: ring::DatabaseSet::EMPTY,
             stored: Stored::default(),
             lookups: Lookups::default(),
+            eviction: EvictionSettings::default(),
             activity: shard_api::Activity::default(),
             large_keys: Vec::new(),
             replication: Replication::default(),

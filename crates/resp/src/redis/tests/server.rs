@@ -78,7 +78,7 @@ fn config_get_matches_patterns() {
     check("CONFIG GET nothing", &[]);
     assert!(send("CONFIG SET save x").is_err_and(|text| text.contains("fixed")));
     let refusal = send("CONFIG SET maxmemory-policy allkeys-lru");
-    assert!(refusal.is_err_and(|text| text.contains("never evicts")));
+    assert!(refusal.is_err_and(|text| text.contains("--eviction")));
     assert!(send("CONFIG GET").is_err_and(|text| text.contains("config|get")));
 }
 

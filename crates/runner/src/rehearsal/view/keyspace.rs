@@ -2,7 +2,7 @@
 
 use btree::PAGE_BYTES;
 use bytes::Bytes;
-use commands::{CommandError, Entry, Growth, Keyspace, Value};
+use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value};
 use ring::PageRange;
 use store::{RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
@@ -182,6 +182,10 @@ impl Keyspace for View<'_> {
 
     fn supports_redis_7_4(&self) -> bool {
         self.request.supports_redis_7_4
+    }
+
+    fn access(&self, _: &RecordKey) -> Option<KeyAccess> {
+        None
     }
 
     fn random(&mut self) -> u64 {
