@@ -58,6 +58,7 @@ use crate::metrics::Metrics;
 use clock_step::ProvisionalTtls;
 use locks::Locks;
 use messaging::broker::Broker;
+use messaging::trackers::Trackers;
 use messaging::waiters::Waiters;
 use outcome::NotRun;
 use range_table::{Claims, Stats};
@@ -118,10 +119,13 @@ impl Executor {
         metrics: Arc<Metrics>,
     ) -> Self {
         let range_table = RangeTable::waiting("the shard is starting");
-        let stats = Stats::default();
+        let notifications = messaging::stored_notifications(writer.store());
+        let stats = Stats { notifications, ..Stats::default() };
         let view = range_table.view(&identity.shard, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
         let memory = ShardMemory::default();
+        let mut broker = Broker::default();
+        broker.notified_classes = notifications.classes;
         Self {
             data: ShardData {
                 writer,
@@ -134,6 +138,9 @@ impl Executor {
                 stats,
                 evictor: Evictor::new(Policies::default(), 0),
                 broker: Broker::default(),
+                broker,
+                trackers: Trackers::default(),
+                has_written: false,
                 waiters: Waiters::default(),
                 written_points: None,
                 supports_collections: false,
@@ -211,6 +218,7 @@ impl Executor {
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
         self.wake_waiters();
         self.resume_scan();
+        self.send_invalidations();
         self.data.writer.seal(blocking_limit)
     }
 

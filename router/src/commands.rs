@@ -12,4 +12,5 @@ pub(crate) mod route;
 pub(crate) mod script_history;
 pub(crate) mod scripts;
 pub(crate) mod spanning;
+pub(crate) mod tracking;
 pub(crate) mod walk;

@@ -11,6 +11,7 @@ mod counter;
 mod dump;
 mod effects;
 mod error;
+mod events;
 mod expiry;
 mod hash;
 mod hyperloglog;
@@ -31,7 +32,9 @@ use bytes::Bytes;
 use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
-use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
+use resp::redis::{
+    EventClasses, Glob, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
+};
 use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
@@ -42,6 +45,7 @@ pub use connection::Session;
 pub use dump::Elements;
 pub use effects::{Change, Growth};
 pub use error::CommandError;
+pub use events::{EventName, client_database, notify};
 pub use hash::hash_fields;
 pub use hash::ttl::{ExpiredFields, expire_fields};
 pub use keys::destination;
@@ -95,6 +99,12 @@ pub trait Keyspace {
     fn supports_redis_7_4(&self) -> bool;
     /// Returns what is remembered of the accesses to a key, which may be only a sample.
     fn access(&self, key: &RecordKey) -> Option<KeyAccess>;
+    /// The setting `notify-keyspace-events`.
+    fn notified_classes(&self) -> EventClasses {
+        EventClasses::default()
+    }
+    /// Publishes an event once the writes so far are committed. Call it through [`notify`].
+    fn emit(&mut self, _event: KeyEvent) {}
     /// Returns 64 random bits.
     fn random(&mut self) -> u64;
     /// The current time for expiry, in Unix milliseconds. Constant during a command.
@@ -304,7 +314,16 @@ impl<'a> Context<'a> {
 }
 
 /// Runs a key command. The caller must have checked its arity and collected its keys.
+#[inline]
 pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
+    if ctx.keyspace.notified_classes().is_active() {
+        events::run_observed(id, ctx, execute)
+    } else {
+        execute(id, ctx)
+    }
+}
+
+fn execute(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     match id {
         Id::Get => string::get(ctx),
         Id::Set => string::set(ctx),

@@ -188,6 +188,12 @@ bugs! {
     PeekPops = "peek-pops",
     /// A router keeps its subscribers although they may have missed a message.
     GapKeepsSubscribers = "gap-keeps-subscribers",
+    /// A router leaves its clients' caches alone although it may have missed invalidations.
+    GapKeepsCaches = "gap-keeps-caches",
+    /// An invalidation overtakes the reply to the read that it outdates.
+    InvalidationOvertakesReply = "invalidation-overtakes-reply",
+    /// A keyspace event leaves its shard before the write is committed.
+    EventBeforeCommit = "event-before-commit",
     /// A transaction commits a rehearsal that used a key which it has not locked.
     CommitWithMisses = "commit-with-misses",
     /// A plain command reads a key that has an intent.

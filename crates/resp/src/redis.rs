@@ -13,6 +13,7 @@ mod info;
 mod latency;
 mod introspection;
 mod login;
+mod notifications;
 mod pubsub;
 mod reply;
 mod scan;
@@ -51,6 +52,7 @@ pub use functions::{
 pub use glob::Glob;
 pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
+pub use notifications::{EventClasses, KeyEvent, NOTIFY_KEYSPACE_EVENTS};
 pub use pubsub::{
     MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,
     TopicKind,

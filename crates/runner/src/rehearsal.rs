@@ -179,6 +179,7 @@ impl Rehearsal {
     pub fn absorb(&mut self, lock: &Lock, grant: Grant) {
         if self.n_rounds == 0 {
             self.copies.now_ms = self.copies.now_ms.max(grant.now_ms);
+            self.copies.notified_classes = self.copies.notified_classes | grant.notified_classes;
         }
         self.copies.absorb(lock, grant);
     }

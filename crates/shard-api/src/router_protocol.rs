@@ -16,6 +16,7 @@ pub mod alone;
 pub mod attempt;
 pub mod feed;
 mod handshake;
+pub mod notifications;
 pub mod overtaking;
 pub mod wakeup;
 
@@ -32,6 +33,7 @@ use resp::{Command, Value};
 use ring::{DatabaseSet, Point, RangeMap, RangeSet, RingRange};
 use serde::{Deserialize, Serialize};
 
+use self::notifications::NotificationSetting;
 use crate::statistics::{Activity, LargeKey};
 
 pub use handshake::{Hello, Welcome};
@@ -308,10 +310,20 @@ pub fn in_database(frame: &Bytes, database: u8) -> Bytes {
     Command::prefixed_frame(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
 }
 
+/// Like [`in_database`], but also names the client, for invalidations that must skip it.
+pub fn in_database_from(frame: &Bytes, database: u8, client: u64) -> Bytes {
+    Command::prefixed_frame(&[b"RINGKV.IN", format!("{database}@{client}").as_bytes()], frame)
+}
+
+/// The client that [`in_database_from`] has named.
+pub fn parse_origin(command: &Command) -> Option<u64> {
+    parse_number(command.arg(1)?.splitn(2, |byte| *byte == b'@').nth(1)?)
+}
+
 /// Unwraps a command built by [`in_database`] or [`alone::frame`]. Returns `None` for any other.
 pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
     let is_wrapped = command.name_is("RINGKV.IN") || command.name_is("RINGKV.ALONE");
-    let database = command.arg(1).filter(|_| is_wrapped)?;
+    let database = command.arg(1).filter(|_| is_wrapped)?.split(|byte| *byte == b'@').next()?;
     let database = u8::try_from(parse_integer(database)?).ok()?;
     Some((database, command.slice(2..command.len())?))
 }
@@ -372,6 +384,9 @@ pub struct ShardView {
     /// Transactions that a router should finish, for the same reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_transactions: Vec<AbandonedTransaction>,
+    /// The stored setting `notify-keyspace-events`.
+    #[serde(default, skip_serializing_if = "NotificationSetting::is_initial")]
+    pub notifications: NotificationSetting,
 }
 
 /// A transaction whose intents or decision a shard has stored for too long.

@@ -20,6 +20,8 @@ pub enum MetaKey {
     Stamp,
     /// The flushes whose records may still be stored. Only the writer changes them.
     Flushes,
+    /// The setting `notify-keyspace-events`.
+    Notifications,
 }
 
 impl MetaKey {
@@ -31,6 +33,7 @@ impl MetaKey {
             Self::VersionLimit => b"version limit",
             Self::Stamp => b"stamp",
             Self::Flushes => b"flushes",
+            Self::Notifications => b"notifications",
         }
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use commands::{Change, Entry, Growth, Value};
 use resp::Command;
+use resp::redis::EventClasses;
 use ring::Point;
 use store::{RecordHeader, RecordKey};
 
@@ -103,6 +104,8 @@ pub struct Grant {
     pub pages: Vec<Fetched>,
     /// One encoded reply for each of [`Lock::queries`].
     pub answers: Vec<Bytes>,
+    /// The shard's setting `notify-keyspace-events`.
+    pub notified_classes: EventClasses,
 }
 
 /// A change to a locked key, or to a page of its collection. The owner assigns the version.
@@ -161,7 +164,7 @@ pub enum Request {
         growth: Growth,
         /// The slots that have intents. Without any, no decision is stored.
         slots: Vec<Point>,
-        /// The commands that publish the transaction's messages.
+        /// The commands that publish the transaction's messages, and its encoded keyspace events.
         messages: Vec<Command>,
     },
     /// Applies or discards the intents in some slots, and drops the attempt's ticket.

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use bytes::{Bytes, BytesMut};
 use commands::{Change, Entry, Growth, Value};
 use resp::Command;
+use resp::redis::EventClasses;
 use ring::Point;
 use store::{Kind, RecordHeader, RecordKey};
 
@@ -108,10 +109,37 @@ struct_codec!(Ticket);
 struct_codec!(Point);
 struct_codec!(Priority { started_micros, nonce });
 struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes });
-struct_codec!(Grant { ticket, now_ms, max_growth, records, versions, pages, answers });
+struct_codec!(Grant {
+    ticket,
+    now_ms,
+    max_growth,
+    records,
+    versions,
+    pages,
+    answers,
+    notified_classes
+});
 struct_codec!(RecordHeader { version, expiry_ms, kind, value_bytes, is_tombstone });
 struct_codec!(Entry { version, expiry_ms, kind, value });
 struct_codec!(Value { kind, bytes });
+
+/// The last field of a [`Grant`]. An empty set takes no bytes, so older releases understand every
+/// grant until notifications are turned on, which needs all processes to have been upgraded.
+impl Codec for EventClasses {
+    fn write(&self, out: &mut impl Sink) {
+        if *self != Self::default() {
+            out.append(&self.0.to_be_bytes());
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.is_empty() {
+            return Some(Self::default());
+        }
+        let bits = u16::from_be_bytes([u8::read(input)?, u8::read(input)?]);
+        (bits != 0).then_some(Self(bits))
+    }
+}
 
 impl Codec for Kind {
     fn write(&self, out: &mut impl Sink) {

@@ -90,6 +90,7 @@ impl Executor {
             self.data.evictor.ownership_changed();
             self.resume_scan();
         }
+        self.stop_serving_if_unheard();
         self.update_locks(&previous);
         self.publish_view();
     }

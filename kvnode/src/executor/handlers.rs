@@ -24,7 +24,7 @@ use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::Point;
 use runner::Call;
-use shard_api::router_protocol::{RangeRefusal, alone, parse_in, routing_key};
+use shard_api::router_protocol::{RangeRefusal, alone, parse_in, parse_origin, routing_key};
 use store::RecordKey;
 
 use super::{CommandOutcome, Executor, Hold, NotRun};
@@ -57,13 +57,15 @@ impl Executor {
         }
         let Some(spec) = spec else { return run_unlisted(session, command) };
         let reach = self.reach(session, spec.id);
-        let mut invocation = Invocation { database: session.client.database(), prefetch, reach };
+        let mut invocation =
+            Invocation { reach, ..Invocation::new(session.client.database(), prefetch) };
         let inner;
         let (command, spec) = if is_wrapper(spec.id) {
             let Some((database, found, spec)) = command_within(command) else {
                 return error_reply(NO_COMMAND_IN);
             };
             invocation.database = database;
+            invocation.origin = parse_origin(command).unwrap_or(0);
             inner = found;
             (&inner, spec)
         } else {

@@ -1,8 +1,9 @@
-//! Shell. Executes pub/sub commands and the requests that arrive on feeds, and wakes the clients
-//! that wait for written keys.
+//! Shell. Executes pub/sub commands and the requests that arrive on feeds, and tells routers of the
+//! written keys that their clients wait for or cache.
 
 pub(super) mod broker;
 mod relay;
+pub(super) mod trackers;
 pub(super) mod waiters;
 
 use commands::{CommandError, Session};
@@ -14,13 +15,15 @@ use runner::Limits;
 use shard_api::router_protocol::RangeRefusal;
 use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::clock::since_boot;
-use store::{BatchNo, ReadMode};
+use store::{BatchNo, MetaKey, ReadMode, Store};
 
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
 use broker::{Broker, FeedEvents, Succession};
 
+const SHUTTING_DOWN: &str = "the shard is shutting down";
 const ONLY_ROUTERS: &str = "ERR a shard has no subscribers of its own; connect to the router";
 
 impl Executor {
@@ -71,12 +74,43 @@ impl Executor {
 
     pub(crate) fn close_feed(&mut self, id: u64) {
         self.data.broker.close(id);
+        self.data.trackers.track(id, Vec::new());
     }
 
     /// Sends a feed's last event, because the process is shutting down.
     pub(crate) fn end_feed(&mut self, id: u64) {
         let owns_ranges = self.may_own_ranges();
         self.data.broker.end(id, owns_ranges);
+        self.stop_serving_if_unheard();
+    }
+
+    /// Once its feeds have ended, the process must cause no keyspace event, not even by a read that
+    /// expires a key. Routers send their commands to its successor instead.
+    pub(super) fn stop_serving_if_unheard(&mut self) {
+        let broker = &self.data.broker;
+        if broker.has_ended() && broker.notified_classes.is_active() && self.may_own_ranges() {
+            self.range_table.admission = Admission::Waiting(SHUTTING_DOWN.to_owned());
+        }
+    }
+
+    pub(crate) const fn notifications(&self) -> NotificationSetting {
+        self.data.stats.notifications
+    }
+
+    /// Applies a setting that has been stored, unless the shard has a greater one.
+    fn adopt_notifications(&mut self, feed: u64, setting: NotificationSetting) {
+        if setting <= self.notifications() {
+            return;
+        }
+        let broker = &mut self.data.broker;
+        // A feed that has not started may tell of a change that was made before the shard joined.
+        if setting.classes.is_active() && !broker.is_started(feed) && self.data.has_written {
+            broker.drop_backlog();
+        }
+        broker.notified_classes = setting.classes;
+        self.data.stats.notifications = setting;
+        self.stop_serving_if_unheard();
+        self.publish_view();
     }
 
     /// A shard that is starting may own ranges that its table does not show yet.
@@ -104,8 +138,20 @@ impl Executor {
             Request::Relay { to, payload } => {
                 broker.send_all(broker.relay.forward(feed, to, payload))
             }
+            Request::Track(prefixes) => self.data.trackers.track(feed, prefixes),
+            Request::Notifications(setting) => self.adopt_notifications(feed, setting),
         }
         self.wake_waiters();
+    }
+
+    /// Sends the invalidations for the writes so far. They leave once those writes are released.
+    #[inline]
+    pub(super) fn send_invalidations(&mut self) {
+        if self.data.trackers.has_writes() {
+            for (feed, event) in self.data.trackers.take_events() {
+                self.data.broker.send(feed, self.data.writer.last_batch(), &event);
+            }
+        }
     }
 
     /// Sends the wake-ups for the writes so far. They leave once those writes are released.
@@ -124,6 +170,15 @@ impl Executor {
     }
 }
 
+/// Reads the stored setting for notifications. If it is unreadable, the routers bring it back.
+pub(super) fn stored_notifications(store: &Store) -> NotificationSetting {
+    let stored = store.get_meta(MetaKey::Notifications).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read notify-keyspace-events");
+        None
+    });
+    stored.and_then(|bytes| NotificationSetting::decode(&bytes)).unwrap_or_default()
+}
+
 /// Executes PUBLISH, SPUBLISH or PUBSUB, and stages its message.
 pub(super) fn stage(
     id: Id,
@@ -137,8 +192,7 @@ pub(super) fn stage(
     }
     // In both cases, routers no longer expect messages from this process.
     if broker.has_ended() {
-        let reason = "the shard is shutting down".to_owned();
-        return Err(NotRun::Refused(RangeRefusal::Loading(reason)));
+        return Err(NotRun::Refused(RangeRefusal::Loading(SHUTTING_DOWN.to_owned())));
     }
     if range_table.ranges.is_empty() {
         let moved = RangeRefusal::Moved { range: RingRange::FULL, epoch: 0, owner: None };

@@ -9,6 +9,8 @@ use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{
     AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
 };
+use shard_api::router_protocol::notifications::NotificationSetting;
+use shard_api::router_protocol::{AbandonedTransaction, Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 
@@ -117,6 +119,7 @@ impl RangeTable {
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
             abandoned_transactions: stats.abandoned_transactions.clone(),
+            notifications: stats.notifications,
             shard: shard.clone(),
             view,
             ring_epoch: self.ring_epoch,
@@ -138,6 +141,7 @@ pub(crate) struct Stats {
     pub(super) activity: Activity,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
+    pub(super) notifications: NotificationSetting,
     pub(super) abandoned_renames: Vec<Rename>,
     pub(super) abandoned_transactions: Vec<AbandonedTransaction>,
 }

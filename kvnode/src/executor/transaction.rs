@@ -24,9 +24,12 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
+use resp::commands::Kind;
+use resp::redis::{KeyEvent, Reply};
 use ring::{Point, RangeSet};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
+use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
@@ -34,6 +37,7 @@ use store::{
 
 use super::clock_step::ProvisionalTtls;
 use super::messaging::broker::Broker;
+use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite};
@@ -70,6 +74,9 @@ pub(super) struct ShardData {
     pub(super) evictor: Evictor,
     pub(super) broker: Broker,
     pub(super) waiters: Waiters,
+    pub(super) trackers: Trackers,
+    /// Whether this process has written a record, other than for a handoff.
+    pub(super) has_written: bool,
     /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
     pub(super) written_points: Option<Vec<Point>>,
     /// Follows the range table.
@@ -103,6 +110,8 @@ pub(super) struct Transaction<'a> {
     counts_hits: bool,
     /// What the current writes change.
     change: Change,
+    /// The ID of the client that must not be told of these writes, or 0.
+    pub(super) origin: u64,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command sets a TTL relative to the current time.
@@ -137,6 +146,7 @@ struct Staged {
     writes: BTreeMap<RecordKey, (Version, Op)>,
     /// What has changed in each stream whose first write was not to its content.
     minor_changes: BTreeMap<RecordKey, Change>,
+    events: Vec<KeyEvent>,
     n_bytes: usize,
     max_bytes: usize,
 }
@@ -156,6 +166,7 @@ impl<'a> Transaction<'a> {
             captures,
             counts_hits: false,
             change: Change::Content,
+            origin: 0,
             now_ms,
             depends_on: 0,
             sets_relative_ttl: false,
@@ -231,6 +242,7 @@ impl<'a> Transaction<'a> {
         if let Some(staged) = &mut self.staged {
             staged.writes.clear();
             staged.minor_changes.clear();
+            staged.events.clear();
             staged.n_bytes = 0;
         }
     }
@@ -273,6 +285,7 @@ impl<'a> Transaction<'a> {
             let change = staged.minor_changes.get(op.key()).copied().unwrap_or(Change::Content);
             self.apply(version, op, change);
         }
+        staged.events.into_iter().for_each(|event| self.stage_or_notify(event));
     }
 
     /// The newest batch that the transaction has read from or written to.
@@ -338,6 +351,16 @@ impl<'a> Transaction<'a> {
         self.captures.iter().any(|capture| capture.ranges.contains(key.point()))
     }
 
+    fn stage_or_notify(&mut self, event: KeyEvent) {
+        let Some(staged) = &mut self.staged else {
+            let is_early = planted::is(Bug::EventBeforeCommit);
+            let batch = if is_early { 0 } else { self.data.writer.last_batch() };
+            return self.data.broker.notify(batch, &event, since_boot);
+        };
+        staged.n_bytes += event.n_bytes();
+        staged.events.push(event);
+    }
+
     fn stage_or_apply(&mut self, version: Version, mut op: Op) {
         let Some(staged) = &mut self.staged else { return self.apply(version, op, self.change) };
         if let Some((_, earlier)) = staged.writes.get(op.key()) {
@@ -380,7 +403,9 @@ impl<'a> Transaction<'a> {
         }
         if change == Change::Content {
             self.data.watched_streams.changed(key);
+            self.data.trackers.on_write(key, self.origin);
         }
+        self.data.has_written = true;
         if change != Change::Deliveries {
             self.data.waiters.on_write(key);
         }

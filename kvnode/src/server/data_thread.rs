@@ -11,7 +11,7 @@ use shell::clock::since_boot;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
 use store::{BatchNo, BlockingLimit, Durability};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use super::lone_writer::InlineFsyncPolicy;
@@ -43,6 +43,8 @@ pub(super) struct DataThread {
     pub(super) readers: Readers,
     pub(super) recent_keys: RefCell<RecentKeys>,
     pub(super) mailboxes: Mailboxes,
+    /// Held by the feed that stores the setting for notifications.
+    pub(super) storing_setting: Mutex<()>,
     lock_alarm: Alarm,
     commit_alarm: Alarm,
     seal_requested: Notify,
@@ -69,6 +71,7 @@ impl DataThread {
             released,
             retry_tx: watch::Sender::new(()),
             mailboxes: Mailboxes::default(),
+            storing_setting: Mutex::new(()),
             lock_alarm: Alarm::default(),
             commit_alarm: Alarm::default(),
             seal_requested: Notify::new(),

@@ -8,8 +8,9 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
 use resp::{CommandDecoder, Decoded, Limits};
 use shard_api::router_protocol::feed::Request;
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::drain::DrainToken;
-use store::BatchNo;
+use store::{BatchNo, MetaKey};
 use tokio::time::{Instant, sleep_until};
 
 use super::data_thread::DataThread;
@@ -50,7 +51,7 @@ pub(super) async fn serve(
     let (mut released, mut is_ending) = (thread.released.clone(), false);
     let mut silence = pin!(sleep_until(Instant::now() + MAX_SILENCE));
     loop {
-        feed.handle_requests(&mut input)?;
+        feed.handle_requests(&mut input).await?;
         while let Ok(event) = events.try_recv() {
             feed.push(&event)?;
         }
@@ -89,16 +90,36 @@ pub(super) async fn serve(
 }
 
 impl Feed<'_> {
-    fn handle_requests(&mut self, input: &mut BytesMut) -> io::Result<()> {
+    async fn handle_requests(&mut self, input: &mut BytesMut) -> io::Result<()> {
         while let Some(decoded) = self.decoder.decode(input).map_err(io::Error::other)? {
             let request = match decoded {
                 Decoded::Command(command) => Request::parse(&command),
                 Decoded::Rejected(_) => None,
             };
             let request = request.ok_or_else(|| io::Error::other("malformed request on a feed"))?;
+            // Feeds take turns, so that a lesser setting cannot overwrite a greater one.
+            let _turn = match request {
+                Request::Notifications(setting) => {
+                    let turn = self.thread.storing_setting.lock().await;
+                    self.store_setting(setting).await?;
+                    Some(turn)
+                }
+                _ => None,
+            };
             self.thread.executor.borrow_mut().handle_feed_request(self.id, request);
         }
         Ok(())
+    }
+
+    /// Stores a setting, unless the shard has it or a greater one.
+    async fn store_setting(&self, setting: NotificationSetting) -> io::Result<()> {
+        if setting <= self.thread.executor.borrow().notifications() {
+            return Ok(());
+        }
+        let store = self.thread.executor.borrow().store().clone();
+        let put = move || store.put_meta(MetaKey::Notifications, setting.encode());
+        let stored = shell::blocking::run(put).await.map_err(io::Error::other)?;
+        stored.map_err(|error| io::Error::other(error.or_fatal()))
     }
 
     /// Charges for the unsent messages, which makes publishers wait. Returns when to check again

@@ -1,43 +1,61 @@
-//! Shell. A worker's subscribers and waiters, and the feeds on which shards reach them.
+//! Shell. A worker's subscribers, waiters and tracking clients, and the feeds on which shards reach them.
 //!
-//! A worker opens a feed to every shard when a client first subscribes or blocks. It tells each
-//! shard its topics, and disconnects all its subscribers whenever they may have missed a message.
+//! A worker opens a feed to every shard when a client first needs one, or once keyspace
+//! notifications have been configured. It tells each shard its topics. Whenever it may have missed
+//! an event, it disconnects all its subscribers, and tells its tracking clients to drop their caches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use planted::Bug;
 use resp::Protocol;
-use resp::redis::{Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
+use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
 use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, Request};
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::rng::{OsRng, Rng as _};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::commands::blocking::Hint;
+use crate::commands::tracking::Mode;
 use crate::data::client::{Client, RequestOutcome};
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
 use crate::routing::table::Table;
 
+mod caches;
 mod coverage;
 mod feed;
+mod interests;
 
+use caches::Caches;
 use coverage::{Coverage, Delivery};
 use feed::Feed;
+
+/// During a handoff, a range is briefly claimed by no shard. After this long, its owner may be a
+/// shard that the router does not know.
+const MAX_HANDOFF_GAP: Duration = Duration::from_secs(1);
 
 /// A feed and its task.
 type RunningFeed = (Rc<Feed>, AbortOnDropHandle<()>);
 
-/// The reply to a change of subscriptions, which waits until the shards have answered `sync`.
+/// Something that waits until the shards have answered `sync`.
 struct Confirmation {
     sync: u64,
-    to: Destination,
-    reply: Bytes,
+    then: Continuation,
+}
+
+enum Continuation {
+    /// The reply to a change of subscriptions.
+    Reply(Destination, Bytes),
+    /// Learns whether every shard has answered.
+    Task(oneshot::Sender<bool>),
 }
 
 /// The pub/sub and blocking state of one worker. The methods that take a client's ID or a
@@ -59,11 +77,19 @@ pub(crate) struct Messaging {
     delivered_bytes: Cell<usize>,
     /// When to give up on the owner of a range that no known shard claims.
     unclaimed_until: Cell<Option<Instant>>,
+    /// Since when there has been such a range.
+    unclaimed_since: Cell<Option<Instant>>,
+    pub(crate) caches: Caches,
+    /// The prefixes for which the shards report writes.
+    tracked: RefCell<Vec<Bytes>>,
+    /// The setting that the shards have been sent.
+    notifications: Cell<NotificationSetting>,
 }
 
 impl Messaging {
     pub(crate) fn new(thread: Rc<Thread>) -> Rc<Self> {
         Rc::new(Self {
+            caches: Caches::new(Rc::clone(&thread)),
             thread,
             table: RefCell::default(),
             feed_id: Cell::default(),
@@ -75,6 +101,9 @@ impl Messaging {
             delivered_bytes: Cell::default(),
             last_waiter: Cell::default(),
             unclaimed_until: Cell::default(),
+            unclaimed_since: Cell::default(),
+            tracked: RefCell::default(),
+            notifications: Cell::default(),
         })
     }
 
@@ -87,12 +116,14 @@ impl Messaging {
     pub(crate) fn install(self: &Rc<Self>, table: &Arc<Table>) {
         let was_supported = self.is_supported();
         let previous = self.table.replace(Arc::clone(table));
+        self.spread(table.notifications);
         if previous.has_same_routes(table) && was_supported {
             return;
         }
         let was_complete = previous.is_complete();
         if was_complete != table.is_complete() {
             self.unclaimed_until.set(was_complete.then(|| self.deadline()));
+            self.unclaimed_since.set(was_complete.then(|| self.thread.now()));
         }
         let Some(id) = self.feed_id.get().filter(|_| self.is_supported()) else { return };
         self.open_feeds(id);
@@ -123,6 +154,64 @@ impl Messaging {
             self.enforce(Delivery::InDoubt, "unknown");
         }
         self.settle();
+        if !self.caches.is_empty() {
+            let is_unclaimed =
+                self.unclaimed_since.get().is_some_and(|it| it + MAX_HANDOFF_GAP <= now);
+            if is_unclaimed || !self.hears_all_shards() {
+                self.flush_caches();
+            }
+            self.caches.tick();
+        }
+    }
+
+    /// Waits until all earlier requests are in effect. Yields false if some shard is out of reach.
+    pub(crate) fn synced(self: &Rc<Self>) -> impl Future<Output = bool> + use<> {
+        self.start();
+        let (sender, is_complete) = oneshot::channel();
+        let confirmation = Confirmation { sync: self.sync(), then: Continuation::Task(sender) };
+        let [_, subscribing] = &mut *self.confirmations.borrow_mut();
+        subscribing.push_back(confirmation);
+        async { is_complete.await.unwrap_or(false) }
+    }
+
+    /// Changes the cluster's setting `notify-keyspace-events`.
+    pub(crate) fn set_notifications(self: &Rc<Self>, classes: EventClasses) {
+        let current = *self.thread.metrics.notifications.lock();
+        self.spread(current.changed_to(classes, self.thread.clock.unix_ms()));
+    }
+
+    /// Sends a setting to all present and future shards, unless they have been sent a greater one.
+    fn spread(self: &Rc<Self>, setting: NotificationSetting) {
+        if setting > self.notifications.get() {
+            self.notifications.set(setting);
+            let mut known = self.thread.metrics.notifications.lock();
+            *known = setting.max(*known);
+            self.start();
+            self.broadcast(&Request::Notifications(setting));
+        }
+    }
+
+    /// Sets the tracking mode of the client with this ID, and asks the shards for what it needs.
+    pub(crate) fn set_tracking(&self, id: u64, client: &Rc<Client>, mode: Option<&Mode>) {
+        self.caches.set(id, client, mode);
+        let wanted = self.caches.wanted_prefixes();
+        if self.tracked.replace(wanted.clone()) != wanted {
+            self.broadcast(&Request::Track(wanted));
+        }
+    }
+
+    /// Whether every shard of the table has a running feed from its current address.
+    fn hears_all_shards(&self) -> bool {
+        self.feeds
+            .borrow()
+            .values()
+            .all(|(feed, _)| feed.last_sync.get().is_some() || feed.is_current())
+    }
+
+    fn flush_caches(&self) {
+        if !planted::is(Bug::GapKeepsCaches) {
+            self.caches.flush_all();
+        }
     }
 
     /// Applies a change of a client's subscriptions, and replies once the shards know of it.
@@ -133,7 +222,7 @@ impl Messaging {
         let sync = self.sync();
         let [unsubscribing, subscribing] = &mut *self.confirmations.borrow_mut();
         let queue = if subscribes { subscribing } else { unsubscribing };
-        queue.push_back(Confirmation { sync, to, reply });
+        queue.push_back(Confirmation { sync, then: Continuation::Reply(to, reply) });
     }
 
     /// Adds `client` to the topics, or removes the client with this ID if it is `None`.
@@ -216,6 +305,12 @@ impl Messaging {
 
     /// Sends the first requests on a new connection.
     fn on_connected(&self, feed: &Feed) {
+        if !self.notifications.get().is_initial() {
+            feed.send(&Request::Notifications(self.notifications.get()).encode());
+        }
+        if !self.caches.is_empty() {
+            feed.send(&Request::Track(self.tracked.borrow().clone()).encode());
+        }
         for kind in TopicKind::ALL {
             for (name, clients) in self.subscribers.borrow().topics(kind) {
                 let topic = Topic { kind, name: name.clone() };
@@ -237,7 +332,11 @@ impl Messaging {
                 let delivery = feed.coverage.borrow_mut().on_started(is_continuous);
                 self.enforce(delivery, &feed.name());
                 self.hint_waiters();
+                // A shard replays messages, but not invalidations.
+                self.flush_caches();
             }
+            Event::Invalidated { origin, keys } => self.caches.invalidate(origin, &keys),
+            Event::Flushed => self.caches.flush_all(),
             Event::Synced { number, owns_ranges } => {
                 feed.coverage.borrow_mut().on_synced(number, owns_ranges);
                 self.settle();
@@ -279,6 +378,9 @@ impl Messaging {
     fn settle(&self) {
         for feed in self.feeds().iter().filter(|feed| feed.is_finished()) {
             self.feeds.borrow_mut().remove(&feed.name());
+            if !feed.coverage.borrow().is_silent() {
+                self.flush_caches();
+            }
             self.enforce(feed.coverage.borrow().if_dropped(), &feed.name());
         }
         let (feeds, mut due) = (self.feeds(), Vec::new());
@@ -288,9 +390,15 @@ impl Messaging {
             });
             due.extend(queue.drain(..n_due));
         }
-        for Confirmation { to, reply, .. } in due {
-            if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply.into())) {
-                to.client.flush();
+        for Confirmation { then, .. } in due {
+            match then {
+                Continuation::Reply(to, reply) => {
+                    if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(reply.into()))
+                    {
+                        to.client.flush();
+                    }
+                }
+                Continuation::Task(task) => drop(task.send(self.hears_all_shards())),
             }
         }
     }

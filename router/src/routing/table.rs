@@ -13,6 +13,7 @@ use renaming::Rename;
 use ring::{
     DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
 };
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shard_api::router_protocol::{AbandonedTransaction, Replication};
 use shard_api::{RingMembership, ShardView};
 use tokio::time::Instant;
@@ -79,6 +80,8 @@ pub(crate) struct Table {
     pub(crate) abandoned_renames: Vec<Rename>,
     /// Likewise for transactions.
     pub(crate) abandoned_transactions: Vec<AbandonedTransaction>,
+    /// The greatest setting `notify-keyspace-events` of any shard.
+    pub(crate) notifications: NotificationSetting,
     /// When each shard last said that it was working on a long command, by RESP address.
     pub(crate) busy_at: BTreeMap<Arc<str>, Instant>,
 }
@@ -142,6 +145,7 @@ impl Table {
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.supports_databases),
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
+            notifications: views.values().map(|view| view.notifications).max().unwrap_or_default(),
             busy_at: BTreeMap::new(),
             abandoned_transactions: views
                 .values()

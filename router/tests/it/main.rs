@@ -29,5 +29,6 @@ mod pressure;
 mod restoring;
 mod spanning;
 mod tls;
+mod tracking;
 mod transactions;
 mod walks;

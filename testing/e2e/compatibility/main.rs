@@ -2,6 +2,7 @@
 
 mod applications;
 mod differential;
+mod events;
 mod expected;
 mod redis_py;
 mod redis_tcl;

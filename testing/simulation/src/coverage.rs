@@ -55,6 +55,10 @@ pub(crate) enum Situation {
     /// A transaction removed the TTLs of two keys in time, or came too late.
     KeysRescued,
     KeysExpired,
+    KeyspaceEvent,
+    /// A tracking client was told to drop one key, or all.
+    KeyInvalidated,
+    CacheFlushed,
 }
 
 #[derive(Default)]

@@ -50,6 +50,8 @@ pub(crate) struct Plan {
     /// Whether the first router never learns that the ring supports transactions. It then renames
     /// keys and splits commands as during an upgrade.
     pub(crate) has_outdated_router: bool,
+    /// Whether the queue workload also uses keyspace notifications and client tracking.
+    pub(crate) has_observers: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
     /// Number of clients, each with one connection.
@@ -151,6 +153,7 @@ impl Plan {
             is_replicated: false,
             is_calm: false,
             has_outdated_router: seed.is_multiple_of(3),
+            has_observers: !seed.is_multiple_of(5),
             shards: rng.between(1, 4) as usize,
             clients: rng.between(2, 4) as usize,
             think_factor: 1,
@@ -208,6 +211,8 @@ impl Plan {
         if matches!(workload, Workload::Types | Workload::Transactions) {
             self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
         }
+        // The setting for notifications could be lost with the only volume.
+        self.has_observers &= !self.events.iter().any(|(_, it)| matches!(it, Event::LoseVolume(_)));
         if workload == Workload::Transactions {
             self.has_outdated_router = false;
             self.is_calm = seed % 10 == 7;

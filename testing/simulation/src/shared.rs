@@ -44,6 +44,17 @@ pub(crate) enum Phase {
     ReadAll,
 }
 
+/// The keys whose events and invalidations clients wait for. They are numbered.
+#[derive(Default)]
+pub(crate) struct Observed {
+    /// Whether a client has turned keyspace notifications on.
+    pub(crate) is_configured: Cell<bool>,
+    /// The first key whose write has not been sent.
+    pub(crate) next_key: Cell<u64>,
+    /// The keys whose write was acknowledged.
+    pub(crate) acknowledged: RefCell<BTreeSet<u64>>,
+}
+
 /// A host's request to the driver of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
@@ -65,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) ledgers: RefCell<[Ledger; QUEUES]>,
     /// The IDs of the messages whose publication was acknowledged.
     pub(crate) published: RefCell<BTreeSet<u64>>,
+    pub(crate) observed: Observed,
     /// The names of the desired shards.
     pub(crate) desired: watch::Sender<Vec<String>>,
     /// The addresses of the existing shards.
@@ -113,6 +125,7 @@ impl Shared {
             history: RefCell::new(history),
             ledgers: RefCell::default(),
             published: RefCell::default(),
+            observed: Observed::default(),
             desired: watch::Sender::new(initial),
             directory: watch::Sender::new(BTreeMap::new()),
             document: watch::Sender::new((0, None)),

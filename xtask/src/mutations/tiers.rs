@@ -92,6 +92,9 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
         Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
+        | Bug::GapKeepsCaches
+        | Bug::InvalidationOvertakesReply
+        | Bug::EventBeforeCommit
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
         Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
         | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded

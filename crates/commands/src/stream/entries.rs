@@ -7,7 +7,7 @@ use super::layout::{Prefix, encode_fields};
 use super::trim::Options;
 use super::{NO_SUCH_KEY, Stream, UNLIMITED, integer, parse_ids};
 use crate::collection::Direction;
-use crate::{CommandError, CommandResult, Context, Reply, SYNTAX_ERROR};
+use crate::{CommandError, CommandResult, Context, EventClasses, Reply, SYNTAX_ERROR, notify};
 
 /// The ID argument of XADD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,9 @@ pub(super) fn add(ctx: &mut Context<'_>) -> CommandResult {
     stream.tree.insert(ctx, &Prefix::entries().id(id), &fields)?;
     stream.metadata.last_id = id;
     stream.metadata.n_added = stream.metadata.n_added.saturating_add(1);
-    options.trim(ctx, &mut stream)?;
+    if options.trim(ctx, &mut stream)? > 0 {
+        notify(ctx.keyspace, (EventClasses::STREAM, "xtrim"), ctx.key);
+    }
     stream.save(ctx)?;
     Ok(id.reply())
 }

@@ -11,7 +11,7 @@ use super::{
     ALL_IDS, MAX_NAME_BYTES, Stream, integer, quoted, subcommand, subcommand_syntax_error,
 };
 use crate::collection::Direction;
-use crate::{CommandError, CommandResult, Context, Reply};
+use crate::{CommandError, CommandResult, Context, EventClasses, Reply, notify};
 
 /// A consumer that finds nothing is recorded as seen at most this often, because that is a write.
 const POLL_RECORDING_INTERVAL_MS: u64 = 1_000;
@@ -105,6 +105,12 @@ impl Group {
             }
         }
         stream.tree.insert(ctx, consumer.key(), &activity.encode()).map(drop)
+        let now = encode_time(ctx.keyspace.now_ms());
+        if stream.tree.insert(ctx, self.consumer(consumer).key(), &now)?.is_none() {
+            let event = (EventClasses::STREAM, "xgroup-createconsumer");
+            notify(ctx.keyspace, event, stream.tree.key());
+        }
+        Ok(())
     }
 
     /// Returns the state of an entry, if it is pending.

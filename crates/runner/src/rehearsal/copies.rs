@@ -7,7 +7,7 @@ use commands::Growth;
 use commands::collection::Head;
 use foldhash::{HashMap, HashMapExt as _};
 use resp::Value;
-use resp::redis::Reply;
+use resp::redis::{EventClasses, Reply};
 use ring::PageRange;
 use store::RecordKey;
 use transactions::{Extent, Fetched, Grant, Lock};
@@ -27,6 +27,8 @@ pub(super) struct Copied {
 pub(super) struct Copies {
     /// The transaction's time, in Unix milliseconds.
     pub(super) now_ms: u64,
+    /// The events that any of the shards publishes.
+    pub(super) notified_classes: EventClasses,
     pub(super) records: HashMap<RecordKey, Copied>,
     /// The collections among `records` that have pages.
     pub(super) trees: BTreeMap<PageRange, CopiedTree>,

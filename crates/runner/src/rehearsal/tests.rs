@@ -87,6 +87,7 @@ impl Fixture {
             (Some(entry), _) => Fetched::Header(entry.header()),
         };
         let grant = Grant {
+            notified_classes: Default::default(),
             ticket: Ticket(1),
             now_ms: 1_000 * (1 + self.rounds.len() as u64),
             max_growth: self.max_growth,

@@ -8,12 +8,16 @@ use resp::redis::{Message, Topic, TopicKind};
 use resp::{Command, Value};
 use ring::Point;
 
+use super::notifications::NotificationSetting;
+
 /// The error for pub/sub and blocking while some process is too old for them.
 pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
     and router has been upgraded; finish the upgrade";
 
 /// Maximum size of a message from one router to another, in bytes.
 pub const MAX_RELAYED_BYTES: usize = 16 << 20;
+/// The most prefixes in a [`Request::Track`].
+pub const MAX_TRACKED_PREFIXES: usize = 64;
 
 /// The point whose owner executes a pub/sub command. It is the same for every PUBLISH, which gives
 /// those messages one order. SPUBLISH spreads its channels over the ring instead.
@@ -74,6 +78,10 @@ pub enum Request {
         /// At most [`MAX_RELAYED_BYTES`], which the shard does not interpret.
         payload: Bytes,
     },
+    /// The shard must store this setting, unless it has a greater one, before the next request.
+    Notifications(NotificationSetting),
+    /// From now on, the worker wants to hear of all writes to keys with one of these prefixes.
+    Track(Vec<Bytes>),
 }
 
 impl Request {
@@ -88,6 +96,10 @@ impl Request {
             Self::Cancel(waiter) => frame("CANCEL", &[*waiter], &[]),
             Self::Join(router) => frame("JOIN", &[*router], &[]),
             Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
+            Self::Notifications(NotificationSetting { version, classes }) => {
+                frame("NOTIFICATIONS", &[*version, classes.0.into()], &[])
+            }
+            Self::Track(prefixes) => frame("TRACK", &[], &Vec::from_iter(prefixes)),
         }
     }
 
@@ -108,6 +120,11 @@ impl Request {
             (b"RELAY", 3) => {
                 let payload = command.arg_bytes(2).filter(|it| it.len() <= MAX_RELAYED_BYTES)?;
                 Self::Relay { to: number(1)?, payload }
+            (b"NOTIFICATIONS", 3) => {
+                Self::Notifications((number(1)?, u16::try_from(number(2)?).ok()?).into())
+            }
+            (b"TRACK", words) if words <= 1 + MAX_TRACKED_PREFIXES => {
+                Self::Track(command.args().skip(1).map(Bytes::copy_from_slice).collect())
             }
             _ => return None,
         })
@@ -144,6 +161,15 @@ pub enum Event {
         /// The content.
         payload: Bytes,
     },
+    /// Writes to these [tracked](Request::Track) keys have been committed.
+    Invalidated {
+        /// The ID of the client that wrote them, if its router has named it, and otherwise 0.
+        origin: u64,
+        /// The keys, of any databases.
+        keys: Vec<Bytes>,
+    },
+    /// A database has been flushed. Only a worker that tracks keys hears of it.
+    Flushed,
 }
 
 impl Event {
@@ -161,6 +187,10 @@ impl Event {
             Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
             Self::Routers(routers) => frame("ROUTERS", routers, &[]),
             Self::Relayed { from, payload } => frame("RELAYED", &[*from], &[payload]),
+            Self::Invalidated { origin, keys } => {
+                frame("INVALIDATED", &[*origin], &Vec::from_iter(keys))
+            }
+            Self::Flushed => frame("FLUSHED", &[], &[]),
         }
     }
 
@@ -183,6 +213,11 @@ impl Event {
                 Self::Routers((1..value.as_slice()?.len()).map(number).collect::<Option<_>>()?)
             }
             b"RELAYED" => Self::Relayed { from: number(1)?, payload: arg(2)?.clone() },
+            b"INVALIDATED" => {
+                let keys = (2..value.as_slice()?.len()).map(|index| arg(index).cloned());
+                Self::Invalidated { origin: number(1)?, keys: keys.collect::<Option<_>>()? }
+            }
+            b"FLUSHED" => Self::Flushed,
             _ => return None,
         })
     }

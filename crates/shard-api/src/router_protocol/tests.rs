@@ -113,6 +113,7 @@ fn the_view_has_a_stable_wire_format() {
     let view = ShardView {
         abandoned_renames: Vec::new(),
         abandoned_transactions: Vec::new(),
+        notifications: Default::default(),
         shard,
         view: 7,
         ring_epoch: 4,

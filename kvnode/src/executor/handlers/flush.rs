@@ -2,8 +2,10 @@
 
 use commands::Session;
 use planted::Bug;
+use resp::redis::DATABASES;
 use ring::RangeSet;
 use shard_api::router_protocol::RangeRefusal;
+use shard_api::router_protocol::feed::Event;
 use store::{BatchNo, Flushes, Scope};
 
 use crate::executor::check::check_point;
@@ -32,7 +34,12 @@ impl Executor {
         self.abort_renames(scope, &ranges);
         self.data.watched_streams.clear();
         let flush = Flushes::new(scope, &ranges, self.data.clock.next_version());
-        Ok(self.data.writer.add_flushes(&flush))
+        let batch = self.data.writer.add_flushes(&flush);
+        if !matches!(scope, Scope::Database(DATABASES..)) {
+            let broker = &self.data.broker;
+            self.data.trackers.feeds().for_each(|feed| broker.send(feed, batch, &Event::Flushed));
+        }
+        Ok(batch)
     }
 
     /// Orders a flush after the transactions that have prepared, and before the others. It cannot

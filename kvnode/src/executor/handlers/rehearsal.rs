@@ -65,7 +65,7 @@ impl Executor {
         let spec = valid_spec(&inner)?;
         let outer = lookup(command.name())?;
         let reach = self.reach(session, outer.id);
-        let invocation = Invocation { database, prefetch: Prefetch::NotStarted, reach };
+        let invocation = Invocation { reach, ..Invocation::new(database, Prefetch::NotStarted) };
         let outcome = match spec.kind {
             Kind::Read | Kind::Write => self.run_keyed(session, invocation, &inner, spec),
             _ if spec.id == Id::RingkvExec => self.exec(session, invocation, &inner),

@@ -8,10 +8,11 @@
 use commands::collection::{
     MAX_COPIED_BYTES, append_part, flatten, read_part, relocate, store_flat,
 };
-use commands::{CommandError, Entry, Growth, Keyspace as _, Session};
+use commands::{CommandError, Entry, EventName, Growth, Keyspace as _, Session, notify};
 use renaming::{Content, CurrentRecord, Effect, Intents, Part, Request, Step, StepReply};
 use resp::Command;
 use resp::commands::check_key_length;
+use resp::redis::EventClasses;
 use ring::{HashTags, KeyHash, PageRange, RangeSet};
 use store::{Record, RecordKey, Scope, StoreError};
 
@@ -25,6 +26,8 @@ pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
 const PART_BYTES: usize = 512 << 10;
 /// A hidden copy expires this long after its latest part, in case no abort deletes it.
 const STAGING_TTL_MS: u64 = 10 * 60 * 1_000;
+const RENAME_FROM: EventName = (EventClasses::GENERIC, "rename_from");
+const RENAME_TO: EventName = (EventClasses::GENERIC, "rename_to");
 const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 
 impl Executor {
@@ -72,7 +75,13 @@ impl Executor {
         if request.step == Step::Resolve && transaction.load(&staging)?.is_some() {
             transaction.remove(&staging);
         }
-        let reply = match intents.apply(&request, current, now_ms) {
+        let effect = intents.apply(&request, current, now_ms);
+        let event = match effect {
+            Effect::Write(_) | Effect::Install(_) => Some(RENAME_TO),
+            Effect::Delete => Some(RENAME_FROM),
+            _ => None,
+        };
+        let reply = match effect {
             Effect::Wait => return Err(self.guards(session, database).lock_refusal(key.point())),
             Effect::Reply(reply) => reply,
             Effect::Write(record) => {
@@ -92,6 +101,9 @@ impl Executor {
                 StepReply::Yes
             }
         };
+        if let Some(event) = event {
+            notify(&mut transaction, event, &key);
+        }
         if intents != before {
             store_intents(&mut transaction, &record_key, &intents);
             self.renames.set(&record_key, intents);
@@ -149,6 +161,10 @@ impl Executor {
                 None => StepReply::No,
             },
         };
+        if matches!(reply, StepReply::Yes) {
+            notify(&mut transaction, RENAME_FROM, source);
+            notify(&mut transaction, RENAME_TO, target);
+        }
         Ok(CommandOutcome::Reply(reply.into_reply(), transaction.depends_on()))
     }
 

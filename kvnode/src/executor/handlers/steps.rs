@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use commands::{CommandError, Growth, Session};
 use planted::Bug;
 use resp::commands::{Id, lookup};
-use resp::redis::Reply;
+use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
 use ring::{PAGE_DATABASE, colocated_slot};
 use shard_api::router_protocol::RangeRefusal;
@@ -167,6 +167,7 @@ impl Executor {
             versions,
             pages,
             answers,
+            notified_classes: self.notifications().classes,
         }))
     }
 
@@ -251,7 +252,10 @@ impl Executor {
     ) -> Result<(Response, Wait), NotRun> {
         if let Request::Commit { messages, .. } = &request {
             for message in messages {
-                self.stage_message(message)?;
+                match KeyEvent::from_command(message) {
+                    Some(event) => self.data.broker.stage_event(&event),
+                    None => drop(self.stage_message(message)?),
+                }
             }
         }
         let max_time = self.limits.max_transaction_time;

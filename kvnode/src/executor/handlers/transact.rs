@@ -30,12 +30,14 @@ pub(super) struct Invocation {
     pub(super) database: u8,
     pub(super) prefetch: Prefetch,
     pub(super) reach: Reach,
+    /// The client that RINGKV.IN names, or 0.
+    pub(super) origin: u64,
 }
 
 impl Invocation {
     /// An invocation that may use any keys of the shard.
     pub(super) const fn new(database: u8, prefetch: Prefetch) -> Self {
-        Self { database, prefetch, reach: Reach::Shard }
+        Self { database, prefetch, reach: Reach::Shard, origin: 0 }
     }
 }
 
@@ -67,7 +69,7 @@ impl Executor {
     pub(super) fn transact<'keys, T>(
         &mut self,
         effects: Effects,
-        Invocation { database, prefetch, .. }: Invocation,
+        Invocation { database, prefetch, origin, .. }: Invocation,
         blocked_ranges: &RangeSet,
         traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
         body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
@@ -90,6 +92,7 @@ impl Executor {
         };
         let mut transaction =
             Transaction::new(data, captures, now_ms, limits.max_transaction_time, on_cold);
+        transaction.origin = origin;
         if effects != Effects::Direct {
             transaction.stage(limits.max_atomic_bytes);
         }

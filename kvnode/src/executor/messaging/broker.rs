@@ -13,6 +13,8 @@ use resp::commands::{Id, arity_error, unknown_subcommand_error};
 use resp::redis::{
     Glob, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind,
     check_not_sentinel_event,
+    EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
+    TopicKind,
 };
 use shard_api::router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
@@ -76,6 +78,8 @@ struct Backlog {
 pub(crate) struct Broker {
     pub(crate) succession: Succession,
     pub(super) relay: Relay,
+    /// The keyspace events to publish.
+    pub(crate) notified_classes: EventClasses,
     feeds: BTreeMap<u64, Feed>,
     /// For each topic, the number of subscribers behind each feed.
     index: SubscriberIndex<u64>,
@@ -92,6 +96,7 @@ impl Default for Broker {
         Self {
             succession: Succession::default(),
             relay: Relay::default(),
+            notified_classes: EventClasses::default(),
             feeds: BTreeMap::new(),
             index: SubscriberIndex::default(),
             backlog: Some(Backlog::default()),
@@ -226,19 +231,47 @@ impl Broker {
     /// Sends the staged messages once `batch` is released, and returns their number.
     pub(crate) fn commit(&mut self, batch: BatchNo, now: impl Fn() -> Duration) -> usize {
         let (messages, _) = std::mem::take(&mut self.staged);
-        for message in &messages {
-            let feeds = self.index.matching(message).flat_map(|(_, feeds)| feeds.keys().copied());
-            let feeds: BTreeSet<u64> = feeds.collect();
-            if !feeds.is_empty() {
-                let frame = Event::Message(message.clone()).encode();
-                feeds.into_iter().for_each(|id| self.send_frame(id, batch, frame.clone()));
-            }
-            if let Some(backlog) = &mut self.backlog {
-                backlog.push(batch, message, now());
-                self.expire_backlog(now());
-            }
-        }
+        messages.iter().for_each(|message| self.publish(batch, message, &now));
         messages.len()
+    }
+
+    /// Stages the messages of a keyspace event, like those of [`Self::execute`].
+    pub(crate) fn stage_event(&mut self, event: &KeyEvent) {
+        self.staged.0.extend(event.messages(self.notified_classes));
+    }
+
+    /// Sends the messages of a keyspace event once `batch` is released.
+    pub(crate) fn notify(&mut self, batch: BatchNo, event: &KeyEvent, now: impl Fn() -> Duration) {
+        let messages = event.messages(self.notified_classes);
+        messages.for_each(|message| self.publish(batch, &message, &now));
+    }
+
+    /// Records that the backlog lacks messages, so that no late router can have a complete replay.
+    pub(crate) fn drop_backlog(&mut self) {
+        self.backlog = None;
+    }
+
+    pub(crate) fn is_started(&self, id: u64) -> bool {
+        self.feeds.get(&id).is_some_and(|feed| feed.is_started)
+    }
+
+    fn publish(&mut self, batch: BatchNo, message: &Message, now: impl Fn() -> Duration) {
+        let matches = self.index.matching_within(message, MatchBudget::default());
+        let Ok(matches) = matches.collect::<Result<Vec<_>, _>>() else {
+            // PUBLISH is refused in this case. An event cannot be, so the routers learn of a gap.
+            self.drop_backlog();
+            let gap = Event::Started { is_continuous: false };
+            return self.feeds.keys().for_each(|id| self.send(*id, 0, &gap));
+        };
+        let feeds: BTreeSet<u64> = matches.iter().flat_map(|it| it.1.keys().copied()).collect();
+        if !feeds.is_empty() {
+            let frame = Event::Message(message.clone()).encode();
+            feeds.into_iter().for_each(|id| self.send_frame(id, batch, frame.clone()));
+        }
+        if let Some(backlog) = &mut self.backlog {
+            backlog.push(batch, message, now());
+            self.expire_backlog(now());
+        }
     }
 
     /// Lowers the size at which the backlog is dropped.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use commands::{CommandError, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use planted::Bug;
+use resp::redis::{EventClasses, KeyEvent};
 use ring::PageRange;
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
 
@@ -70,6 +71,12 @@ impl Keyspace for Transaction<'_> {
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {
         self.data.evictor.access(key, self.now_ms)
+    fn notified_classes(&self) -> EventClasses {
+        self.data.broker.notified_classes
+    }
+
+    fn emit(&mut self, event: KeyEvent) {
+        self.stage_or_notify(event);
     }
 
     /// The operating system's generator would cost a system call for each element.

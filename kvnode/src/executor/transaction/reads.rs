@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use commands::{CommandError, Entry, ExpiredFields, Keyspace as _};
+use commands::{Entry, Keyspace as _, notify};
+use resp::redis::EventClasses;
 use ring::RingRange;
 use store::{
     BatchNo, Kind, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope, Store,
@@ -80,7 +82,10 @@ impl Transaction<'_> {
         let has_expired = expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms);
         if has_expired {
             self.data.stats.lookups.expired += 1;
+            let origin = std::mem::take(&mut self.origin);
             self.remove(key);
+            self.origin = origin;
+            notify(self, (EventClasses::EXPIRED, "expired"), key);
         }
         has_expired
     }

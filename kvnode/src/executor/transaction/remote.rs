@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use commands::collection::nominate;
-use commands::{Change, CommandError, Keyspace as _};
+use commands::{Change, CommandError, Keyspace as _, notify};
+use resp::redis::EventClasses;
 use ring::{PageRange, Point};
 use store::{FieldExpiry, RecordKey, StoreError, TRANSACTION_EXPIRY_MS, TransactionRecord};
 use transactions::{Extent, Fetched, Lock, LockMode, Write};
@@ -54,7 +55,7 @@ impl Transaction<'_> {
             self.count_hit(!matches!(record, Fetched::Missing));
             copies.records.push(record);
         }
-        self.counts_hits = false;
+        let reports_misses = std::mem::take(&mut self.counts_hits);
         for key in &lock.watched {
             self.now_ms = locked_at_ms(key.point());
             let header = self.load_header(key).ok().flatten();
@@ -66,6 +67,11 @@ impl Transaction<'_> {
         for key in &lock.pages {
             let page = self.fetch_one(key, Extent::Whole, &mut copies)?;
             copies.pages.push(page);
+        }
+        for ((key, _), record) in lock.keys.iter().zip(&copies.records) {
+            if reports_misses && *record == Fetched::Missing {
+                notify(self, (EventClasses::KEY_MISS, "keymiss"), key);
+            }
         }
         Ok(copies)
     }

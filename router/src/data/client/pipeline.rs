@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use planted::Bug;
 use resp::commands::Id;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
@@ -132,6 +133,23 @@ impl Pipeline {
         }
         self.hold_messages_behind(self.len());
         self.push_reply(protocol, message.clone());
+    }
+
+    /// Moves an invalidation to `output`, or queues it behind the pending replies, which may hold
+    /// the outdated value. It does not wait for a blocking command.
+    pub(super) fn push_invalidation(&mut self, message: &Rope, output: &mut Output) {
+        let is_blocking = |slot: &PipelineSlot| matches!(slot.work, Work::Blocking(_));
+        let position = self.slots.iter().position(is_blocking).unwrap_or(self.len());
+        if position == 0 || planted::is(Bug::InvalidationOvertakesReply) {
+            return output.push_rope(message);
+        }
+        self.push_reply(Protocol::Resp3, message.clone());
+        // A blocking command is sent only from the front, so nothing refers to its sequence number.
+        if let Some(slot) = self.slots.pop_back() {
+            self.slots.insert(position, slot);
+        }
+        let inserted = self.sequence_of(position);
+        self.messages_behind = self.messages_behind.map(|last| last + u64::from(last >= inserted));
     }
 
     pub(crate) fn rehash(&mut self, hash: KeyHash) {

@@ -53,6 +53,11 @@ impl Coverage {
         matches!(self.state, State::Started { .. })
     }
 
+    /// Whether the shard last said that it owns no range, so that it has nothing to report.
+    pub(super) const fn is_silent(&self) -> bool {
+        !self.may_publish
+    }
+
     /// Whether a change of subscriptions, which was followed by this sync, must wait for the shard.
     pub(super) const fn delays(&self, sync: u64, subscribes: bool) -> bool {
         match self.state {

@@ -40,6 +40,8 @@ pub(super) struct Feed {
     pub(super) last_sync: Cell<Option<u64>>,
     /// The unsent requests. `None` while there is no connection.
     output: RefCell<Option<Output>>,
+    /// The shard as of the latest connection.
+    connected_to: RefCell<Option<ShardInfo>>,
     waker: Cell<Option<Waker>>,
 }
 
@@ -51,6 +53,7 @@ impl Feed {
             coverage: RefCell::new(coverage),
             last_sync: Cell::default(),
             output: RefCell::default(),
+            connected_to: RefCell::default(),
             waker: Cell::default(),
         }
     }
@@ -64,6 +67,12 @@ impl Feed {
         if *self.shard.borrow() != *shard {
             self.shard.send_replace(shard.clone());
         }
+    }
+
+    /// Whether events arrive from the process that the table names.
+    pub(super) fn is_current(&self) -> bool {
+        self.coverage.borrow().is_started()
+            && self.connected_to.borrow().as_ref() == Some(&*self.shard.borrow())
     }
 
     /// Whether the shard has left, and nothing more will arrive from it.
@@ -92,6 +101,7 @@ impl Feed {
             };
             // The worker's other connections to the shard report a failure to connect.
             if let Ok(mut connection) = opened {
+                self.connected_to.replace(Some(shard.clone()));
                 self.output.replace(Some(Output::default()));
                 self.send(feed::open(self.id).raw());
                 messaging.on_connected(&self);

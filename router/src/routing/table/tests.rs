@@ -38,6 +38,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
         ShardView {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
+            notifications: Default::default(),
             shard,
             view: 1,
             ring_epoch: 1,

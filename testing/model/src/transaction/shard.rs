@@ -186,6 +186,7 @@ impl Shard {
             })
         });
         Response::Granted(Grant {
+            notified_classes: Default::default(),
             ticket,
             now_ms,
             max_growth: Growth::Data,

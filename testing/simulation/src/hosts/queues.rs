@@ -1,25 +1,21 @@
 //! Shell. A simulated client of the queue workload. On separate connections, it pushes to shared
 //! queues, pops from them, fills and discards lists of its own, publishes and subscribes.
+//! It also runs the clients of [`observers`].
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
-use judge::client_error::ErrorKind;
-use resp::Value;
+use anyhow::{Context as _, ensure};
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
-use super::client::Connection;
+use super::session::{MAX_THINK_US, Outcome, Session, ids_of};
 use super::subscriber::{self, CHANNEL};
-use super::{RESP_PORT, below};
-use crate::collection::element;
-use crate::plan::{QUEUES, ROUTERS};
-use crate::shared::{Phase, Shared};
+use super::{below, observers};
+use crate::plan::QUEUES;
+use crate::shared::Shared;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
-/// Maximum think time between operations.
-const MAX_THINK_US: u64 = 60_000;
 /// Maximum number of elements in one push. Two such pushes fill several pages.
 const MAX_BATCH: u64 = 16;
 /// Number of lists of its own that a client works on at a time.
@@ -27,27 +23,25 @@ const OWN_LISTS: usize = 6;
 
 /// Runs the workload and the final reads. Fails if it finds a violation.
 pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
-    let session = || Session { shared: &shared, number, connection: None };
+    let session = || Session::new(&shared, number);
     let work = async {
         tokio::try_join!(
             session().produce(),
             session().consume(),
             session().use_own_lists(),
-            session().publish()
+            session().publish(),
+            observers::write(session(), &shared)
         )?;
         shared.n_idle.set(shared.n_idle.get() + 1);
         if number == 0 { session().check_queues().await } else { Ok(()) }
     };
-    tokio::try_join!(work, subscriber::run(&shared, number))
+    let observing = async {
+        tokio::try_join!(observers::subscribe(session(), &shared), observers::cache(&shared))
+    };
+    tokio::try_join!(work, subscriber::run(&shared, number), observing)
         .map_err(|error| format!("{error:#}"))?;
     shared.n_finished.set(shared.n_finished.get() + 1);
     std::future::pending().await
-}
-
-pub(super) enum Outcome {
-    Done(Value),
-    Refused,
-    Unknown,
 }
 
 /// A list that only one client uses, and what it must contain.
@@ -56,21 +50,7 @@ struct OwnList {
     ids: Vec<u64>,
 }
 
-/// A connection that is reopened after a failure.
-struct Session<'a> {
-    shared: &'a Shared,
-    number: usize,
-    connection: Option<Connection>,
-}
-
 impl Session<'_> {
-    /// Waits for a think time. Returns whether the workload continues.
-    async fn think(&self) -> bool {
-        sleep(Duration::from_micros(next_u64() % (MAX_THINK_US * self.shared.plan.think_factor)))
-            .await;
-        self.shared.phase.get() == Phase::Workload
-    }
-
     async fn produce(mut self) -> anyhow::Result<()> {
         while self.think().await {
             // Producers are slower than consumers.
@@ -206,43 +186,6 @@ impl Session<'_> {
         }
     }
 
-    /// Sends `words` followed by elements. Fails on an error that no fault explains.
-    async fn call(&mut self, words: &[&str], ids: &[u64]) -> anyhow::Result<Outcome> {
-        if self.connection.is_none() {
-            let address = format!("router-{}:{RESP_PORT}", below(ROUTERS));
-            self.connection = Connection::open(&address).await.ok();
-        }
-        let Some(connection) = &mut self.connection else { return Ok(Outcome::Refused) };
-        let elements: Vec<String> = ids.iter().copied().map(element).collect();
-        let all: Vec<&str> = words.iter().copied().chain(elements.iter().map(|it| &**it)).collect();
-        let (outcome, shown) = match connection.call(&all).await {
-            Ok(Value::Error(error)) => {
-                let error = String::from_utf8_lossy(&error).into_owned();
-                match ErrorKind::from_reply(&error) {
-                    kind if kind.is_refusal() => (Outcome::Refused, error),
-                    ErrorKind::OutcomeUnknown => (Outcome::Unknown, error),
-                    _ if error == "ERR no such key" && self.is_lost(words[1]) => {
-                        (Outcome::Unknown, error)
-                    }
-                    _ => bail!("{words:?}: {error}"),
-                }
-            }
-            Ok(reply) => {
-                let shown = format!("{:?} {:?}", reply.as_integer(), ids_of(&reply)?);
-                (Outcome::Done(reply), shown)
-            }
-            Err(error) => {
-                self.connection = None;
-                (Outcome::Unknown, error.to_string())
-            }
-        };
-        self.shared.log(&format!("client-{} {} {ids:?}: {shown}", self.number, words.join(" ")));
-        let mut history = self.shared.history.borrow_mut();
-        history.n_operations += 1;
-        history.n_errors += u64::from(!matches!(outcome, Outcome::Done(_)));
-        Ok(outcome)
-    }
-
     fn new_ids(&self, count: u64) -> Vec<u64> {
         (0..count).map(|_| self.shared.history.borrow_mut().new_value()).collect()
     }
@@ -251,30 +194,9 @@ impl Session<'_> {
         let tag = self.shared.history.borrow_mut().new_value();
         OwnList { key: format!("list-{{{tag}}}"), ids: Vec::new() }
     }
-
-    fn is_lost(&self, key: &str) -> bool {
-        self.shared.history.borrow().is_lost(key)
-    }
 }
 
 /// The two lists of a queue. Consumers move some elements from the first to the second.
 fn queue_keys(queue: usize) -> [String; 2] {
     ["waiting", "active"].map(|name| format!("{name}-{{queue-{queue}}}"))
-}
-
-/// Returns the IDs of the elements in a reply. Fails if one is damaged.
-fn ids_of(reply: &Value) -> anyhow::Result<Vec<u64>> {
-    match reply {
-        Value::Array(Some(values)) => {
-            Ok(values.iter().map(ids_of).collect::<anyhow::Result<Vec<_>>>()?.concat())
-        }
-        // BLPOP also returns its key, which ends with the hash tag.
-        Value::Bulk(Some(bytes)) if !bytes.ends_with(b"}") => {
-            let text = String::from_utf8_lossy(bytes);
-            let id = text.split_once(':').and_then(|(id, _)| id.parse().ok());
-            let id = id.filter(|id| element(*id) == text);
-            Ok(vec![id.with_context(|| format!("the element {text:?} is damaged"))?])
-        }
-        _ => Ok(Vec::new()),
-    }
 }

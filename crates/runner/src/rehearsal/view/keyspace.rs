@@ -3,6 +3,8 @@
 use btree::PAGE_BYTES;
 use bytes::Bytes;
 use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value};
+use commands::{CommandError, Entry, Growth, Keyspace, Value};
+use resp::redis::{EventClasses, KeyEvent};
 use ring::PageRange;
 use store::{RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
@@ -186,6 +188,15 @@ impl Keyspace for View<'_> {
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {
         None
+    /// Shards report the misses when they fetch the keys, so that a read needs no commit.
+    fn notified_classes(&self) -> EventClasses {
+        self.copies.notified_classes.without(EventClasses::KEY_MISS)
+    }
+
+    fn emit(&mut self, event: KeyEvent) {
+        if self.command.sight == Sight::Everything {
+            self.staging.publish(&event.to_command());
+        }
     }
 
     fn random(&mut self) -> u64 {

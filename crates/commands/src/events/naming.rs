@@ -1,0 +1,243 @@
+//! Pure. The events that Redis publishes for each command.
+
+use std::collections::BTreeSet;
+
+use resp::Command;
+use resp::commands::Id;
+use resp::redis::{EventClasses, Reply};
+use store::RecordKey;
+
+use super::EventName;
+use super::observer::Effect;
+
+const GENERIC: EventClasses = EventClasses::GENERIC;
+const STRING: EventClasses = EventClasses::STRING;
+const LIST: EventClasses = EventClasses::LIST;
+const SET: EventClasses = EventClasses::SET;
+const HASH: EventClasses = EventClasses::HASH;
+const SORTED_SET: EventClasses = EventClasses::SORTED_SET;
+const STREAM: EventClasses = EventClasses::STREAM;
+
+const DEL: EventName = (GENERIC, "del");
+const EXPIRE: EventName = (GENERIC, "expire");
+const EXPIRY_OPTIONS: [&str; 4] = ["EX", "PX", "EXAT", "PXAT"];
+const GROUP_EVENTS: [&str; 4] =
+    ["xgroup-create", "xgroup-setid", "xgroup-destroy", "xgroup-delconsumer"];
+
+/// A command that has succeeded.
+pub(super) struct Outcome<'a> {
+    pub(super) id: Id,
+    pub(super) command: &'a Command,
+    pub(super) keys: &'a [RecordKey],
+    pub(super) reply: &'a Reply,
+}
+
+/// How a command's event relates to its write.
+enum Rule {
+    /// The key changes in place, and is deleted if that empties it.
+    Modifies(EventName),
+    /// The key is replaced. If it is removed instead, the only event is `del`.
+    Replaces(EventName),
+    /// The key leaves under this event, without a `del`.
+    Leaves(EventName),
+    /// The only possible event is `del`.
+    Deletes,
+}
+
+impl Outcome<'_> {
+    /// Puts the writes into the order of Redis' events, and adds those that Redis would have made
+    /// although they change nothing.
+    pub(super) fn add_implied_effects(
+        &self,
+        effects: &mut Vec<(RecordKey, Effect)>,
+        existing: &BTreeSet<RecordKey>,
+    ) {
+        let Some(first) = self.keys.first() else { return };
+        match self.id {
+            Id::LTrim | Id::LSet | Id::HSet | Id::HMSet | Id::XSetId
+                if effects.is_empty() && existing.contains(first) =>
+            {
+                effects.push((first.clone(), Effect::Put { has_expiry: false }));
+            }
+            Id::Rename | Id::RenameNx if self.keys.get(1) == Some(first) => effects.clear(),
+            Id::Rename | Id::RenameNx | Id::Move | Id::SMove => {
+                effects.sort_by_key(|(key, _)| key != first);
+            }
+            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush => {
+                effects.sort_by_key(|(key, _)| key == first);
+            }
+            _ => {}
+        }
+    }
+
+    /// The events for one write, in order.
+    pub(super) fn events(
+        &self,
+        key: &RecordKey,
+        effect: Effect,
+    ) -> impl Iterator<Item = EventName> + use<> {
+        let is_first = self.keys.first() == Some(key);
+        let deleted = (effect == Effect::Remove).then_some(DEL);
+        let events = match (self.rule(is_first), effect) {
+            (Rule::Deletes, Effect::SetExpiry(Some(_))) => [Some(EXPIRE), None, None],
+            (Rule::Deletes, Effect::SetExpiry(None)) => [Some((GENERIC, "persist")), None, None],
+            (Rule::Deletes, _) | (Rule::Replaces(_), Effect::Remove) => [deleted, None, None],
+            (Rule::Leaves(name), _) => [Some(name), None, None],
+            (Rule::Modifies(name) | Rule::Replaces(name), _) => {
+                [Some(name), self.second_event(is_first, effect), deleted]
+            }
+        };
+        events.into_iter().flatten()
+    }
+
+    /// The event that follows the main one, for a command that does two things to a key.
+    fn second_event(&self, is_first: bool, effect: Effect) -> Option<EventName> {
+        match self.id {
+            Id::Set | Id::SetEx | Id::PSetEx | Id::RingkvPut | Id::RingkvInsert => {
+                let is_new = effect == Effect::Put { has_expiry: true }
+                    && !(self.id == Id::Set && self.has_option(3, &["KEEPTTL"]));
+                is_new.then_some(EXPIRE)
+            }
+            Id::HSetEx => self.has_option(2, &EXPIRY_OPTIONS).then_some((HASH, "hexpire")),
+            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush
+                if is_first && self.is_rotation() =>
+            {
+                Some(self.pop_of_move())
+            }
+            _ => None,
+        }
+    }
+
+    #[rustfmt::skip]
+    fn rule(&self, is_first: bool) -> Rule {
+        use Rule::{Deletes, Leaves, Modifies, Replaces};
+        let command = self.command;
+        match self.id {
+            Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx
+            | Id::BitOp | Id::RingkvPut | Id::RingkvInsert => Replaces((STRING, "set")),
+            Id::Append => Modifies((STRING, "append")),
+            Id::SetRange => Modifies((STRING, "setrange")),
+            Id::SetBit | Id::BitField => Modifies((STRING, "setbit")),
+            Id::Incr | Id::Decr | Id::IncrBy | Id::DecrBy => Modifies((STRING, "incrby")),
+            Id::IncrByFloat => Modifies((STRING, "incrbyfloat")),
+            Id::PfAdd | Id::PfMerge => Modifies((STRING, "pfadd")),
+            Id::Rename | Id::RenameNx if is_first => Leaves((GENERIC, "rename_from")),
+            Id::Rename | Id::RenameNx => Replaces((GENERIC, "rename_to")),
+            Id::Move if is_first => Leaves((GENERIC, "move_from")),
+            Id::Move => Replaces((GENERIC, "move_to")),
+            Id::Copy => Replaces((GENERIC, "copy_to")),
+            Id::Restore | Id::RingkvLoad => Replaces((GENERIC, "restore")),
+            Id::Sort => Replaces((LIST, "sortstore")),
+            Id::SAdd => Modifies((SET, "sadd")),
+            Id::SMove if !is_first => Modifies((SET, "sadd")),
+            Id::SRem | Id::SMove => Modifies((SET, "srem")),
+            Id::SPop => Modifies((SET, "spop")),
+            Id::SInterStore => Replaces((SET, "sinterstore")),
+            Id::SUnionStore => Replaces((SET, "sunionstore")),
+            Id::SDiffStore => Replaces((SET, "sdiffstore")),
+            Id::XAdd => Modifies((STREAM, "xadd")),
+            Id::XTrim => Modifies((STREAM, "xtrim")),
+            Id::XDel => Modifies((STREAM, "xdel")),
+            Id::XSetId => Modifies((STREAM, "xsetid")),
+            Id::XGroup => {
+                let is_run = |name: &&str| {
+                    name.strip_prefix("xgroup-").is_some_and(|word| command.arg_is(1, word))
+                };
+                GROUP_EVENTS.into_iter().find(is_run).map_or(Deletes, |it| Modifies((STREAM, it)))
+            }
+            _ => {
+                let list = || self.list_event(is_first).map(Modifies);
+                let hash = || self.hash_event().map(|name| Modifies((HASH, name)));
+                list().or_else(hash).or_else(|| self.sorted_set_rule()).unwrap_or(Deletes)
+            }
+        }
+    }
+
+    fn list_event(&self, is_first: bool) -> Option<EventName> {
+        let name = match self.id {
+            Id::LPush | Id::LPushX => "lpush",
+            Id::RPush | Id::RPushX => "rpush",
+            Id::LMPop | Id::BLMPop if self.option_after_keys_is("LEFT") => "lpop",
+            Id::LPop | Id::BLPop => "lpop",
+            Id::RPop | Id::BRPop | Id::LMPop | Id::BLMPop => "rpop",
+            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush
+                if is_first && !self.is_rotation() =>
+            {
+                return Some(self.pop_of_move());
+            }
+            Id::LMove | Id::BLMove if self.command.arg_is(4, "RIGHT") => "rpush",
+            Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush => "lpush",
+            Id::LInsert => "linsert",
+            Id::LSet => "lset",
+            Id::LRem => "lrem",
+            Id::LTrim => "ltrim",
+            _ => return None,
+        };
+        Some((LIST, name))
+    }
+
+    fn hash_event(&self) -> Option<&'static str> {
+        /// The result of HEXPIRE for a field that it has deleted.
+        const DELETED: Reply = Reply::Integer(2);
+        Some(match self.id {
+            Id::HSet | Id::HMSet | Id::HSetNx | Id::HSetEx => "hset",
+            Id::HIncrBy => "hincrby",
+            Id::HIncrByFloat => "hincrbyfloat",
+            Id::HDel | Id::HGetDel => "hdel",
+            Id::HPersist => "hpersist",
+            Id::HGetEx if self.has_option(2, &["PERSIST"]) => "hpersist",
+            Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt | Id::HGetEx => {
+                let deletes = matches!(self.reply, Reply::Array(all) if all.contains(&DELETED));
+                if deletes { "hdel" } else { "hexpire" }
+            }
+            _ => return None,
+        })
+    }
+
+    fn sorted_set_rule(&self) -> Option<Rule> {
+        let modifies = |name| Rule::Modifies((SORTED_SET, name));
+        let replaces = |name| Rule::Replaces((SORTED_SET, name));
+        Some(match self.id {
+            // With INCR, the reply is the new score.
+            Id::ZAdd | Id::GeoAdd if matches!(self.reply, Reply::Integer(_)) => modifies("zadd"),
+            Id::ZAdd | Id::ZIncrBy => modifies("zincr"),
+            Id::ZRem => modifies("zrem"),
+            Id::ZMPop | Id::BZMPop if self.option_after_keys_is("MIN") => modifies("zpopmin"),
+            Id::ZPopMin | Id::BZPopMin => modifies("zpopmin"),
+            Id::ZPopMax | Id::BZPopMax | Id::ZMPop | Id::BZMPop => modifies("zpopmax"),
+            Id::ZRemRangeByScore => modifies("zremrangebyscore"),
+            Id::ZRemRangeByRank => modifies("zremrangebyrank"),
+            Id::ZRemRangeByLex => modifies("zremrangebylex"),
+            Id::ZUnionStore => replaces("zunionstore"),
+            Id::ZInterStore => replaces("zinterstore"),
+            Id::ZDiffStore => replaces("zdiffstore"),
+            Id::ZRangeStore => replaces("zrangestore"),
+            Id::GeoSearchStore => replaces("geosearchstore"),
+            Id::GeoRadius | Id::GeoRadiusByMember => replaces("georadiusstore"),
+            _ => return None,
+        })
+    }
+
+    /// Whether LMOVE or one of its variants pops from and pushes onto the same list.
+    fn is_rotation(&self) -> bool {
+        self.keys.first() == self.keys.get(1)
+    }
+
+    fn pop_of_move(&self) -> EventName {
+        let is_left = matches!(self.id, Id::LMove | Id::BLMove) && self.command.arg_is(3, "LEFT");
+        (LIST, if is_left { "lpop" } else { "rpop" })
+    }
+
+    /// Compares the argument that follows the keys of LMPOP, ZMPOP or their blocking variants.
+    fn option_after_keys_is(&self, option: &str) -> bool {
+        let first_key = if matches!(self.id, Id::BLMPop | Id::BZMPop) { 3 } else { 2 };
+        self.command.arg_is(first_key + self.keys.len(), option)
+    }
+
+    /// Whether one of `options` is among the arguments from `first` up to any list of fields.
+    fn has_option(&self, first: usize, options: &[&str]) -> bool {
+        let is = |position, option: &str| self.command.arg_is(position, option);
+        let mut positions = (first..self.command.len()).take_while(|at| !is(*at, "FIELDS"));
+        positions.any(|position| options.iter().any(|option| is(position, option)))
+    }
+}

@@ -1,0 +1,129 @@
+//! Shell. The commands that set up client-side caching and keyspace notifications.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use resp::Command;
+use resp::commands::arity_error;
+use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply};
+
+use super::DispatchContext;
+use crate::commands::tracking::Tracking;
+use crate::data::client::{Client, ClientState, DeferredReply};
+use crate::data::worker::Worker;
+use crate::peers::message::{ClientMessage, Receipt};
+
+const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are available once \
+    every shard and router has been upgraded; finish the upgrade";
+
+impl ClientState {
+    /// Records the keys that a tracking client may cache after `command`, which is about to run.
+    #[cold]
+    pub(super) fn track_reads(&mut self, command: &Command, worker: &Worker) {
+        let Some(tracking) = &mut self.tracking else { return };
+        let commands = if command.name_is("EXEC") {
+            &self.session.transaction().commands[..]
+        } else if command.name_is("DISCARD") {
+            &[]
+        } else if self.session.is_restricted() || command.name_is("MULTI") || command.name_is("CLIENT") {
+            // These leave an exception by CLIENT CACHING in force.
+            return;
+        } else {
+            std::slice::from_ref(command)
+        };
+        worker.messaging.caches.track(self.session.id(), tracking.cached_keys(commands));
+    }
+
+    /// Executes CLIENT CACHING, GETREDIR or TRACKINGINFO. Returns `None` for other subcommands.
+    pub(super) fn inspect_tracking(&mut self, command: &Command) -> Option<CommandResult> {
+        if command.arg_is(1, "CACHING") {
+            return Some(Tracking::set_caching(self.tracking.as_deref_mut(), command));
+        }
+        let tracking = self.tracking.as_deref();
+        let (name, reply) = if command.arg_is(1, "GETREDIR") {
+            ("client|getredir", Reply::Integer(Tracking::redirection(tracking)))
+        } else if command.arg_is(1, "TRACKINGINFO") {
+            ("client|trackinginfo", Tracking::info(tracking))
+        } else {
+            return None;
+        };
+        Some(if command.len() == 2 { Ok(reply) } else { Err(arity_error(name).into()) })
+    }
+
+    /// Plans CLIENT TRACKING. Its reply waits until the shards report the writes that it needs.
+    pub(super) fn change_tracking(
+        &self,
+        command: &Command,
+        ctx: &DispatchContext,
+    ) -> Result<DeferredReply, Cow<'static, str>> {
+        let tracking = Tracking::parse(command, self.tracking.as_deref())?;
+        if !self.connection.is_stream() {
+            return Err("ERR tracking needs a RESP connection; use a Redis client".into());
+        }
+        let id = self.session.id();
+        let client = Rc::clone(ctx.client);
+        let worker = Rc::clone(ctx.worker);
+        Ok(Box::pin(async move {
+            let Some(tracking) = tracking else {
+                client.state.borrow_mut().set_tracking(None, &client, &worker);
+                return Ok(Reply::Ok);
+            };
+            check_upgraded(&worker)?;
+            if let Some(redirect) = tracking.redirect {
+                check_redirect(redirect, &worker).await?;
+            }
+            if client.is_connected() {
+                client.state.borrow_mut().set_tracking(Some(tracking), &client, &worker);
+            }
+            // While a shard is out of reach, the client is told again and again to drop its cache.
+            worker.messaging.synced().await;
+            worker.messaging.caches.confirm(id);
+            Ok(Reply::Ok)
+        }))
+    }
+
+    /// Turns tracking on or off. `client` is this client.
+    pub(crate) fn set_tracking(&mut self, new: Option<Tracking>, client: &Rc<Client>, worker: &Worker) {
+        if new.is_some() || self.tracking.is_some() {
+            worker.messaging.set_tracking(self.session.id(), client, new.as_ref().map(|it| &it.mode));
+            self.tracking = new.map(Box::new);
+        }
+    }
+}
+
+/// Whether this is a CONFIG SET of `notify-keyspace-events` alone.
+pub(super) fn sets_notifications(command: &Command) -> bool {
+    command.len() == 4 && command.arg_is(1, "SET") && command.arg_is(2, NOTIFY_KEYSPACE_EVENTS)
+}
+
+/// Plans that command. Its reply waits until every shard has stored the setting.
+pub(super) fn set_notifications(
+    command: &Command,
+    worker: &Rc<Worker>,
+) -> Result<DeferredReply, Cow<'static, str>> {
+    let classes = EventClasses::parse(command.arg(3).unwrap_or_default())?;
+    let worker = Rc::clone(worker);
+    Ok(Box::pin(async move {
+        check_upgraded(&worker)?;
+        worker.messaging.set_notifications(classes);
+        if worker.messaging.synced().await {
+            return Ok(Reply::Ok);
+        }
+        Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
+    }))
+}
+
+fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {
+    if !worker.knows_shards() {
+        return Err("TRYAGAIN the router does not know the shards yet");
+    }
+    if worker.thread.supports_redis_7_4.get() { Ok(()) } else { Err(NOT_UPGRADED) }
+}
+
+async fn check_redirect(target: u64, worker: &Worker) -> Result<(), &'static str> {
+    match worker.thread.deliver(target, ClientMessage::Probe).await {
+        Receipt::Delivered => Ok(()),
+        Receipt::NoSuchClient => Err("ERR The client ID you want redirect to does not exist"),
+        Receipt::Unknown => Err("TRYAGAIN the router of that client did not respond; try again"),
+    }
+}

@@ -1,0 +1,200 @@
+//! Shell. A worker's tracking clients, and the invalidations that keep their caches fresh (ADR 46).
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use resp::Protocol;
+
+use super::interests::{ENTRY_BYTES, Interests};
+use crate::commands::tracking::{Mode, invalidation, redirect_broken};
+use crate::data::client::Client;
+use crate::data::thread::Thread;
+use crate::memory::{Account, Usage};
+use crate::peers::message::{ClientMessage, Receipt};
+
+/// The tracked keys of all workers take at most the memory budget divided by this.
+const BUDGET_DIVISOR: usize = 8;
+
+/// One tracking client.
+struct Cache {
+    client: Rc<Client>,
+    is_broadcast: bool,
+    /// False until the client has been told that tracking is on. It has cached nothing before that.
+    is_confirmed: Cell<bool>,
+    /// Whether the client may hold a key that it would not hear of.
+    must_flush: Cell<bool>,
+}
+
+/// The methods that take a client's ID are called while that client is borrowed, and touch no client.
+pub(crate) struct Caches {
+    thread: Rc<Thread>,
+    /// By the ID of the client.
+    caches: RefCell<BTreeMap<u64, Rc<Cache>>>,
+    interests: RefCell<Interests>,
+    account: RefCell<Account>,
+}
+
+impl Caches {
+    pub(super) fn new(thread: Rc<Thread>) -> Self {
+        let account = RefCell::new(thread.metrics.clients_memory.account());
+        Self { thread, caches: RefCell::default(), interests: RefCell::default(), account }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.caches.borrow().is_empty()
+    }
+
+    /// Adds a client or changes its mode. Without a mode, removes it.
+    pub(super) fn set(&self, id: u64, client: &Rc<Client>, mode: Option<&Mode>) {
+        let none = BTreeSet::new();
+        let prefixes = if let Some(Mode::Broadcast(prefixes)) = mode { prefixes } else { &none };
+        self.interests.borrow_mut().set_prefixes(id, prefixes);
+        if mode.is_none() {
+            self.interests.borrow_mut().remove_keys(id);
+            self.caches.borrow_mut().remove(&id);
+            return self.update_usage();
+        }
+        // A client cannot enter or leave the broadcast mode without turning tracking off.
+        self.caches.borrow_mut().entry(id).or_insert_with(|| {
+            Rc::new(Cache {
+                client: Rc::clone(client),
+                is_broadcast: !prefixes.is_empty(),
+                is_confirmed: Cell::new(false),
+                must_flush: Cell::new(false),
+            })
+        });
+        self.update_usage();
+    }
+
+    /// Records that a client is about to learn that tracking is on.
+    pub(crate) fn confirm(&self, id: u64) {
+        self.cache(id).inspect(|cache| cache.is_confirmed.set(true));
+    }
+
+    /// The prefixes of the keys whose writes the shards must report.
+    pub(super) fn wanted_prefixes(&self) -> Vec<Bytes> {
+        let tracks_reads = self.caches.borrow().values().any(|cache| !cache.is_broadcast);
+        self.interests.borrow().wanted_prefixes(tracks_reads)
+    }
+
+    /// Records keys that a client is about to read. That must precede sending the read, so that no
+    /// write can fall between the two.
+    pub(crate) fn track<'a>(&self, id: u64, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut interests = self.interests.borrow_mut();
+        for key in keys {
+            if interests.n_entries() >= self.max_entries() {
+                self.cache(id).inspect(|cache| cache.must_flush.set(true));
+                return;
+            }
+            interests.add_key(id, key);
+        }
+    }
+
+    /// Tells clients of committed writes by the client with the ID `origin`.
+    pub(super) fn invalidate(&self, origin: u64, keys: &[Bytes]) {
+        let invalidations = self.interests.borrow_mut().invalidate(keys);
+        for (id, keys) in invalidations {
+            let Some(cache) = self.cache(id).filter(|it| it.is_confirmed.get()) else { continue };
+            if id == origin {
+                // It has caused this write, but may have read the key again since.
+                let is_reader = !cache.is_broadcast;
+                self.track(id, keys.iter().filter(|_| is_reader).map(|key| &key[..]));
+            } else {
+                self.send(id, &cache, Some(&keys));
+            }
+        }
+    }
+
+    /// Tells all clients that may have cached something to drop it.
+    pub(super) fn flush_all(&self) {
+        self.flush_where(|id, cache| cache.is_broadcast || self.interests.borrow().has_keys(id));
+    }
+
+    /// Makes room for more keys, and flushes the caches that are no longer covered.
+    pub(super) fn tick(&self) {
+        let interests = self.interests.borrow();
+        let is_crowded = interests.n_entries() > self.max_entries() / 8 * 7;
+        let largest = is_crowded.then(|| interests.largest()).flatten();
+        drop(interests);
+        self.flush_where(|id, cache| cache.must_flush.get() || Some(id) == largest);
+        self.update_usage();
+    }
+
+    fn flush_where(&self, is_due: impl Fn(u64, &Cache) -> bool) {
+        for (id, cache) in self.caches.borrow().iter() {
+            if cache.is_confirmed.get() && is_due(*id, cache) {
+                cache.must_flush.set(false);
+                self.interests.borrow_mut().remove_keys(*id);
+                self.thread.counters.caches_flushed.add(1);
+                self.send(*id, cache, None);
+            }
+        }
+    }
+
+    /// Sends the invalidation of `keys`, or of everything, to a client or to its redirection.
+    fn send(&self, id: u64, cache: &Rc<Cache>, keys: Option<&[Bytes]>) {
+        let state = cache.client.state.borrow();
+        let redirect = state.tracking.as_ref().and_then(|tracking| tracking.redirect);
+        let protocol = state.session.protocol();
+        let is_reading = !state.pipeline.is_empty() && !cache.is_broadcast;
+        drop(state);
+        let Some(redirect) = redirect else {
+            // As in Redis, a RESP2 connection cannot get its own invalidations.
+            if protocol == Protocol::Resp3 {
+                cache.client.deliver_after_replies(&invalidation(keys, protocol).into());
+            }
+            return;
+        };
+        if is_reading {
+            // The message can overtake a reply that is newer than the write, and is then cached.
+            self.track(id, keys.into_iter().flatten().map(|key| &key[..]));
+        }
+        let keys = keys.map(|keys| keys.iter().map(|key| key.to_vec()).collect());
+        let receipt = self.thread.deliver(redirect, ClientMessage::Invalidate(keys));
+        let cache = Rc::clone(cache);
+        tokio::task::spawn_local(async move {
+            match receipt.await {
+                Receipt::Delivered => {}
+                Receipt::NoSuchClient => report_broken(&cache.client, redirect),
+                Receipt::Unknown => cache.must_flush.set(true),
+            }
+        });
+    }
+
+    fn cache(&self, id: u64) -> Option<Rc<Cache>> {
+        self.caches.borrow().get(&id).cloned()
+    }
+
+    fn max_entries(&self) -> usize {
+        let config = &self.thread.config;
+        config.clients_bytes_max / BUDGET_DIVISOR / config.threads.max(1) / ENTRY_BYTES
+    }
+
+    fn update_usage(&self) {
+        let interests = self.interests.borrow();
+        let counters = &self.thread.counters;
+        counters.tracking_clients.set(self.caches.borrow().len());
+        counters.tracked_keys.set(interests.n_entries());
+        counters.tracked_prefixes.set(interests.n_prefixes());
+        let mut account = self.account.borrow_mut();
+        match interests.n_entries() * ENTRY_BYTES {
+            0 => account.release(),
+            backlog => account.set(Usage { backlog, ..Usage::default() }),
+        }
+    }
+}
+
+/// Tells a client that the target of its invalidations has gone, unless it has chosen another.
+fn report_broken(client: &Client, redirect: u64) {
+    let mut state = client.state.borrow_mut();
+    let is_resp3 = state.session.protocol() == Protocol::Resp3;
+    let tracking = state.tracking.as_mut().filter(|it| it.redirect == Some(redirect));
+    let Some(tracking) = tracking else { return };
+    tracking.is_redirect_broken = true;
+    drop(state);
+    if is_resp3 {
+        client.deliver_after_replies(&redirect_broken(redirect).into());
+    }
+}

@@ -1,0 +1,31 @@
+//! The limits of client tracking.
+
+use testkit::Value;
+
+use crate::world::World;
+
+#[test]
+fn a_client_that_reads_more_keys_than_fit_is_told_to_drop_its_cache() {
+    let world = World::start_with(1, |config| config.clients_bytes_max = 8 << 20);
+    world.bypass_proxies();
+    let mut client = world.client();
+    client.call("HELLO 3");
+    assert_eq!(client.call("CLIENT TRACKING ON"), "OK");
+    // Each of the two workers has room for 8,192 keys.
+    let keys = Vec::from_iter((0..9_000).map(|number| number.to_string()));
+    client.send_all(keys.chunks(1_000).map(|keys| format!("EXISTS {}", keys.join(" "))));
+    let message = std::iter::repeat_with(|| client.value()).find(|it| *it != Value::Integer(0));
+    assert_eq!(
+        message,
+        Some(Value::Push(vec![Value::Bulk(Some("invalidate".into())), Value::Null]))
+    );
+}
+
+#[test]
+fn tracking_and_notifications_wait_for_the_upgrade() {
+    let world = World::start_without_transactions(1, |_| {});
+    for command in ["CLIENT TRACKING ON", "CONFIG SET notify-keyspace-events KEA"] {
+        let reply = world.client().call(command);
+        assert!(reply.ends_with("finish the upgrade"), "{reply}");
+    }
+}
