@@ -42,8 +42,8 @@ const SLACK_DIVISOR: u64 = 8;
 /// If the disk stays short of space for this long, it is not for want of eviction or compaction, so
 /// writes stop waiting. This is less than the time for which a command may be held.
 const MAX_RECLAIM_WAIT: Duration = Duration::from_secs(8);
-/// A restore or an import ends by comparing the keys with their source, which may be a full cache of
-/// the same size. The limit is therefore this much higher until some time after its last write.
+/// A restore or an import ends by comparing the keys with their source, which may be a full cache
+/// of the same size. The limit is therefore this much higher until some time after its last write.
 const BULK_LOAD_LIMIT_PERCENT: u64 = 150;
 const BULK_LOAD_GRACE_MS: u64 = 60_000;
 
@@ -262,8 +262,8 @@ impl Evictor {
         left_bytes.max(limit_bytes.div_ceil(MIN_ALLOWANCE_DIVISOR))
     }
 
-    /// Admits the writes that are certain to fit. Beyond those, it admits the slack once per lap, so
-    /// that writers follow the pace of the scan instead of waiting for it to finish.
+    /// Admits the writes that are certain to fit. Beyond those, it admits the slack once per lap,
+    /// so that writers follow the pace of the scan instead of waiting for it to finish.
     fn admit(&mut self, n_scanned_bytes: u64) {
         let found = self.ledger.found();
         let allowance = self.allowance();
@@ -283,7 +283,8 @@ impl Evictor {
     fn rank(&self, Candidate { key, header, order }: &Candidate) -> f64 {
         let point = key.point();
         let written_ms = unix_ms_of(header.version) as f64;
-        let tie_breaker = SplitMix64::new((point.0 as u64).wrapping_add(self.ledger.lap())).unit();
+        let salt = if *order == Order::Random { self.ledger.lap() } else { 0 };
+        let tie_breaker = SplitMix64::new((point.0 as u64).wrapping_add(salt)).unit();
         tie_breaker
             + match order {
                 Order::Recency | Order::Frequency => {

@@ -137,7 +137,6 @@ impl Executor {
                 max_buffer_bytes: limits.max_atomic_bytes / BUFFERS_PER_TRANSACTION,
                 stats,
                 evictor: Evictor::new(Policies::default(), 0),
-                broker: Broker::default(),
                 broker,
                 trackers: Trackers::default(),
                 has_written: false,

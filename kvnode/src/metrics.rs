@@ -36,7 +36,7 @@ pub(crate) struct Metrics {
     misses: Counter,
     expired: Counter,
     evicted: Counter,
-    eviction_limit: Gauge,
+    limit: Gauge,
     keys: Gauge,
     bytes: Gauge,
 }
@@ -146,20 +146,12 @@ impl Metrics {
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),
             evicted: register(registry, "evicted_keys", "Keys removed by an eviction policy"),
-            eviction_limit: register_with_unit(
-                registry,
-                "eviction_limit",
-                "Size of the data that eviction keeps the shard below; 0 if no database evicts",
-                Unit::Bytes,
-                Gauge::default(),
-            ),
+            limit: register_bytes(registry, "eviction_limit", "Size at which keys are evicted"),
             keys: register(registry, "keys", "Live keys in the ranges that the shard owns"),
-            bytes: register_with_unit(
+            bytes: register_bytes(
                 registry,
                 "data",
                 "Bytes of live keys and values in the ranges that the shard owns",
-                Unit::Bytes,
-                Gauge::default(),
             ),
         }
     }
@@ -179,7 +171,7 @@ impl Metrics {
     }
 
     pub(crate) fn set_eviction_limit(&self, n_bytes: u64) {
-        self.eviction_limit.set(i64::try_from(n_bytes).unwrap_or(i64::MAX));
+        self.limit.set(i64::try_from(n_bytes).unwrap_or(i64::MAX));
     }
 
     /// Advances the lookup counters to these totals, which the data thread counts without atomics.
@@ -212,6 +204,10 @@ pub(crate) fn register<M: Metric + Clone + Default>(
     let metric = M::default();
     registry.register(name, help, metric.clone());
     metric
+}
+
+fn register_bytes(registry: &mut Registry, name: &str, help: &str) -> Gauge {
+    register_with_unit(registry, name, help, Unit::Bytes, Gauge::default())
 }
 
 /// Registers a metric, with the unit appended to its name.

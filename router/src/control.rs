@@ -35,7 +35,7 @@ pub(crate) enum Update {
     Membership(RingMembership),
     View {
         address: Arc<str>,
-        view: ShardView,
+        view: Box<ShardView>,
     },
     /// The shard at this RESP address is silent because it is working on a long command.
     Busy {
@@ -179,8 +179,8 @@ impl Inputs {
             Update::View { address, mut view } => {
                 history.observe_view(address, &view, now_ms);
                 self.reports.extract(&mut view);
-                let has_changed = self.views.get(&view.shard.name) != Some(&view);
-                self.views.insert(view.shard.name.clone(), view);
+                let has_changed = self.views.get(&view.shard.name) != Some(&*view);
+                self.views.insert(view.shard.name.clone(), *view);
                 has_changed
             }
             Update::Busy { address, at } => {

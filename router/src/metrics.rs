@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
 use shard_api::router_protocol::RangeRefusal;
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::rng::{OsRng, Rng as _};
 
 use self::calls::CallCounters;
@@ -34,7 +35,7 @@ use crate::routing::table::Table;
 
 mod calls;
 mod errors;
-mod info;
+pub(crate) mod info;
 mod latency;
 mod logins;
 pub(crate) mod transactions;
@@ -82,6 +83,12 @@ pub(crate) struct Counters {
     /// Subscribers disconnected because they may have missed a message.
     pub(crate) subscribers_disconnected: LocalCounter,
     pub(crate) messages_delivered: LocalCounter,
+    /// Messages that told a tracking client to drop its whole cache.
+    pub(crate) caches_flushed: LocalCounter,
+    pub(crate) tracking_clients: LocalCounter,
+    /// The number of pairs of a key and a client that caches it.
+    pub(crate) tracked_keys: LocalCounter,
+    pub(crate) tracked_prefixes: LocalCounter,
     /// The number of topics that have subscribers, indexed by their kind.
     pub(crate) topics: [LocalCounter; 3],
     /// Bytes read from RESP clients.
@@ -111,7 +118,7 @@ impl Counters {
 
 type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTERS: [(&str, &str, CounterSelector); 8] = [
+const COUNTERS: [(&str, &str, CounterSelector); 9] = [
     ("commands", "Commands received from clients", |of| &of.commands),
     ("unavailable_replies", "Error replies that a fault of the cluster caused", |of| {
         &of.errors.unavailable
@@ -126,6 +133,9 @@ const COUNTERS: [(&str, &str, CounterSelector); 8] = [
         &of.subscribers_disconnected
     }),
     ("delivered_messages", "Pub/sub messages passed to subscribers", |of| &of.messages_delivered),
+    ("caches_flushed", "Messages that told a tracking client to drop its cache", |of| {
+        &of.caches_flushed
+    }),
 ];
 const REFUSAL_COUNTERS: [(&str, CounterSelector); 3] =
     [("frozen", |of| &of.frozen), ("moved", |of| &of.moved), ("loading", |of| &of.loading)];
@@ -156,6 +166,8 @@ pub(crate) struct Metrics {
     pub(crate) plaintext_clients: AtomicU64,
     pub(crate) blocked_clients: BlockedClients,
     pub(crate) peers: Arc<Peers>,
+    /// The greatest setting `notify-keyspace-events` that any worker knows.
+    pub(crate) notifications: Mutex<NotificationSetting>,
     /// The memory budget shared by all clients.
     pub(crate) clients_memory: Arc<Budget>,
     /// Locked only to record a write that had to wait, or to read the histogram.
@@ -190,6 +202,7 @@ impl Metrics {
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),
             slow_log: Mutex::default(),
+            notifications: Mutex::default(),
             latency_monitor: Mutex::default(),
             baseline: Mutex::default(),
             statistics: Mutex::default(),

@@ -17,7 +17,7 @@ use crate::lineage::{Lineage, Restoration};
 pub(crate) const BASIC_FORMAT: u64 = 1;
 /// Adds the other types, and collections in parts.
 pub(crate) const COLLECTIONS_FORMAT: u64 = 2;
-/// Adds hashes with field TTLs.
+/// Adds hashes with field TTLs, and libraries of functions.
 pub(crate) const FORMAT: u64 = 3;
 /// Enough for 2.5 TiB of keys and values.
 pub(crate) const MAX_CHUNKS: usize = 350_000;

@@ -95,15 +95,14 @@ impl Page {
             .map(|item| item.map_err(Error::invalid))
     }
 
-    /// Whether the page has a hash with field TTLs.
-    pub fn has_field_ttls(&self) -> bool {
-        self.has_collections
-            && self.items().flatten().any(|item| match item {
-                Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
-                    matches!(entry.value, Value::ExpiringHash(_))
-                }
-                _ => false,
-            })
+    /// Whether the page has a hash with field TTLs, or a library of functions.
+    pub fn has_field_ttls_or_libraries(&self) -> bool {
+        self.items().flatten().any(|item| match item {
+            Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
+                matches!(entry.value, Value::ExpiringHash(_))
+            }
+            other => matches!(other, Item::Library(_)),
+        })
     }
 
     fn parse(response: Response<Bytes>, from: Position, has_collections: bool) -> Option<Self> {

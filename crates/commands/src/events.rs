@@ -60,7 +60,8 @@ pub(crate) fn run_observed(
             .for_each(|key| notify(ctx.keyspace, (EventClasses::KEY_MISS, "keymiss"), key));
         effects.clear();
     }
-    let outcome = Outcome { id, command: ctx.command, keys: ctx.keys, reply: &reply };
+    let now_ms = ctx.keyspace.now_ms();
+    let outcome = Outcome { id, command: ctx.command, keys: ctx.keys, reply: &reply, now_ms };
     outcome.add_implied_effects(&mut effects, &existing);
     for (key, effect) in &effects {
         let existed = match effect {

@@ -32,9 +32,7 @@ use bytes::Bytes;
 use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
-use resp::redis::{
-    EventClasses, Glob, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer,
-};
+use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use ring::PageRange;
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 

@@ -21,7 +21,7 @@ pub(crate) struct Libraries {
 
 impl Libraries {
     /// Adds the reply to FUNCTION LIST WITHCODE. Servers without functions reject it, each in its
-    /// own words. A missing permission has a code of its own, and does not show that there are none.
+    /// own words. A missing permission has a code of its own, and proves nothing.
     pub(crate) fn add(&mut self, reply: &Reply) -> Result<(), Error> {
         match reply {
             Reply::Array(_) => {}

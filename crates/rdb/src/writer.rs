@@ -1,6 +1,6 @@
 //! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
-//! file with a stream or a library of functions needs Redis 7.0 or later.
-//! file with a stream needs Redis 7.0 or later, and one with field TTLs Redis 7.4 or later.
+//! file with a stream or a library of functions needs Redis 7.0 or later, and one with field TTLs
+//! needs Redis 7.4 or later.
 
 use std::io::{self, Seek, SeekFrom, Write};
 

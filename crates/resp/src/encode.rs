@@ -120,7 +120,7 @@ pub(crate) fn pairs_header(out: &mut BytesMut, protocol: Protocol, kind: u8, cou
 }
 
 /// Writes the header of a RESP3 aggregate such as a set, or of an array in RESP2.
-pub(crate) fn aggregate_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) {
+pub fn aggregate_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) {
     length(out, if protocol.has_resp3_types() { kind } else { b'*' }, count);
 }
 

@@ -10,8 +10,8 @@ mod errors;
 mod functions;
 mod glob;
 mod info;
-mod latency;
 mod introspection;
+mod latency;
 mod login;
 mod notifications;
 mod pubsub;
@@ -60,12 +60,10 @@ pub use pubsub::{
 pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{SCRIPT_DATABASE, ScriptCache, script_sha, store_script_command};
-pub use server::{execute_acl, execute_server_command, subcommand_help, time_reply};
+pub use server::{execute_acl, execute_server_command, time_reply};
 pub use server_info::{
     CommandLatency, CommandStats, InfoFields, ProcessUsage, Sampler, ServerInfo,
 };
-pub use server::{execute_acl, execute_server_command, time_reply};
-pub use server_info::{InfoFields, ProcessUsage, Sampler, ServerInfo};
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
 pub use subcommands::subcommand_help;
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};

@@ -28,7 +28,7 @@ pub use functions::{FunctionCall, load_libraries};
 const MAX_CACHED_BYTES: usize = 4 << 20;
 /// Maximum number of cached scripts. Each uses one of the [`MAX_REFERENCES`].
 const MAX_CACHED_SCRIPTS: usize = 1_000;
-/// Maximum live memory between scripts, besides libraries. Above this, the interpreter is recreated.
+/// Maximum live memory between scripts, besides libraries. More recreates the interpreter.
 const MAX_IDLE_BYTES: usize = MAX_MEMORY_BYTES / 8;
 /// Less garbage than this does not trigger a collection between scripts.
 const MIN_RELEASED_BYTES: usize = 1 << 20;

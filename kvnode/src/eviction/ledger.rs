@@ -89,7 +89,8 @@ impl Ledger {
 
     /// The writes that the last lap may have missed, given their running total.
     pub(super) fn unscanned(&self, written: Sizes) -> Sizes {
-        written.saturating_sub(self.segments.front().map(|it| it.written).unwrap_or_default())
+        let oldest = self.segments.front().filter(|_| self.lap() > 0);
+        written.saturating_sub(oldest.map(|segment| segment.written).unwrap_or_default())
     }
 
     pub(super) fn is_valid(&self) -> bool {

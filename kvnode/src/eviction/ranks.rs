@@ -30,7 +30,9 @@ impl Ranks {
 
     /// Whether `rank` is among the lowest `share` of the ranks.
     pub(super) fn is_among_lowest(&self, rank: f64, share: f64) -> bool {
-        let samples = if self.previous.is_empty() { &self.current } else { &self.previous };
+        // The previous lap covers the whole ring, but the shard may have been nearly empty then.
+        let is_too_small = 2 * self.previous.len() < self.current.len();
+        let samples = if is_too_small { &self.current } else { &self.previous };
         let quantile = samples.get((samples.len() as f64 * share) as usize);
         share > 0.0 && quantile.is_some_and(|quantile| rank <= *quantile)
     }

@@ -2,8 +2,8 @@
 
 mod barrier;
 mod databases;
-pub(super) mod expiry;
 mod eviction;
+pub(super) mod expiry;
 pub(super) mod garbage;
 pub(super) mod requests;
 mod tag_migration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use shard_api::ShardView;
 use shell::clock::since_boot;
-use store::{Durability, RecordKey};
+use store::Durability;
 
 use super::range_table::Stats;
 use super::transaction::Capture;

@@ -136,7 +136,7 @@ impl Executor {
                 broker.send_all(events);
             }
             Request::Relay { to, payload } => {
-                broker.send_all(broker.relay.forward(feed, to, payload))
+                broker.send_all(broker.relay.forward(feed, to, payload));
             }
             Request::Track(prefixes) => self.data.trackers.track(feed, prefixes),
             Request::Notifications(setting) => self.adopt_notifications(feed, setting),

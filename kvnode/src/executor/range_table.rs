@@ -6,11 +6,10 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
+use shard_api::router_protocol::notifications::NotificationSetting;
 use shard_api::router_protocol::{
     AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
 };
-use shard_api::router_protocol::notifications::NotificationSetting;
-use shard_api::router_protocol::{AbandonedTransaction, Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 

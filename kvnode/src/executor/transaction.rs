@@ -23,8 +23,6 @@ use commands::{Change, CommandError, Growth, Keyspace, ResolveKey, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::{Id, Kind};
-use resp::redis::Reply;
-use resp::commands::Kind;
 use resp::redis::{KeyEvent, Reply};
 use ring::{Point, RangeSet};
 use runner::{Call, Limits, TimeLimit, too_many_writes};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use resp::commands::{Id, Kind, arity_error, lookup};
+use resp::commands::{CommandSpec, Id, Kind, arity_error, lookup};
 use resp::redis::{CommandResult, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use resp::{Command, Protocol, encode};
 
@@ -103,12 +103,15 @@ impl Tracking {
             Mode::OptOut => !has_exception,
             Mode::Broadcast(_) => false,
         };
-        commands.iter().take_while(move |_| caches).flat_map(|command| {
-            let reads = lookup(command.name())
-                .filter(|spec| spec.is_script() || spec.kind == Kind::Read && spec.id != Id::Watch);
-            let positions = reads.into_iter().flat_map(|spec| spec.key_positions(command));
-            positions.filter_map(|position| command.arg(position))
-        })
+        let reads = |spec: &CommandSpec| {
+            spec.is_script() || spec.kind == Kind::Read && spec.id != Id::Watch
+        };
+        keys_of(commands, reads).take_while(move |_| caches)
+    }
+
+    /// Whether the client hears of every write to this key.
+    pub(crate) fn has_prefix_of(&self, key: &[u8]) -> bool {
+        matches!(&self.mode, Mode::Broadcast(all) if all.iter().any(|it| key.starts_with(it)))
     }
 
     /// The reply to CLIENT GETREDIR.
@@ -143,6 +146,22 @@ impl Tracking {
         ];
         flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
     }
+}
+
+/// The keys that these commands may write.
+pub(crate) fn written_keys(commands: &[Command]) -> impl Iterator<Item = &[u8]> {
+    keys_of(commands, |spec| spec.kind == Kind::Write)
+}
+
+fn keys_of(
+    commands: &[Command],
+    is_included: fn(&CommandSpec) -> bool,
+) -> impl Iterator<Item = &[u8]> {
+    commands.iter().flat_map(move |command| {
+        let spec = lookup(command.name()).filter(|spec| is_included(spec));
+        let positions = spec.into_iter().flat_map(|spec| spec.key_positions(command));
+        positions.filter_map(|position| command.arg(position))
+    })
 }
 
 /// The arguments of CLIENT TRACKING that follow ON or OFF.

@@ -13,7 +13,11 @@ fn busy(index: usize, bytes: u64) -> ShardView {
 
 impl Inputs {
     fn receive(&mut self, view: ShardView) -> bool {
-        self.apply(Update::View { address: "a".into(), view }, &mut History::default(), 0)
+        self.apply(
+            Update::View { address: "a".into(), view: Box::new(view) },
+            &mut History::default(),
+            0,
+        )
     }
 
     /// The total bytes and commands per second.

@@ -123,7 +123,7 @@ async fn follow(
         }
         if view.as_ref() != Some(&new) {
             *view = Some(new.clone());
-            let update = Update::View { address: Arc::clone(&shard.address), view: new };
+            let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
             if updates.send(update).await.is_err() {
                 return Ok(());
             }

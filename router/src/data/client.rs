@@ -23,6 +23,7 @@ use shard_api::router_protocol::attempt::WaiterId;
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
+use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
 use crate::memory::Usage;
 use crate::routing::wait_reason::WaitReason;
@@ -49,8 +50,9 @@ use replies::Arrivals;
 pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
-pub(crate) use slot::{DeferredReply, PipelineSlot, Scope, Timing, Work, tag_with_database};
-pub(crate) use slot::{PipelineSlot, Scope, TaskStage, Timing, Work, tag_with_database};
+pub(crate) use slot::{
+    DeferredReply, PipelineSlot, Scope, TaskStage, Timing, Work, tag_with_database,
+};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
@@ -109,6 +111,8 @@ pub(crate) struct ClientState {
     pub(crate) memory: Memory,
     pub(crate) arrivals: Arrivals,
     pub(crate) activity: Activity,
+    /// Set while CLIENT TRACKING is on.
+    pub(crate) tracking: Option<Box<Tracking>>,
     pub(crate) reply_mode: ReplyMode,
 }
 
@@ -127,10 +131,8 @@ impl Client {
         let (peer, local) = sink.addresses();
         let is_stream = matches!(sink, Sink::Stream(_));
         let id = if is_stream { thread.next_connection_id() } else { thread.next_client_id() };
-        let mut session = Session::new(id, peer, local, thread.clock.unix_ms());
         let discovery = Discovery::new(local.parse().ok());
-        let mut session =
-            Session::new(thread.next_client_id(), peer, local, thread.clock.unix_ms());
+        let mut session = Session::new(id, peer, local, thread.clock.unix_ms());
         // Only RESP clients log in here; the HTTP layer authenticates its own clients.
         if is_stream && thread.accounts.are_required() {
             session = session.locked();
@@ -154,6 +156,7 @@ impl Client {
             waiter: None,
             memory: Memory::new(thread.metrics.clients_memory.account(), thread.allowance.get()),
             arrivals: Arrivals::default(),
+            tracking: None,
             activity: Activity::new(thread.now()),
             reply_mode: ReplyMode::On,
         };
@@ -196,6 +199,18 @@ impl Client {
 
     /// Queues a published message, or disconnects the client if it reads too slowly.
     pub(crate) fn deliver(&self, message: &Rope) {
+        self.deliver_with(|state| {
+            let protocol = state.session.protocol();
+            state.pipeline.push_message(protocol, message, &mut state.connection.output);
+        });
+    }
+
+    /// Like [`Self::deliver`], for a message that must follow the pending replies.
+    pub(crate) fn deliver_after_replies(&self, message: &Rope) {
+        self.deliver_with(|state| state.push_invalidation(message));
+    }
+
+    fn deliver_with(&self, push: impl FnOnce(&mut ClientState)) {
         let state = &mut *self.state.borrow_mut();
         if !state.connection.is_open() {
             return;
@@ -206,8 +221,7 @@ impl Client {
             state.thread.counters.clients_disconnected.add(1);
             state.close();
         } else {
-            let protocol = state.session.protocol();
-            state.pipeline.push_message(protocol, message, &mut state.connection.output);
+            push(state);
         }
         self.wake();
     }
@@ -350,6 +364,11 @@ impl ClientState {
         let mut reply = BytesMut::new();
         writer(&mut reply);
         self.pipeline.push_reply(self.session.protocol(), reply.freeze().into());
+    }
+
+    /// Queues an invalidation behind the pending replies.
+    pub(crate) fn push_invalidation(&mut self, message: &Rope) {
+        self.pipeline.push_invalidation(message, &mut self.connection.output);
     }
 
     /// Writes as much output as the socket accepts.

@@ -121,6 +121,7 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     client.state.borrow_mut().close();
     worker.transactions.cancel(id);
     client.state.borrow_mut().unsubscribe_all(worker);
+    client.state.borrow_mut().set_tracking(None, client, worker);
     client.state.borrow_mut().stop_waiting(worker);
     if let Some((stream, final_bytes)) = stream {
         close(stream, final_bytes).await;

@@ -10,7 +10,7 @@ use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Blocking, DATABASES, RESTORING, Reply, Transaction};
 use resp::{Command, Decoded, encode};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::MARKER_DATABASE;
+use shard_api::router_protocol::{MARKER_DATABASE, in_database_from};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
@@ -29,6 +29,7 @@ mod plan;
 mod pubsub;
 mod send;
 mod spanning;
+mod tracking;
 mod transaction;
 
 pub(crate) use spanning::deliver;
@@ -165,14 +166,11 @@ impl ClientState {
             return self.repeat(position, n_bytes, ctx);
         }
         // Checking here also covers a command that arrived before the first routing table. The
-        // restore itself writes through `POST /pipeline`.
-        let error = if self.thread.is_restoring.get()
-            && !self.connection.is_pipeline()
-            && !matches!(slot.work, Work::Deferred(_))
         // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
         let error = if self.thread.is_restoring.get()
             && !self.connection.is_pipeline()
             && slot.database != MARKER_DATABASE
+            && !matches!(slot.work, Work::Deferred(_))
         {
             Some(RESTORING.to_owned())
         } else if let Some(wait) = &slot.wait
@@ -201,17 +199,18 @@ impl ClientState {
         } else {
             self.send(position, ctx).map(|()| once_sent)
         };
-        let reason = match sent {
-            Ok(result) => return result,
-            Err(reason) => reason,
-        };
-        if reason == WaitReason::Locked {
+        sent.unwrap_or_else(|reason| self.postpone(position, reason, ctx))
+    }
+
+    /// Schedules another attempt to send the command at this position.
+    fn postpone(&mut self, position: usize, why: WaitReason, ctx: &DispatchContext) -> SendResult {
+        if why == WaitReason::Locked {
             self.retry.wait_for_lock(ctx.now);
         } else {
             self.retry.not_sent(ctx.now);
         }
         if let Some(slot) = self.pipeline.slot(position) {
-            slot.record_wait(reason, ctx.now);
+            slot.record_wait(why, ctx.now);
         }
         SendResult::Stalled
     }
@@ -255,20 +254,21 @@ impl ClientState {
         self.try_send(position, ctx)
     }
 
+    #[inline]
     pub(crate) fn accept(&mut self, command: Command, ctx: &DispatchContext) {
+        if self.tracking.is_some() {
+            self.accept_tracked(command, ctx);
+        } else {
+            self.dispatch(command, ctx);
+        }
+    }
+
+    fn dispatch(&mut self, command: Command, ctx: &DispatchContext) {
         // The router polls the markers, which must not look like traffic.
         self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
         ctx.worker.monitors.observe(&self.session, &command);
-        if self.session.is_restricted() {
-            if let Some(transaction) = self.session.end_transaction(&command) {
-                return self.accept_exec(transaction, ctx);
-            }
-            if let Some(reply) = self.session.intercept(&command) {
-                if let Reply::Error(_) = reply {
-                    self.record_rejection(&command);
-                }
-                return self.reply_with(&reply, false);
-            }
+        if self.session.is_restricted() && self.intercept(&command, ctx) {
+            return;
         }
         let (len, hash) = (command.raw().len(), self.key_hash());
         let needs_databases =
@@ -284,15 +284,10 @@ impl ClientState {
             Route::Local(spec) if spec.kind == Kind::PubSub => {
                 return self.accept_pubsub(spec, command, ctx);
             }
-            Route::Local(spec) if spec.id != Id::Script => {
+            Route::Local(spec) if !matches!(spec.id, Id::Script | Id::Function) => {
                 return self.execute_locally(spec, &command, ctx);
             }
-            Route::Refuse(error) => {
-                self.record_rejection(&command);
-                return self.push_reply(|out| encode::error(out, &error));
-            Route::Local(spec) if !matches!(spec.id, Id::Script | Id::Function) => {
-                return self.execute_locally(spec, &command, ctx.worker);
-            }
+            Route::Refuse(error) => return self.reject(&command, &error),
             Route::Unlisted => return self.handle_unlisted(&command),
             // Over HTTP, a blocking command is a single attempt, as inside MULTI.
             Route::One { spec, .. } | Route::Spanning(spec)
@@ -335,6 +330,20 @@ impl ClientState {
         self.enqueue(Some(id), hash.database, len, work, ctx);
     }
 
+    /// Handles the command of a restricted session. Returns false if it is routed as usual.
+    fn intercept(&mut self, command: &Command, ctx: &DispatchContext) -> bool {
+        if let Some(transaction) = self.session.end_transaction(command) {
+            self.accept_exec(transaction, ctx);
+            return true;
+        }
+        match self.session.intercept(command) {
+            Some(Reply::Error(error)) => self.reject(command, &error),
+            Some(reply) => self.reply_with(&reply, false),
+            None => return false,
+        }
+        true
+    }
+
     fn accept_exec(&mut self, transaction: Transaction, ctx: &DispatchContext) {
         let is_pubsub = |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
         if let Err(reply) = self.check_messaging(ctx.worker)
@@ -349,11 +358,13 @@ impl ClientState {
         self.connection.awaits_exec = self.is_collecting || self.in_flight.count() > 0;
     }
 
+    /// Answers a command that may not run with an error.
     #[cold]
-    fn record_rejection(&self, command: &Command) {
+    fn reject(&mut self, command: &Command, error: &str) {
         if let Some(spec) = lookup(command.name()).filter(|spec| spec.kind != Kind::Internal) {
             self.thread.counters.calls.record_rejection(spec.id);
         }
+        self.push_reply(|out| encode::error(out, error));
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -390,9 +401,14 @@ impl ClientState {
         mut work: Work,
         ctx: &DispatchContext,
     ) {
-        if let Work::One { frame, point, .. } = &mut work {
+        if let Work::One { frame, point, writes, .. } = &mut work {
             self.is_collecting |= ctx.worker.transactions.is_queued(*point);
-            tag_with_database(frame, database);
+            let is_no_loop = self.tracking.as_ref().is_some_and(|tracking| tracking.is_no_loop);
+            if is_no_loop && *writes && !matches!(command, Some(Id::Publish | Id::SPublish)) {
+                *frame = in_database_from(frame, database, self.session.id());
+            } else {
+                tag_with_database(frame, database);
+            }
             // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         } else if let Work::Gather(gather) = &work {
@@ -434,44 +450,6 @@ impl ClientState {
             }
             _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
             _ => {}
-        }
-    }
-
-    fn execute_locally(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
-        if spec.id == Id::Reset {
-            self.unsubscribe_all(worker);
-        }
-        self.discovery.observe(spec.id, command);
-        let outcome = match spec.kind {
-            Kind::Connection if spec.id == Id::Client && command.arg_is(1, "UNBLOCK") => {
-                self.thread.metrics.blocked_clients.unblock(command)
-            }
-            Kind::Server if spec.id == Id::SlowLog => {
-                self.thread.metrics.slow_log.lock().execute(command)
-            }
-            Kind::Server if spec.id == Id::Acl => execute_acl(command, self.session.user_name()),
-            Kind::Server if matches!(spec.id, Id::Cluster | Id::Sentinel) => {
-                self.discovery.execute(spec.id, command, &self.thread.config.discovery)
-            }
-            // A data command is local only if it asks for HELP.
-            Kind::Server | Kind::Read | Kind::Write => {
-                let mut info = worker.server_info();
-                info.database = self.session.database();
-                execute_server_command(spec.id, command, &info)
-            }
-            _ => self.execute_connection_command(spec.id, command),
-        };
-        self.reply_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
-    }
-
-    fn handle_unlisted(&mut self, command: &Command) {
-        match self.session.handle_unlisted(command) {
-            Unlisted::Reply(reply) => self.reply_with(&reply, false),
-            Unlisted::Close(reply) => {
-                let client = self.session.client_address();
-                tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
-                self.reply_with(&reply, true);
-            }
         }
     }
 

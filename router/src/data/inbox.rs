@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use resp::Protocol;
 use resp::commands::Role;
 
+use crate::commands::tracking::invalidation;
 use crate::data::client::Client;
 use crate::data::worker::Worker;
 use crate::peers::Inbox;
@@ -45,6 +47,15 @@ fn execute(request: &Request, worker: &Worker) -> Response {
 fn accept(client: &Client, message: &ClientMessage, worker: &Worker) -> bool {
     match message {
         ClientMessage::Probe => true,
+        ClientMessage::Invalidate(keys) => {
+            let protocol = client.state.borrow().session.protocol();
+            let is_subscriber = client.state.borrow().session.subscriptions.n_bytes() > 0;
+            // Any other client would take the message for a reply.
+            if protocol == Protocol::Resp3 || is_subscriber {
+                client.deliver_after_replies(&invalidation(keys.as_deref(), protocol).into());
+            }
+            true
+        }
         ClientMessage::Unblock { is_error } => {
             let id = client.state.borrow().session.id();
             worker.thread.metrics.blocked_clients.unblock(id, *is_error)

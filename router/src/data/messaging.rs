@@ -1,8 +1,9 @@
-//! Shell. A worker's subscribers, waiters and tracking clients, and the feeds on which shards reach them.
+//! Shell. A worker's subscribers, waiters and tracking clients, and the feeds on which shards reach
+//! them.
 //!
 //! A worker opens a feed to every shard when a client first needs one, or once keyspace
 //! notifications have been configured. It tells each shard its topics. Whenever it may have missed
-//! an event, it disconnects all its subscribers, and tells its tracking clients to drop their caches.
+//! an event, it disconnects its subscribers, and tells its tracking clients to drop their caches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

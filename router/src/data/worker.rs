@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use renaming::Rename;
 use resp::Command;
-use resp::redis::{DiscoveryMode, Sampler, ServerInfo, TopicKind};
+use resp::redis::{DiscoveryMode, InfoFields, Sampler, ServerInfo, TopicKind};
 use ring::{Point, RangeSet, RingRange};
 use shard_api::Users;
 use tokio::sync::Notify;
@@ -21,6 +21,7 @@ use crate::data::thread::Thread;
 use crate::data::transactions::{Deliver, Transactions};
 use crate::data::upstream::{Destination, Upstream};
 use crate::error_replies::tls_cause;
+use crate::metrics::info::Totals;
 use crate::routing::table::{Owner, ShardIndex, Table};
 use crate::routing::wait_reason::WaitReason;
 
@@ -284,33 +285,10 @@ impl Worker {
     /// Collects the data that INFO and TIME report.
     pub(crate) fn server_info(&self) -> ServerInfo {
         let table = self.table.borrow();
-        let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
         let Thread { config, metrics, clock, .. } = &*self.thread;
-        let (stored, _) = statistics::totals(&metrics.statistics());
         let totals = metrics.totals();
-        let (stored, lookups) = statistics::totals(&metrics.statistics());
+        let (stored, _) = statistics::totals(&metrics.statistics());
         let eviction = statistics::eviction(&metrics.statistics());
-        let run_id = format!("{:040x}", metrics.run_id);
-        let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
-        let mut stats = vec![
-            (
-                "total_error_replies",
-                totals.errors().map(|(_, count)| count).sum::<u64>().to_string(),
-            ),
-            ("total_net_input_bytes", totals.input_bytes.to_string()),
-            ("total_net_output_bytes", totals.output_bytes.to_string()),
-            ("acl_access_denied_auth", totals.failed_logins.to_string()),
-        ];
-        stats.extend(metrics.transaction_counts().map(|(field, count)| (field, count.to_string())));
-        let has_transactions = table.document.as_ref().is_some_and(|it| it.supports_transactions());
-        let errors = totals.errors().filter(|(_, count)| *count > 0);
-        let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
-        let cluster = vec![
-            ("ringkv_servers", table.shards.len().to_string()),
-            ("ringkv_servers_connected", connected.to_string()),
-            ("ringkv_ring_epoch", table.ring_epoch.to_string()),
-            ("ringkv_transactions_enabled", u8::from(has_transactions).to_string()),
-        ];
         ServerInfo {
             unix_micros: clock.unix_ms().saturating_mul(1_000),
             process_id: std::process::id(),
@@ -332,12 +310,8 @@ impl Worker {
             keyspace_hits: totals.keyspace_hits,
             keyspace_misses: totals.keyspace_misses,
             expired_keys: totals.expired_keys,
-            rejected_connections: metrics.sum(|of| &of.clients_refused),
-            evicted_clients: metrics.sum(|of| &of.clients_disconnected),
-            keyspace_hits: lookups.hits,
-            keyspace_misses: lookups.misses,
-            expired_keys: lookups.expired,
-            evicted_keys: lookups.evicted,
+            notified_classes: metrics.notifications.lock().classes,
+            evicted_keys: totals.evicted_keys,
             max_stored_bytes: eviction.max_bytes,
             eviction_policies: eviction.policies,
             followers: table.replication.followers,
@@ -345,17 +319,49 @@ impl Worker {
             syncs_writes: table.replication.syncs_writes,
             sampler: *self.sampler.borrow(),
             process_usage: Some(shard_api::process_usage),
-            extra_fields: vec![
-                ("server", server),
-                (
-                    "memory",
-                    vec![("mem_clients_normal", metrics.clients_memory.bytes().to_string())],
-                ),
-                ("stats", stats),
-                ("errorstats", errors),
-                ("cluster", cluster),
-            ],
+            extra_fields: self.extra_info_fields(&totals),
             ..ServerInfo::default()
         }
+    }
+
+    /// The fields of INFO that only routers have, by section.
+    fn extra_info_fields(&self, totals: &Totals) -> Vec<(&'static str, InfoFields)> {
+        let table = self.table.borrow();
+        let metrics = &self.thread.metrics;
+        let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
+        let run_id = format!("{:040x}", metrics.run_id);
+        let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
+        let mut stats = vec![
+            (
+                "total_error_replies",
+                totals.errors().map(|(_, count)| count).sum::<u64>().to_string(),
+            ),
+            ("total_net_input_bytes", totals.input_bytes.to_string()),
+            ("total_net_output_bytes", totals.output_bytes.to_string()),
+            ("acl_access_denied_auth", totals.failed_logins.to_string()),
+        ];
+        stats.extend(metrics.transaction_counts().map(|(field, count)| (field, count.to_string())));
+        let clients =
+            vec![("tracking_clients", metrics.sum(|of| &of.tracking_clients).to_string())];
+        stats.push(("tracking_total_items", metrics.sum(|of| &of.tracked_keys).to_string()));
+        stats.push(("tracking_total_prefixes", metrics.sum(|of| &of.tracked_prefixes).to_string()));
+        let has_transactions = table.document.as_ref().is_some_and(|it| it.supports_transactions());
+        let errors = totals.errors().filter(|(_, count)| *count > 0);
+        let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
+        let cluster = vec![
+            ("ringkv_servers", table.shards.len().to_string()),
+            ("ringkv_servers_connected", connected.to_string()),
+            ("ringkv_ring_epoch", table.ring_epoch.to_string()),
+            ("ringkv_transactions_enabled", u8::from(has_transactions).to_string()),
+        ];
+        let memory = vec![("mem_clients_normal", metrics.clients_memory.bytes().to_string())];
+        vec![
+            ("server", server),
+            ("clients", clients),
+            ("memory", memory),
+            ("stats", stats),
+            ("errorstats", errors),
+            ("cluster", cluster),
+        ]
     }
 }

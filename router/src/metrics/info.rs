@@ -23,6 +23,7 @@ pub(crate) struct Totals {
     pub(crate) keyspace_hits: u64,
     pub(crate) keyspace_misses: u64,
     pub(crate) expired_keys: u64,
+    pub(crate) evicted_keys: u64,
     errors: [u64; errors::FIELDS.len()],
 }
 
@@ -44,6 +45,7 @@ impl Totals {
             &mut self.keyspace_hits,
             &mut self.keyspace_misses,
             &mut self.expired_keys,
+            &mut self.evicted_keys,
         ];
         named.into_iter().chain(&mut self.errors)
     }
@@ -117,6 +119,7 @@ impl Metrics {
             keyspace_hits: lookups.hits,
             keyspace_misses: lookups.misses,
             expired_keys: lookups.expired,
+            evicted_keys: lookups.evicted,
             errors: std::array::from_fn(|index| self.sum(|of| &of.errors.by_code[index])),
         }
     }

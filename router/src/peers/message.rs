@@ -33,6 +33,8 @@ pub(crate) enum ClientMessage {
     Unblock { is_error: bool },
     /// Encoded output of MONITOR.
     MonitorLines(String),
+    /// Another client's invalidation of these keys, or of all. It is accepted in any state.
+    Invalidate(Option<Vec<Vec<u8>>>),
 }
 
 impl Request {
@@ -57,6 +59,9 @@ impl ClientMessage {
         match self {
             Self::Probe | Self::Unblock { .. } => 0,
             Self::MonitorLines(lines) => lines.len(),
+            Self::Invalidate(keys) => {
+                keys.iter().flatten().map(|key| size_of_val(key) + key.len()).sum()
+            }
         }
     }
 }

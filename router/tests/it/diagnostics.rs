@@ -108,7 +108,7 @@ fn routers_follow_the_relay_and_notice_when_one_stops() {
 
 /// Joins the relay of a shard as a router that never responds.
 fn join_relay(world: &World, shard: usize, connection: &mut Client) {
-    let cluster = world.memberships.borrow().document.cluster_id.clone();
+    let cluster = world.memberships.borrow().document.cluster.clone();
     let incarnation = world.shards[shard].shard.id.incarnation.to_string();
     let hello = Hello {
         cluster: cluster.as_bytes(),
@@ -211,13 +211,18 @@ fn a_monitor_sees_the_commands_of_all_routers_until_it_resets() {
 
 #[test]
 fn monitors_are_limited_and_one_that_does_not_read_is_disconnected() {
-    let world = World::start_with(1, |config| config.clients_bytes_max = 8 << 20);
+    let world = World::start_with(1, |config| {
+        config.clients_bytes_max = 8 << 20;
+        config.slow_client_grace = Duration::from_millis(500);
+    });
     let mut monitors = [(); 8].map(|()| world.client());
     monitors.iter_mut().for_each(|monitor| assert_eq!(monitor.call("MONITOR"), "OK"));
     let mut client = world.client();
     assert_eq!(client.call("MONITOR"), "-ERR a cluster is limited to 8 monitors; close one");
     let echo = format!("ECHO {}", "\x01".repeat(4_000));
-    until("the monitors are disconnected", || {
+    let [_unread, others @ ..] = monitors;
+    drop(others);
+    until("the monitor is disconnected", || {
         (0..50).for_each(|_| assert_eq!(client.call(&echo).len(), 4_000));
         client.call("CLIENT LIST").lines().count() == 1
     });

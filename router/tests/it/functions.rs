@@ -58,7 +58,8 @@ fn libraries_are_listed_dumped_and_deleted() {
         ("FCALL f x", "-ERR Bad number of keys provided"),
         (
             "FCALL f 0",
-            "-ERR Write commands are not allowed from read-only scripts. script: F, on @user_function:2.",
+            "-ERR Write commands are not allowed from read-only scripts. script: F, on \
+             @user_function:2.",
         ),
         ("FUNCTION DELETE lib", "-ERR Library not found"),
         ("FUNCTION DELETE Lib", "OK"),

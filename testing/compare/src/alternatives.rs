@@ -80,8 +80,8 @@ pub(crate) enum Comparison {
     /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
     /// limit; requires root and cgroup v1
     Disk(larger_than_memory::DiskBenchmark),
-    /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally many
-    /// keys
+    /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
+    /// many keys
     Eviction(eviction::EvictionBenchmark),
 }
 

@@ -28,7 +28,8 @@ const SHARD_UNITS: [&str; 15] = [
     "unit/introspection-2",
 ];
 /// The units that need a router, for transactions, blocking commands or subscriptions.
-const ROUTER_UNITS: [&str; 12] = [
+const ROUTER_UNITS: [&str; 13] = [
+    "unit/functions",
     "unit/multi",
     "unit/other",
     "unit/type/list",
@@ -43,8 +44,8 @@ const ROUTER_UNITS: [&str; 12] = [
     "unit/pubsubshard",
 ];
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
-/// leaves its transaction open for the next; script tests run first with FUNCTION, which ringkv
-/// lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
+/// leaves its transaction open for the next; script tests run first with FUNCTION, which a
+/// shard lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
 const CHANGES: [(&str, &str, &str); 10] = [
     ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),

@@ -1,10 +1,11 @@
-# Appended to the suite's own procedures: ringkv has no functions to flush and no configuration to
-# set, and an error outside of a test must not end the whole file unseen.
+# Appended to the suite's own procedures: a shard has no functions to flush, most settings are
+# fixed, and an error outside of a test must not end the whole file unseen.
 proc run_external_server_test {code overrides} {
     set srv [dict create host $::host port $::port client [redis $::host $::port 0 $::tls]]
     dict set srv config [dict create port $::port]
     lappend ::servers $srv
     r flushall
+    catch {r function flush}
     r select 9
     foreach {param val} $overrides { catch {r config set $param $val} }
     if {[catch {uplevel 2 $code} error]} {

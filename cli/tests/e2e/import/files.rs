@@ -164,12 +164,6 @@ async fn add_unsupported(server: &RedisServer) -> Result<BTreeSet<String>> {
     let library = b"#!lua name=library\nredis.register_function('f', function() end)";
     let library = [&library[..], &vec![b' '; rdb::functions::MAX_LIBRARY_BYTES]].concat();
     client.call(&[b"FUNCTION", b"LOAD", &library]).await?;
-    let mut names = vec!["stream", "long", "high", "00ff", "wide", "library"];
-    if flavor == Flavor::Valkey {
-        run(&mut client, "HSET volatile a 1 b 2; HEXPIRE volatile 1000 FIELDS 1 b").await?;
-        names.push("volatile");
-    }
-    client.call(&[b"FUNCTION", b"LOAD", library]).await?;
     let names = ["stream", "long", "high", "00ff", "wide", "library"];
     Ok(names.into_iter().map(str::to_owned).collect())
 }

@@ -8,8 +8,8 @@ use resp::redis::may_be_queued;
 
 use super::{Client, Cluster, WireReplies as _};
 
-/// In these commands, `{k}s` is a string, `{k}t` a string with a TTL, `{k}h` a hash, and `{k}n` is
-/// absent. Each command of [`WRITE`] changes one of them.
+/// In these commands, `{k}s` is a string, `{k}t` a string with a TTL, `{k}h` a hash whose field
+/// `t` has a TTL, and `{k}n` is absent. Each key command of [`WRITE`] changes one of them.
 const READ: &str = "\
     acl whoami; acl help; auth read pw-read; bitcount {k}s; bitfield_ro {k}s GET u8 0; \
     bitpos {k}s 1; client getname; client getredir; client help; client id; client info; \
@@ -23,7 +23,11 @@ const READ: &str = "\
     multi; object encoding {k}s; pexpiretime {k}t; ping; pttl {k}t; quit; randomkey; readonly; \
     readwrite; reset; ringkv.get {k}s; role; scan 0; script exists 0; script help; \
     script load return(1); select 1; slowlog help; strlen {k}s; substr {k}s 0 1; time; \
-    touch {k}s; ttl {k}t; type {k}s; unwatch; wait 0 0; watch {k}s; config help";
+    touch {k}s; ttl {k}t; type {k}s; unwatch; wait 0 0; watch {k}s; config help; asking; \
+    client caching yes; client tracking off; client trackinginfo; cluster help; fcall f 0; \
+    fcall_ro f 0; function dump; function help; function list; function stats; \
+    hexpiretime {k}h FIELDS 1 t; hpexpiretime {k}h FIELDS 1 t; hpttl {k}h FIELDS 1 t; \
+    httl {k}h FIELDS 1 t; latency help; sentinel help; waitaof 0 0 0";
 const WRITE: &str = "\
     append {k}s x; bitfield {k}s SET u8 0 0; bitop NOT {k}n {k}s; copy {k}s {k}n; decr {k}s; \
     decrby {k}s 2; del {k}s other; expire {k}s 999; expireat {k}s 1; getdel {k}s; \
@@ -33,7 +37,10 @@ const WRITE: &str = "\
     pexpire {k}s 999000; pexpireat {k}s 1; psetex {k}s 999000 x; rename {k}s {k}n; \
     renamenx {k}s {k}n; restore {k}n 0 PAYLOAD; ringkv.insert {k}n x 0; ringkv.put {k}s x; \
     ringkv.remove {k}s; set {k}s x; setbit {k}s 0 1; setex {k}s 999 x; setnx {k}n x; \
-    setrange {k}s 0 x; unlink {k}s";
+    setrange {k}s 0 x; unlink {k}s; hexpire {k}h 999 FIELDS 1 f; hexpireat {k}h 1 FIELDS 1 f; \
+    hgetdel {k}h FIELDS 1 f; hgetex {k}h PERSIST FIELDS 1 t; hpersist {k}h FIELDS 1 t; \
+    hpexpire {k}h 999000 FIELDS 1 f; hpexpireat {k}h 1 FIELDS 1 f; hsetex {k}h FIELDS 1 f x; \
+    function flush";
 /// Here, `{k}l` is a list, `{k}m` a set, `{k}z` a sorted set, `{k}p` a HyperLogLog, and `{k}x` a
 /// stream whose group `g` has one pending and one undelivered entry.
 const READ_COLLECTIONS: &str = "\
@@ -46,7 +53,9 @@ const READ_COLLECTIONS: &str = "\
     zrangebylex {k}z - +; zrangebyscore {k}z 0 1; zrank {k}z a; zrevrange {k}z 0 1; \
     zrevrangebylex {k}z + -; zrevrangebyscore {k}z 1 0; zrevrank {k}z a; zscan {k}z 0; \
     zscore {k}z a; zunion 1 {k}z; psubscribe x; pubsub numpat; punsubscribe; ssubscribe x; \
-    subscribe x; sunsubscribe; unsubscribe";
+    subscribe x; sunsubscribe; unsubscribe; geodist {k}z a a; geohash {k}z a; geopos {k}z a; \
+    georadius_ro {k}z 0 0 1 m; georadiusbymember_ro {k}z a 1 m; \
+    geosearch {k}z FROMMEMBER a BYRADIUS 1 m";
 const WRITE_COLLECTIONS: &str = "\
     blmove {k}l {k}n LEFT LEFT 0; blmpop 0 1 {k}l LEFT; blpop {k}l 0; brpop {k}l 0; \
     brpoplpush {k}l {k}n 0; bzmpop 0 1 {k}z MIN; bzpopmax {k}z 0; bzpopmin {k}z 0; \
@@ -60,12 +69,17 @@ const WRITE_COLLECTIONS: &str = "\
     zdiffstore {k}n 1 {k}z; zincrby {k}z 1 a; zinterstore {k}n 1 {k}z; zmpop 1 {k}z MIN; \
     zpopmax {k}z; zpopmin {k}z; zrangestore {k}n {k}z 0 1; zrem {k}z a; zremrangebylex {k}z - +; \
     zremrangebyrank {k}z 0 1; zremrangebyscore {k}z 0 1; zunionstore {k}n 1 {k}z; \
-    ringkv.load {k}n 1 0 LAST 0 DATA \x01\x01\x01a; publish x y; spublish x y";
+    ringkv.load {k}n 1 0 LAST 0 DATA \x01\x01\x01a; publish x y; spublish x y; \
+    geoadd {k}z 1 1 b; georadius {k}z 0 0 20000 km STORE {k}n; \
+    georadiusbymember {k}z a 1 m STORE {k}n; geosearchstore {k}n {k}z FROMMEMBER a BYRADIUS 1 m";
 const ADMIN: &str = "\
     client unblock 99999; config resetstat; config set save x; flushall; flushdb; \
-    script flush; script kill; slowlog get; slowlog len; slowlog reset";
+    script flush; script kill; slowlog get; slowlog len; slowlog reset; client kill id 99999; \
+    latency latest; monitor";
 /// The commands above that fail for other reasons than the role.
-const FAILING: &str = "discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill";
+const FAILING: &str = "\
+    discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill; fcall f 0; \
+    fcall_ro f 0; client caching yes";
 
 /// Calls the command in its arguments. The key confines it to the hash tag of the others.
 const SCRIPT: &str = "return redis.call(unpack(ARGV))";
@@ -107,7 +121,8 @@ impl Fixture {
             ("FLUSHALL", "+OK"),
             ("SET {k}s 1", "+OK"),
             ("SET {k}t 1 EXAT 9999999999", "+OK"),
-            ("HSET {k}h f 1", ":1"),
+            ("HSET {k}h f 1 t 1", ":2"),
+            ("HEXPIREAT {k}h 9999999999 FIELDS 1 t", "*1 :1"),
             ("RPUSH {k}l 1", ":1"),
             ("SADD {k}m 1", ":1"),
             ("ZADD {k}z 1 a", ":1"),
@@ -123,7 +138,7 @@ impl Fixture {
         let reads = "\
             MGET {k}s {k}t; TYPE {k}n; HGETALL {k}h; EXPIRETIME {k}s; EXPIRETIME {k}t; \
             LRANGE {k}l 0 -1; SMEMBERS {k}m; ZRANGE {k}z 0 -1 WITHSCORES; XINFO STREAM {k}x; \
-            XPENDING {k}x g";
+            XPENDING {k}x g; HEXPIRETIME {k}h FIELDS 2 f t";
         reads.split("; ").map(|line| self.admin.call(line)).collect()
     }
 
@@ -173,7 +188,8 @@ fn each_role_runs_exactly_its_commands() {
             assert_eq!(is_refused(&reply, needed), !is_allowed, "{context}");
             let fails = FAILING.split("; ").any(|failing| failing == line);
             assert_eq!(reply.starts_with('-'), fails || !is_allowed, "{context}");
-            let writes = needed == Role::Write && !spec.publishes() || line.starts_with("flush");
+            let writes =
+                needed == Role::Write && spec.kind == Kind::Write || line.starts_with("flush");
             assert_eq!(fixture.take_change(), is_allowed && writes, "{context}");
         }
         let mut client = fixture.cluster.client(role);

@@ -92,8 +92,10 @@ impl<'a> Draft<'a> {
         let format = Cell::new(BASIC_FORMAT);
         let read_page = async |shard: &str, from| {
             let page = read_page(shard, from).await?;
-            if format.get() < FORMAT && page.has_collections {
-                format.set(if page.has_field_ttls() { FORMAT } else { COLLECTIONS_FORMAT });
+            if format.get() == FORMAT || page.has_field_ttls_or_libraries() {
+                format.set(FORMAT);
+            } else if page.has_collections {
+                format.set(COLLECTIONS_FORMAT);
             }
             Ok(page)
         };

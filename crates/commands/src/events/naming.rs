@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use resp::Command;
 use resp::commands::Id;
-use resp::redis::{EventClasses, Reply};
+use resp::redis::{EventClasses, Reply, parse_integer};
 use store::RecordKey;
 
 use super::EventName;
@@ -20,7 +20,6 @@ const STREAM: EventClasses = EventClasses::STREAM;
 
 const DEL: EventName = (GENERIC, "del");
 const EXPIRE: EventName = (GENERIC, "expire");
-const EXPIRY_OPTIONS: [&str; 4] = ["EX", "PX", "EXAT", "PXAT"];
 const GROUP_EVENTS: [&str; 4] =
     ["xgroup-create", "xgroup-setid", "xgroup-destroy", "xgroup-delconsumer"];
 
@@ -30,6 +29,8 @@ pub(super) struct Outcome<'a> {
     pub(super) command: &'a Command,
     pub(super) keys: &'a [RecordKey],
     pub(super) reply: &'a Reply,
+    /// When it ran, in Unix milliseconds.
+    pub(super) now_ms: u64,
 }
 
 /// How a command's event relates to its write.
@@ -95,10 +96,10 @@ impl Outcome<'_> {
         match self.id {
             Id::Set | Id::SetEx | Id::PSetEx | Id::RingkvPut | Id::RingkvInsert => {
                 let is_new = effect == Effect::Put { has_expiry: true }
-                    && !(self.id == Id::Set && self.has_option(3, &["KEEPTTL"]));
+                    && (self.id != Id::Set || self.find_option(3, "KEEPTTL").is_none());
                 is_new.then_some(EXPIRE)
             }
-            Id::HSetEx => self.has_option(2, &EXPIRY_OPTIONS).then_some((HASH, "hexpire")),
+            Id::HSetEx => self.field_expiry_event().map(|name| (HASH, name)),
             Id::LMove | Id::BLMove | Id::RPopLPush | Id::BRPopLPush
                 if is_first && self.is_rotation() =>
             {
@@ -185,8 +186,8 @@ impl Outcome<'_> {
             Id::HIncrByFloat => "hincrbyfloat",
             Id::HDel | Id::HGetDel => "hdel",
             Id::HPersist => "hpersist",
-            Id::HGetEx if self.has_option(2, &["PERSIST"]) => "hpersist",
-            Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt | Id::HGetEx => {
+            Id::HGetEx => self.field_expiry_event().unwrap_or("hpersist"),
+            Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt => {
                 let deletes = matches!(self.reply, Reply::Array(all) if all.contains(&DELETED));
                 if deletes { "hdel" } else { "hexpire" }
             }
@@ -234,10 +235,20 @@ impl Outcome<'_> {
         self.command.arg_is(first_key + self.keys.len(), option)
     }
 
-    /// Whether one of `options` is among the arguments from `first` up to any list of fields.
-    fn has_option(&self, first: usize, options: &[&str]) -> bool {
-        let is = |position, option: &str| self.command.arg_is(position, option);
-        let mut positions = (first..self.command.len()).take_while(|at| !is(*at, "FIELDS"));
-        positions.any(|position| options.iter().any(|option| is(position, option)))
+    /// The event for the expiry option of HGETEX or HSETEX. A time in the past deletes the fields.
+    fn field_expiry_event(&self) -> Option<&'static str> {
+        let latest_past =
+            [("EX", 0), ("PX", 0), ("EXAT", self.now_ms / 1_000), ("PXAT", self.now_ms)];
+        latest_past.into_iter().find_map(|(option, past)| {
+            let time = parse_integer(self.command.arg(self.find_option(2, option)? + 1)?)?;
+            Some(if time.cast_unsigned() <= past { "hdel" } else { "hexpire" })
+        })
+    }
+
+    /// The position of `option` among the arguments from `first` up to any list of fields.
+    fn find_option(&self, first: usize, option: &str) -> Option<usize> {
+        let positions = first..self.command.len();
+        let mut positions = positions.take_while(|at| !self.command.arg_is(*at, "FIELDS"));
+        positions.find(|at| self.command.arg_is(*at, option))
     }
 }

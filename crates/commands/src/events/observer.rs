@@ -6,7 +6,7 @@ use resp::redis::{DATABASES, EventClasses, KeyEvent};
 use ring::PageRange;
 use store::{RecordHeader, RecordKey, StoreError};
 
-use crate::{CommandError, Entry, Keyspace, Value};
+use crate::{CommandError, Entry, KeyAccess, Keyspace, Value};
 
 /// A write, without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +124,10 @@ impl Keyspace for Observer<'_> {
 
     fn supports_redis_7_4(&self) -> bool {
         self.inner.supports_redis_7_4()
+    }
+
+    fn access(&self, key: &RecordKey) -> Option<KeyAccess> {
+        self.inner.access(key)
     }
 
     fn random(&mut self) -> u64 {

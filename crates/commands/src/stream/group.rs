@@ -104,9 +104,7 @@ impl Group {
                 activity.active_ms = previous.and_then(|it| it.active_ms);
             }
         }
-        stream.tree.insert(ctx, consumer.key(), &activity.encode()).map(drop)
-        let now = encode_time(ctx.keyspace.now_ms());
-        if stream.tree.insert(ctx, self.consumer(consumer).key(), &now)?.is_none() {
+        if stream.tree.insert(ctx, consumer.key(), &activity.encode())?.is_none() {
             let event = (EventClasses::STREAM, "xgroup-createconsumer");
             notify(ctx.keyspace, event, stream.tree.key());
         }

@@ -287,8 +287,8 @@ commands! {
     Multi "multi" 1 [0 0 0] Connection One Read "1.2.0" "Queues the following commands until EXEC."
         "";
     Object "object" -2 [2 2 1] Read One Read "2.2.3"
-        "Shows a key's Redis encoding name or the time since its last write."
-        "(ENCODING|REFCOUNT|IDLETIME) [key]";
+        "Shows a key's Redis encoding name, or how recently or frequently it was used."
+        "(ENCODING|FREQ|REFCOUNT|IDLETIME) [key]";
     Persist "persist" 2 [1 1 1] Write One Write "2.2.0" "Clears a key's TTL." "key";
     PExpire "pexpire" -3 [1 1 1] Write One Write "2.6.0" "Gives a key a TTL in milliseconds."
         "key milliseconds [NX|XX|GT|LT]";

@@ -5,7 +5,7 @@ mod cluster;
 mod endpoint;
 mod sentinel;
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 
 use crate::Command;
 use crate::commands::Id;

@@ -9,9 +9,8 @@ use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
 use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
-    CommandResult, DATABASES, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Reply,
-    SLOW_THRESHOLD, parse_integer, parse_timeout_ms,
-    SLOW_THRESHOLD, introspection, parse_integer,
+    CommandResult, DATABASES, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER,
+    NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD, introspection, parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -37,7 +36,6 @@ pub fn execute_server_command(
         }
         Id::Acl => execute_acl(command, DEFAULT_USER),
         Id::Module => single_subcommand(id, command, "list", Reply::Array(Vec::new())),
-        Id::Module => single_subcommand(command, "list", Reply::Array(Vec::new())),
         Id::Function => Err("ERR a shard does not know the functions; connect to a router".into()),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
@@ -57,25 +55,6 @@ pub fn time_reply(now: Duration) -> Reply {
 pub fn execute_acl(command: &Command, user: &str) -> CommandResult {
     let whoami = || single_subcommand(Id::Acl, command, "whoami", Reply::text(user));
     subcommand_help(Id::Acl, command).map_or_else(whoami, Ok)
-}
-
-/// The reply to HELP, for the commands whose help only lists their subcommands. Returns `None` for
-/// any other command or subcommand.
-pub fn subcommand_help(id: Id, command: &Command) -> Option<Reply> {
-    let text = match id {
-        Id::Acl => "ACL subcommands: WHOAMI, HELP",
-        Id::Command => "COMMAND subcommands: COUNT, DOCS, GETKEYS, INFO, LIST, HELP",
-        Id::Config => "CONFIG subcommands: GET, RESETSTAT, HELP",
-        Id::Memory => "MEMORY subcommands: USAGE, HELP",
-        Id::Module => "MODULE subcommands: LIST, HELP",
-        Id::Object => "OBJECT subcommands: ENCODING, FREQ, IDLETIME, REFCOUNT, HELP",
-        Id::XGroup => {
-            "XGROUP subcommands: CREATE, CREATECONSUMER, DELCONSUMER, DESTROY, SETID, HELP"
-        }
-        Id::XInfo => "XINFO subcommands: CONSUMERS, GROUPS, STREAM, HELP",
-        _ => return None,
-    };
-    command.arg_is(1, "help").then(|| Reply::Array(vec![Reply::text(text)]))
 }
 
 /// Handles a command that has a single subcommand besides HELP.
@@ -163,6 +142,7 @@ fn settings(server_info: &ServerInfo) -> InfoFields {
         ("maxclients", server_info.max_clients.to_string()),
         ("maxmemory", max_bytes.to_string()),
         ("maxmemory-policy", policy.to_owned()),
+        (NOTIFY_KEYSPACE_EVENTS, server_info.notified_classes.to_string()),
         ("port", server_info.port.to_string()),
         ("proto-max-bulk-len", server_info.max_value_bytes.to_string()),
         ("save", String::new()),

@@ -71,6 +71,8 @@ pub struct ServerInfo {
     pub command_stats: Vec<CommandStats>,
     /// Whether every shard acknowledges a write only after its fsync.
     pub syncs_writes: bool,
+    /// The setting `notify-keyspace-events`. Only routers report it.
+    pub notified_classes: super::EventClasses,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
     /// Reads resource usage from the operating system. A function, so that only INFO pays for it.
@@ -110,6 +112,8 @@ pub struct CommandLatency {
 impl CommandLatency {
     /// The percentiles that INFO reports, which are Redis' defaults.
     pub const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
+}
+
 impl ServerInfo {
     /// The `maxmemory` and the `maxmemory-policy` of the selected database.
     pub(super) fn eviction(&self) -> (u64, &str) {

@@ -16,10 +16,10 @@ const fn listed(id: Id) -> Option<&'static str> {
              slots help"
         }
         Id::Command => "count docs getkeys getkeysandflags info list help",
-        Id::Config => "get resetstat help",
+        Id::Config => "get resetstat set help",
         Id::Memory => "usage help",
         Id::Module => "list help",
-        Id::Object => "encoding idletime refcount help",
+        Id::Object => "encoding freq idletime refcount help",
         Id::Sentinel => {
             "ckquorum get-master-addr-by-name get-primary-addr-by-name master masters myid \
              primaries primary replicas sentinels slaves help"

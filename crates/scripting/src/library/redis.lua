@@ -9,7 +9,6 @@ local major, minor, patch = string.match(internal.redis_version, '(%d+)%.(%d+)%.
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-  REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x00070400,
   REDIS_VERSION = internal.redis_version, REDIS_VERSION_NUM = (major * 256 + minor) * 256 + patch,
 }
 

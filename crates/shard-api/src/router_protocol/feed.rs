@@ -120,6 +120,7 @@ impl Request {
             (b"RELAY", 3) => {
                 let payload = command.arg_bytes(2).filter(|it| it.len() <= MAX_RELAYED_BYTES)?;
                 Self::Relay { to: number(1)?, payload }
+            }
             (b"NOTIFICATIONS", 3) => {
                 Self::Notifications((number(1)?, u16::try_from(number(2)?).ok()?).into())
             }

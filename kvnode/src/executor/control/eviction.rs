@@ -1,6 +1,7 @@
 //! Shell. Evicts the keys that the [`Evictor`] selects, and holds writes while it is behind.
 
 use commands::Keyspace as _;
+use resp::redis::EventClasses;
 use shell::clock::since_boot;
 use store::StoreError;
 
@@ -121,6 +122,7 @@ impl Executor {
             return Ok(Eviction::Changed);
         }
         transaction.remove(key);
+        commands::notify(&mut transaction, (EventClasses::EVICTED, "evicted"), key);
         self.data.stats.lookups.evicted += 1;
         Ok(Eviction::Removed)
     }

@@ -11,10 +11,8 @@ use commands::CommandError;
 use resp::Command;
 use resp::commands::{Id, arity_error, unknown_subcommand_error};
 use resp::redis::{
-    Glob, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic, TopicKind,
-    check_not_sentinel_event,
     EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
-    TopicKind,
+    TopicKind, check_not_sentinel_event,
 };
 use shard_api::router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;

@@ -149,6 +149,10 @@ fn sort_reads_other_keys_only_in_a_colocated_database() {
     assert_eq!(fixture.call(sort), r#"["3", (nil), "2", (nil), "1", "a"]"#);
     assert_eq!(fixture.call("SORT ids DESC LIMIT 0 2 GET user* STORE out"), "2");
     assert_eq!(fixture.call("LRANGE out 0 -1"), r#"["", "b"]"#);
+    fixture.call("HSET user1 lasting 1");
+    fixture.call("HPEXPIRE user1 10 FIELDS 1 name");
+    fixture.time.advance(10);
+    assert_eq!(fixture.call(sort), r#"["3", (nil), "2", (nil), "1", (nil)]"#);
     fixture.call("SELECT 1");
     assert!(fixture.call(sort).starts_with("CROSSSLOT the BY and GET patterns"));
     assert_eq!(fixture.call("SORT ids BY nosort GET #"), "[]");

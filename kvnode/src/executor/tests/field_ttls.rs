@@ -76,9 +76,10 @@ fn a_hash_of_any_size_goes_with_its_last_field() {
     let mut shard = Fixture::new();
     shard.set_fields("h", "PX 10", 1_000);
     shard.sync();
-    assert_eq!(shard.call("DBSIZE"), "1");
+    let count = format!("RINGKV.COUNT {} 1000", range_text(RingRange::FULL));
+    assert_eq!(shard.call_as_router(&count), "[(nil), 1]");
     shard.time.advance(10);
-    assert_eq!(shard.call("DBSIZE"), "0");
+    assert_eq!(shard.call_as_router(&count), "[(nil), 0]");
     assert!(!shard.sweep());
     assert_eq!(shard.stored("h"), None);
     shard.collect_listed();
@@ -157,7 +158,7 @@ fn a_large_hash_behaves_like_a_map_whenever_the_sweeper_runs() {
     let mut random = SplitMix64::new(47);
     shard.set_fields("h", "KEEPTTL", 600);
     let mut model: BTreeMap<_, _> = (0..600).map(|n| (format!("f{n}"), u64::MAX)).collect();
-    for now_ms in 0..150 {
+    for now_ms in 0..150_u64 {
         model.retain(|_, expiry_ms| *expiry_ms > now_ms);
         for _ in 0..20 {
             let name = format!("f{}", random.next_u64() % 600);
@@ -182,7 +183,7 @@ fn a_large_hash_behaves_like_a_map_whenever_the_sweeper_runs() {
         assert_eq!(shard.call("HLEN h"), model.len().to_string());
         let picks = BTreeSet::from_iter(shard.words("HRANDFIELD h 3"));
         assert!(picks.len() == 3 && picks.iter().all(|name| model.contains_key(name)));
-        if now_ms % 10 == 0 {
+        if now_ms.is_multiple_of(10) {
             let mut scanned = Vec::new();
             let mut cursor = "0".to_owned();
             while cursor != "0" || scanned.is_empty() {

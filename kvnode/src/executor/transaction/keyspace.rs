@@ -71,6 +71,8 @@ impl Keyspace for Transaction<'_> {
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {
         self.data.evictor.access(key, self.now_ms)
+    }
+
     fn notified_classes(&self) -> EventClasses {
         self.data.broker.notified_classes
     }

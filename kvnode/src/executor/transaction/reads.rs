@@ -1,8 +1,7 @@
 //! Shell. A transaction's reads, and what it does about records that are not in memory.
 
 use bytes::Bytes;
-use commands::{CommandError, Entry, ExpiredFields, Keyspace as _};
-use commands::{Entry, Keyspace as _, notify};
+use commands::{CommandError, Entry, ExpiredFields, Keyspace as _, notify};
 use resp::redis::EventClasses;
 use ring::RingRange;
 use store::{
@@ -99,8 +98,19 @@ impl Transaction<'_> {
         entry: &Entry,
         max_fields: usize,
     ) -> Result<ExpiredFields, StoreError> {
-        match commands::expire_fields(self, key, entry, max_fields) {
-            Ok(expired) => Ok(expired),
+        let origin = std::mem::take(&mut self.origin);
+        let result = commands::expire_fields(self, key, entry, max_fields);
+        self.origin = origin;
+        match result {
+            Ok(expired) => {
+                if !matches!(expired, ExpiredFields::None) {
+                    notify(self, (EventClasses::HASH, "hexpired"), key);
+                }
+                if matches!(expired, ExpiredFields::All) {
+                    notify(self, (EventClasses::GENERIC, "del"), key);
+                }
+                Ok(expired)
+            }
             Err(CommandError::Store(error)) => Err(error),
             Err(error) => {
                 tracing::debug!(%error, "cannot remove expired fields now");

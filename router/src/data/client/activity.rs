@@ -41,6 +41,7 @@ impl ClientState {
             command: last_command.and_then(|id| COMMANDS.get(id as usize)).map(|spec| spec.name),
             subcommand: subcommand.map(|(_, name)| name),
             is_blocked: self.waiter.is_some(),
+            redirect: self.tracking.as_ref().map(|tracking| tracking.redirect.unwrap_or(0)),
             is_monitor: monitor.is_some(),
             input_bytes: self.connection.input_bytes() + self.connection.ahead_bytes(),
             command_bytes: self.pipeline.command_bytes(),

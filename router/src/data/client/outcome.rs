@@ -104,7 +104,8 @@ impl ClientState {
                 history.borrow_mut().record_stay(*script);
             }
             (Work::Spanning(spanning), None) if let Some(script) = spanning.script => {
-                if !slot.add_libraries(self.thread.now()) {
+                let has_escaped = !slot.add_libraries(self.thread.now());
+                if has_escaped {
                     history.borrow_mut().record_escape(script);
                 }
             }

@@ -165,8 +165,7 @@ impl PipelineSlot {
             Work::Walk(walk) => walk.rehash(),
             Work::Blocking(blocking) => blocking.rehash(hash),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Spanning(_) => {}
-            Work::Deferred(_) => {}
-            Work::Catalog { .. } => {}
+            Work::Deferred(_) | Work::Catalog { .. } => {}
         }
     }
 
@@ -276,8 +275,7 @@ impl PipelineSlot {
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
             Work::Blocking(blocking) => Some(blocking.command.clone()),
             Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
-            Work::Deferred(_) => None,
-            Work::Catalog { .. } => None,
+            Work::Deferred(_) | Work::Catalog { .. } => None,
         }
     }
 
@@ -326,8 +324,7 @@ impl PipelineSlot {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
             Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => false,
-            Work::Deferred(_) => false,
-            Work::Catalog { .. } => false,
+            Work::Deferred(_) | Work::Catalog { .. } => false,
             Work::One { point, writes, scope: Scope::Key, .. } => {
                 in_flight.conflicts(*point, *writes)
             }
@@ -350,21 +347,19 @@ impl PipelineSlot {
             Work::One { scope: Scope::Trial(_), .. } | Work::Spanning(_) => true,
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
-            Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => true,
+            Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } | Work::Catalog { .. } => true,
             Work::Blocking(_) | Work::Subscription(..) | Work::Deferred(_) => true,
-            Work::Blocking(_) | Work::Subscription(..) | Work::Catalog { .. } => true,
         }
     }
 
     pub(crate) fn writes(&self) -> bool {
         match &self.work {
             Work::Done(_) | Work::Subscription(..) | Work::Deferred(_) => false,
-            Work::Blocking(_) => true,
             Work::One { writes, .. } => *writes,
             Work::Spanning(spanning) => spanning.writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
-            Work::Rename(_) | Work::Catalog { .. } => true,
+            Work::Blocking(_) | Work::Rename(_) | Work::Catalog { .. } => true,
         }
     }
 
@@ -442,8 +437,7 @@ impl PipelineSlot {
     pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Rope> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
-            Work::Deferred(_) => {}
-            Work::Catalog { stage, .. } => *stage = TaskStage::New,
+            Work::Deferred(_) | Work::Catalog { .. } => {}
             Work::One { sent, .. } => *sent = false,
             Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
@@ -462,8 +456,7 @@ impl PipelineSlot {
         self.finish_if_done(session)
     }
 
-    /// Takes the request that was waiting for a finished lookup. A lookup of scripts comes with it,
-    /// unlike one of the catalog.
+    /// Takes the request that was waiting for a finished lookup, and the lookup if of scripts.
     pub(crate) fn take_lookup(&mut self) -> Option<(Option<Gather>, ClientRequest)> {
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((Some(*gather), *then)),

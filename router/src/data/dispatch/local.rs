@@ -9,6 +9,7 @@ use resp::redis::{
 };
 
 use super::DispatchContext;
+use super::tracking::{set_notifications, sets_notifications};
 use crate::data::client::{ClientState, DeferredReply, ReplyMode, Work};
 
 impl ClientState {
@@ -45,6 +46,8 @@ impl ClientState {
             Id::Client if command.arg_is(1, "KILL") => self.kill_clients(command),
             Id::Client if command.arg_is(1, "LIST") => self.list_clients(command),
             Id::Client if command.arg_is(1, "UNBLOCK") => self.unblock_client(command),
+            Id::Client if command.arg_is(1, "TRACKING") => self.change_tracking(command, ctx),
+            Id::Config if sets_notifications(command) => set_notifications(command, ctx.worker),
             Id::Monitor => self.start_monitor(ctx.client),
             _ => return None,
         })
@@ -56,7 +59,14 @@ impl ClientState {
         command: &Command,
         ctx: &DispatchContext,
     ) -> CommandResult {
+        self.discovery.observe(spec.id, command);
+        if spec.id == Id::Client
+            && let Some(outcome) = self.inspect_tracking(command)
+        {
+            return outcome;
+        }
         if spec.id == Id::Reset {
+            self.set_tracking(None, ctx.client, ctx.worker);
             self.unsubscribe_all(ctx.worker);
             self.activity.monitor = None;
             self.reply_mode = ReplyMode::On;
@@ -74,13 +84,19 @@ impl ClientState {
                 self.reply_mode = self.reply_mode.change_to(mode);
                 Ok(Reply::Ok)
             }
+            Id::Cluster | Id::Sentinel => {
+                self.discovery.execute(spec.id, command, &self.thread.config.discovery)
+            }
             Id::Config if is_subcommand("RESETSTAT") => {
                 metrics.reset_statistics();
                 Ok(Reply::Ok)
             }
-            Id::Info => {
-                let command_stats = metrics.command_stats();
-                let server_info = ServerInfo { command_stats, ..ctx.worker.server_info() };
+            Id::Config | Id::Info => {
+                let server_info = ServerInfo {
+                    command_stats: metrics.command_stats(),
+                    database: self.session.database(),
+                    ..ctx.worker.server_info()
+                };
                 execute_server_command(spec.id, command, &server_info)
             }
             Id::Latency => {

@@ -2,7 +2,9 @@
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Role};
-use resp::redis::{DATABASES, Reply, SCRIPT_DATABASE, Transaction, execute_server_command};
+use resp::redis::{
+    DATABASES, Reply, SCRIPT_DATABASE, ServerInfo, Transaction, execute_server_command,
+};
 use ring::{KeyHash, Point};
 use tokio::time::Instant;
 
@@ -35,7 +37,7 @@ impl ClientState {
         route: Option<Route>,
         ctx: &DispatchContext,
     ) {
-        answer_info(&mut request, ctx.worker);
+        answer_info(&mut request, self.session.database(), ctx.worker);
         let len = request.n_bytes();
         let hash = self.key_hash();
         let lookups = self.thread.scripts.lookups(&request, self.session.role());
@@ -222,10 +224,11 @@ impl ClientState {
 }
 
 /// Replaces each INFO in a transaction with an ECHO of its reply, which only the router knows.
-fn answer_info(request: &mut ClientRequest, worker: &Worker) {
+fn answer_info(request: &mut ClientRequest, database: u8, worker: &Worker) {
     let infos = request.commands_mut().iter_mut().filter(|command| command.name_is("INFO"));
     for command in infos.take(MAX_QUEUED_INFOS) {
-        let reply = execute_server_command(Id::Info, command, &worker.server_info());
+        let info = ServerInfo { database, ..worker.server_info() };
+        let reply = execute_server_command(Id::Info, command, &info);
         if let Ok(Reply::Verbatim(text)) = reply {
             *command = Command::new(&["ECHO", &text]);
         }

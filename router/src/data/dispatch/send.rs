@@ -13,9 +13,9 @@ use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::walk::Walk;
 use crate::data::client::{
-    ClientState, DeferredReply, PipelineSlot, RequestOutcome, Scope, Work, tag_with_database,
+    ClientState, DeferredReply, PipelineSlot, RequestOutcome, Scope, TaskStage, Work,
+    tag_with_database,
 };
-use crate::data::client::{ClientState, PipelineSlot, Scope, TaskStage, Work, tag_with_database};
 use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::ResolvedOwner;
 use crate::routing::table::ShardIndex;
@@ -75,40 +75,75 @@ impl ClientState {
                     self.in_flight.add();
                     self.pipeline.hold_messages_behind(position);
                 }
+            }
             Work::Catalog { request, stage } => {
                 *stage = TaskStage::Running;
                 let command = request.function_command().cloned();
                 (worker.spawn_catalog_task)(command, to(0), Rc::clone(worker));
                 self.in_flight.add();
             }
-            Work::Gather(gather) | Work::Lookup { gather, .. } => {
-                let (groups, result) = group_by_shard(gather, ctx, trust_table, for_reads);
-                for (upstream, keys) in groups.into_values() {
-                    if keys.len() > 1 {
-                        let points = keys.iter().map(|key| gather.point(*key));
-                        points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
-                    }
-                    let mut frame = gather.frame(&keys);
-                    tag_with_database(&mut frame, *database);
-                    if is_independent {
-                        upstream.mark_independent();
-                    }
-                    upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
-                    self.in_flight.add();
-                }
-                result?;
+            Work::Gather(_) | Work::Lookup { .. } => self.send_keys(position, for_reads, ctx)?,
+            Work::Walk(_) => self.send_chunks(position, for_reads, ctx)?,
+        }
+        Ok(())
+    }
+
+    /// Sends the unsent keys of a multi-key command, in one request for each shard.
+    fn send_keys(
+        &mut self,
+        position: usize,
+        for_reads: bool,
+        ctx: &DispatchContext,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, now, .. } = ctx;
+        let trust_table = self.retry.trusts_table();
+        let sequence = self.pipeline.sequence_of(position);
+        let to = |part| Destination { client: Rc::clone(client), sequence, part };
+        let is_independent = self.in_flight.count() == 0;
+        let Some(PipelineSlot { work, database, .. }) = self.pipeline.slot(position) else {
+            return Ok(());
+        };
+        let (Work::Gather(gather) | Work::Lookup { gather, .. }) = work else { return Ok(()) };
+        let (groups, result) = group_by_shard(gather, ctx, trust_table, for_reads);
+        for (upstream, keys) in groups.into_values() {
+            if keys.len() > 1 {
+                let points = keys.iter().map(|key| gather.point(*key));
+                points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
             }
-            Work::Walk(walk) => {
-                while let Some(start) = walk.next_start() {
-                    let owner = worker.owner(start, trust_table)?;
-                    let upstream = owner.upstream.connection_for(for_reads);
-                    let chunk = take_chunk(walk, ctx, owner.shard, owner.range, &upstream)?;
-                    if let Some((part, mut frame)) = chunk {
-                        tag_with_database(&mut frame, *database);
-                        upstream.send(&frame, to(part), walk.writes(), now);
-                        self.in_flight.add();
-                    }
-                }
+            let mut frame = gather.frame(&keys);
+            tag_with_database(&mut frame, *database);
+            if is_independent {
+                upstream.mark_independent();
+            }
+            upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
+            self.in_flight.add();
+        }
+        result
+    }
+
+    /// Sends the chunks of a walk that are ready.
+    fn send_chunks(
+        &mut self,
+        position: usize,
+        for_reads: bool,
+        ctx: &DispatchContext,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = ctx;
+        let trust_table = self.retry.trusts_table();
+        let sequence = self.pipeline.sequence_of(position);
+        let to = |part| Destination { client: Rc::clone(client), sequence, part };
+        let Some(PipelineSlot { work, database, .. }) = self.pipeline.slot(position) else {
+            return Ok(());
+        };
+        let Work::Walk(walk) = work else { return Ok(()) };
+        while let Some(start) = walk.next_start() {
+            let owner = worker.owner(start, trust_table)?;
+            let upstream = owner.upstream.connection_for(for_reads);
+            let chunk = take_chunk(walk, ctx, owner.shard, owner.range, &upstream)?;
+            if let Some((part, mut frame)) = chunk {
+                tag_with_database(&mut frame, *database);
+                upstream.send(&frame, to(part), walk.writes(), now);
+                self.in_flight.add();
             }
         }
         Ok(())

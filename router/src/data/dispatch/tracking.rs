@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
-use resp::Command;
+use bytes::Bytes;
 use resp::commands::arity_error;
 use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply};
+use resp::{Command, Protocol};
 
 use super::DispatchContext;
-use crate::commands::tracking::Tracking;
+use crate::commands::tracking::{Tracking, invalidation, written_keys};
 use crate::data::client::{Client, ClientState, DeferredReply};
 use crate::data::worker::Worker;
 use crate::peers::message::{ClientMessage, Receipt};
@@ -17,21 +18,44 @@ const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are a
     every shard and router has been upgraded; finish the upgrade";
 
 impl ClientState {
-    /// Records the keys that a tracking client may cache after `command`, which is about to run.
+    /// Accepts a tracking client's command. The invalidation for its own write follows the reply
+    /// at once, because client libraries rely on that to read their own writes.
     #[cold]
-    pub(super) fn track_reads(&mut self, command: &Command, worker: &Worker) {
-        let Some(tracking) = &mut self.tracking else { return };
+    pub(super) fn accept_tracked(&mut self, command: Command, ctx: &DispatchContext) {
+        let outdated = self.track(&command, ctx.worker);
+        self.dispatch(command, ctx);
+        if !outdated.is_empty() {
+            self.push_invalidation(&invalidation(Some(&outdated), Protocol::Resp3).into());
+        }
+    }
+
+    /// Records the keys that the client may cache after `command`, and returns the cached keys
+    /// that it may write.
+    fn track(&mut self, command: &Command, worker: &Worker) -> Vec<Bytes> {
+        let Some(tracking) = &mut self.tracking else { return Vec::new() };
         let commands = if command.name_is("EXEC") {
             &self.session.transaction().commands[..]
         } else if command.name_is("DISCARD") {
             &[]
-        } else if self.session.is_restricted() || command.name_is("MULTI") || command.name_is("CLIENT") {
+        } else if self.session.is_restricted()
+            || command.name_is("MULTI")
+            || command.name_is("CLIENT")
+        {
             // These leave an exception by CLIENT CACHING in force.
-            return;
+            return Vec::new();
         } else {
             std::slice::from_ref(command)
         };
-        worker.messaging.caches.track(self.session.id(), tracking.cached_keys(commands));
+        let caches = &worker.messaging.caches;
+        let id = self.session.id();
+        let hears_own_writes = self.session.protocol() == Protocol::Resp3
+            && tracking.redirect.is_none()
+            && !tracking.is_no_loop;
+        let written = written_keys(commands).take_while(|_| hears_own_writes);
+        let outdated = written.filter(|key| tracking.has_prefix_of(key) || caches.untrack(id, key));
+        let outdated = outdated.map(Bytes::copy_from_slice).collect();
+        caches.track(id, tracking.cached_keys(commands));
+        outdated
     }
 
     /// Executes CLIENT CACHING, GETREDIR or TRACKINGINFO. Returns `None` for other subcommands.
@@ -83,9 +107,18 @@ impl ClientState {
     }
 
     /// Turns tracking on or off. `client` is this client.
-    pub(crate) fn set_tracking(&mut self, new: Option<Tracking>, client: &Rc<Client>, worker: &Worker) {
+    pub(crate) fn set_tracking(
+        &mut self,
+        new: Option<Tracking>,
+        client: &Rc<Client>,
+        worker: &Worker,
+    ) {
         if new.is_some() || self.tracking.is_some() {
-            worker.messaging.set_tracking(self.session.id(), client, new.as_ref().map(|it| &it.mode));
+            worker.messaging.set_tracking(
+                self.session.id(),
+                client,
+                new.as_ref().map(|it| &it.mode),
+            );
             self.tracking = new.map(Box::new);
         }
     }

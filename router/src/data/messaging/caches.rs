@@ -27,7 +27,8 @@ struct Cache {
     must_flush: Cell<bool>,
 }
 
-/// The methods that take a client's ID are called while that client is borrowed, and touch no client.
+/// The methods that take a client's ID are called while that client is borrowed, and so touch no
+/// client.
 pub(crate) struct Caches {
     thread: Rc<Thread>,
     /// By the ID of the client.
@@ -92,6 +93,11 @@ impl Caches {
         }
     }
 
+    /// Forgets a key that a client has read, and returns whether there was one.
+    pub(crate) fn untrack(&self, id: u64, key: &[u8]) -> bool {
+        self.interests.borrow_mut().remove_key(id, key)
+    }
+
     /// Tells clients of committed writes by the client with the ID `origin`.
     pub(super) fn invalidate(&self, origin: u64, keys: &[Bytes]) {
         let invalidations = self.interests.borrow_mut().invalidate(keys);
@@ -119,6 +125,7 @@ impl Caches {
         let largest = is_crowded.then(|| interests.largest()).flatten();
         drop(interests);
         self.flush_where(|id, cache| cache.must_flush.get() || Some(id) == largest);
+        largest.inspect(|id| self.interests.borrow_mut().remove_keys(*id));
         self.update_usage();
     }
 
@@ -126,7 +133,10 @@ impl Caches {
         for (id, cache) in self.caches.borrow().iter() {
             if cache.is_confirmed.get() && is_due(*id, cache) {
                 cache.must_flush.set(false);
-                self.interests.borrow_mut().remove_keys(*id);
+                // A redirected message can overtake replies, whose keys must then stay tracked.
+                if redirect_of(&cache.client).is_none() {
+                    self.interests.borrow_mut().remove_keys(*id);
+                }
                 self.thread.counters.caches_flushed.add(1);
                 self.send(*id, cache, None);
             }
@@ -136,11 +146,10 @@ impl Caches {
     /// Sends the invalidation of `keys`, or of everything, to a client or to its redirection.
     fn send(&self, id: u64, cache: &Rc<Cache>, keys: Option<&[Bytes]>) {
         let state = cache.client.state.borrow();
-        let redirect = state.tracking.as_ref().and_then(|tracking| tracking.redirect);
         let protocol = state.session.protocol();
         let is_reading = !state.pipeline.is_empty() && !cache.is_broadcast;
         drop(state);
-        let Some(redirect) = redirect else {
+        let Some(redirect) = redirect_of(&cache.client) else {
             // As in Redis, a RESP2 connection cannot get its own invalidations.
             if protocol == Protocol::Resp3 {
                 cache.client.deliver_after_replies(&invalidation(keys, protocol).into());
@@ -184,6 +193,10 @@ impl Caches {
             backlog => account.set(Usage { backlog, ..Usage::default() }),
         }
     }
+}
+
+fn redirect_of(client: &Client) -> Option<u64> {
+    client.state.borrow().tracking.as_ref()?.redirect
 }
 
 /// Tells a client that the target of its invalidations has gone, unless it has chosen another.

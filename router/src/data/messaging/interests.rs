@@ -46,6 +46,18 @@ impl Interests {
         self.keys.entry(client).or_default().insert(hash);
     }
 
+    /// Returns whether the client had read the key.
+    pub(super) fn remove_key(&mut self, client: u64, key: &[u8]) -> bool {
+        self.remove(client, hash_of(key))
+    }
+
+    fn remove(&mut self, client: u64, hash: u64) -> bool {
+        if self.keys.get_mut(&client).is_some_and(|own| own.remove(&hash) && own.is_empty()) {
+            self.keys.remove(&client);
+        }
+        self.readers.remove(&(hash, client))
+    }
+
     pub(super) fn remove_keys(&mut self, client: u64) {
         for hash in self.keys.remove(&client).unwrap_or_default() {
             self.readers.remove(&(hash, client));
@@ -75,14 +87,12 @@ impl Interests {
     /// read a key hears of it only once, until it reads the key again.
     pub(super) fn invalidate(&mut self, keys: &[Bytes]) -> Vec<(u64, Vec<Bytes>)> {
         let mut read: BTreeMap<u64, Vec<Bytes>> = BTreeMap::new();
-        for key in keys.iter().take(if self.readers.is_empty() { 0 } else { keys.len() }) {
+        for key in keys {
             let hash = hash_of(key);
-            for (_, client) in self.readers.extract_if((hash, 0)..=(hash, u64::MAX), |_| true) {
+            let readers = Vec::from_iter(self.readers.range((hash, 0)..=(hash, u64::MAX)).copied());
+            for (_, client) in readers {
+                self.remove(client, hash);
                 read.entry(client).or_default().push(key.clone());
-                if self.keys.get_mut(&client).is_some_and(|own| own.remove(&hash) && own.is_empty())
-                {
-                    self.keys.remove(&client);
-                }
             }
         }
         let mut invalidations = Vec::from_iter(read);

@@ -184,11 +184,6 @@ fn page(ours: &Reply, theirs: &Reply) -> Option<Difference> {
 fn same_but_identity(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let without_id = |reply: &Reply| {
         let pairs = reply.items().chunks(2);
-        pairs
-            .filter(|pair| !matches!(pair[0].bytes(), Some(b"id" | b"version")))
-            .flatten()
-            .cloned()
-            .collect::<Vec<_>>()
         let is_own = |name: &Reply| matches!(name.bytes(), Some(b"id" | b"version" | b"modules"));
         pairs.filter(|pair| !is_own(&pair[0])).flatten().cloned().collect::<Vec<_>>()
     };

@@ -28,10 +28,8 @@ impl Difference {
     /// Names the affected commands and explains the difference.
     pub(super) const fn reason(self) -> &'static str {
         match self {
-            Self::Clock => "TTL, PTTL, EXPIRETIME, PEXPIRETIME, TIME: the two clocks differ",
             Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes, geo: no order is defined",
             Self::Clock => "the TTLs of keys and fields, TIME: the two clocks differ",
-            Self::Order => "KEYS, RANDOMKEY, scans, sets, large hashes: the order is not defined",
             Self::Random => "SPOP, SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: the picks are random",
             Self::StreamInfo => {
                 "XINFO, XPENDING: the clocks differ, ringkv has no radix tree, and Redis 7.0 does \
@@ -56,7 +54,6 @@ impl Difference {
                 "frames: ringkv requires CRLF after a length or an argument; Redis skips any two \
                  bytes there"
             }
-            Self::Identity => "HELLO: each server has its own version and connection IDs",
             Self::Validation => "BITCOUNT, BITPOS, ZRANK: arguments are checked as in Redis 7.4",
             Self::Identity => "HELLO: each server has its own connection IDs, version and modules",
         }

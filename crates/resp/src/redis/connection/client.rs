@@ -30,6 +30,13 @@ SETNAME <name>
     Assign the name <name> to the current connection.
 SETINFO <LIB-NAME|LIB-VER> <value>
     Set the name or version of the client library.
+TRACKING <ON|OFF> [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]
+    Control the invalidations for a client-side cache.
+CACHING <YES|NO>
+    Track, or do not track, the keys of the next command in OPTIN or OPTOUT mode.
+GETREDIR
+TRACKINGINFO
+    Return the tracking state of the current connection.
 UNBLOCK <id> [TIMEOUT|ERROR]
     End the blocking command of a client.
 HELP
@@ -51,6 +58,8 @@ pub struct ConnectionStatus {
     pub is_blocked: bool,
     /// Whether the client has sent MONITOR.
     pub is_monitor: bool,
+    /// If tracking is on, the ID of the client that gets the invalidations, or 0 for this one.
+    pub redirect: Option<u64>,
     /// The size of the input that has not been decoded, in bytes.
     pub input_bytes: usize,
     /// The size of the commands that have no reply yet, in bytes.
@@ -129,8 +138,8 @@ impl Session {
              flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi={queued} watch={watch} \
              qbuf={input_bytes} qbuf-free=0 argv-mem={command_bytes} multi-mem={multi_bytes} rbs=0 \
              rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={total_bytes} events=r \
-             cmd={command}{subcommand} user={user} redir=-1 resp={resp} lib-name={library} \
-             lib-ver={version}\n",
+             cmd={command}{subcommand} user={user} redir={redirect} resp={resp} \
+             lib-name={library} lib-ver={version}\n",
             id = self.id,
             addr = self.client_address,
             laddr = self.local_address,
@@ -144,6 +153,7 @@ impl Session {
             total_bytes = input_bytes + command_bytes + output_bytes + self.queued_bytes(),
             command = status.command.unwrap_or("NULL"),
             user = self.user_name(),
+            redirect = status.redirect.map_or(-1, u64::cast_signed),
             resp = protocol_number(self.protocol),
             library = shown(&self.library_name),
             version = shown(&self.library_version),
@@ -156,6 +166,7 @@ impl Session {
             ('P', self.subscriptions.n_bytes() > 0),
             ('x', self.is_in_multi()),
             ('b', status.is_blocked),
+            ('t', status.redirect.is_some()),
         ];
         let set: String =
             flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();

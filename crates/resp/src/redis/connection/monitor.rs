@@ -17,7 +17,11 @@ impl Session {
     /// The encoded lines that monitors get for a command that the client has just sent, at the Unix
     /// time `now_ms`. As in Redis, there are none for a rejected or administrative command, and the
     /// commands of a transaction appear with its EXEC.
-    pub fn monitor_lines(&self, command: &Command, now_ms: u64) -> impl Iterator<Item = String> {
+    pub fn monitor_lines<'a>(
+        &'a self,
+        command: &'a Command,
+        now_ms: u64,
+    ) -> impl Iterator<Item = String> {
         let spec = lookup(command.name()).filter(|spec| self.is_monitored(spec, command));
         let is_exec = spec.is_some_and(|spec| spec.id == Id::Exec);
         let queued = self.transaction.commands.iter().take_while(move |_| is_exec);

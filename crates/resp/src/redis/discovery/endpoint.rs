@@ -1,7 +1,7 @@
 //! Pure. The address that a router announces to clients.
 
+use core::net::{IpAddr, SocketAddr};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use sha1::{Digest as _, Sha1};

@@ -1,3 +1,5 @@
+#![expect(clippy::indexing_slicing, reason = "a short reply fails the test either way")]
+
 use crate::Protocol;
 use crate::commands::{COMMANDS, Kind};
 use crate::redis::introspection::{MAX_QUERY_BYTES, execute};

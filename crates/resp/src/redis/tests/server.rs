@@ -1,7 +1,6 @@
 use std::time::Duration;
 
-use crate::commands::{COMMANDS, Id, Kind, lookup};
-use crate::commands::lookup;
+use crate::commands::{Id, lookup};
 
 use super::command;
 use crate::redis::{

@@ -232,7 +232,7 @@ fn exec_returns_the_queued_transaction() {
 
 #[test]
 fn a_rejected_command_aborts_the_transaction() {
-    for refused in ["GEOADD l x", "GET", "FLUSHALL", "HELLO 3", "FLUSHDB", "RINGKV.RESUME 0 1"] {
+    for refused in ["SWAPDB 0 1", "GET", "FLUSHALL", "HELLO 3", "FLUSHDB", "RINGKV.RESUME 0 1"] {
         let mut session = session();
         check(&mut session, &[("MULTI", "+OK"), ("SET k v", "+QUEUED"), (refused, "-ERR ")]);
         assert!(session.end_transaction(&command("EXEC")).is_none());

@@ -3,7 +3,6 @@
 use btree::PAGE_BYTES;
 use bytes::Bytes;
 use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value};
-use commands::{CommandError, Entry, Growth, Keyspace, Value};
 use resp::redis::{EventClasses, KeyEvent};
 use ring::PageRange;
 use store::{RecordHeader, RecordKey, StoreError};
@@ -188,6 +187,8 @@ impl Keyspace for View<'_> {
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {
         None
+    }
+
     /// Shards report the misses when they fetch the keys, so that a read needs no commit.
     fn notified_classes(&self) -> EventClasses {
         self.copies.notified_classes.without(EventClasses::KEY_MISS)

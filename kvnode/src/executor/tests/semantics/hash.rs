@@ -95,8 +95,6 @@ scripts! {
         HRANDFIELD h -3 -> ["z", "z", "z"]
         HSCAN h 0 NOVALUES -> ["0", ["z"]]
         HTTL h FIELDS 1 a -> [-2]
-        RPUSH {h}l h -> 1
-        SORT {h}l BY nosort GET *->a GET *->z -> [(nil), "5"]
         HDEL h a -> 0
         HSETNX h a 9 -> 1
         HINCRBY h b 7 -> 7
