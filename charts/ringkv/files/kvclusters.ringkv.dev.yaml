@@ -313,6 +313,54 @@ spec:
                 - Always
                 - EverySec
                 type: string
+              eviction:
+                description: |-
+                  Lets databases evict keys, so that they can serve as caches. A change restarts the storage
+                  pods. If unset, no key is evicted.
+                nullable: true
+                properties:
+                  databases:
+                    description: The databases that evict. All others keep their keys.
+                    items:
+                      description: A database and its eviction policy.
+                      properties:
+                        database:
+                          description: The number of the database.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        policy:
+                          description: Which keys are evicted first, as with `maxmemory-policy` in Redis.
+                          enum:
+                          - noeviction
+                          - allkeys-lru
+                          - allkeys-lfu
+                          - allkeys-random
+                          - volatile-lru
+                          - volatile-lfu
+                          - volatile-random
+                          - volatile-ttl
+                          type: string
+                      required:
+                      - database
+                      - policy
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-validations:
+                    - message: "eviction.databases lists a database twice: remove one of the entries"
+                      rule: self.all(one, self.exists_one(other, other.database == one.database))
+                  maxBytes:
+                    description: |-
+                      The size of each shard's data, in all databases, that eviction keeps it below, in bytes (an
+                      integer, not a quantity). Defaults to about half of the space that the shard can use.
+                    format: int64
+                    maximum: 1125899906842624.0
+                    minimum: 1048576.0
+                    nullable: true
+                    type: integer
+                type: object
               hashTags:
                 default: false
                 description: |-
