@@ -273,6 +273,19 @@ async fn backups_of_format_2_stay_readable() {
 }
 
 #[tokio::test]
+async fn backups_of_format_3_stay_readable() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-3");
+    let field = |name: &'static str, expiry_ms| rdb::HashField {
+        name: name.into(),
+        value: "1".into(),
+        expiry_ms,
+    };
+    let value = Value::ExpiringHash(vec![field("b", None), field("a", Some(4_102_444_800_000))]);
+    let entry = Entry { database: 0, key: "hash".into(), expiry_ms: None, value };
+    assert_eq!(contents(&open(&fixture), None).await, [Item::Entry(entry)]);
+}
+
+#[tokio::test]
 async fn deleting_a_failed_backup_also_removes_its_temporary_files() {
     let directory = tempfile::tempdir().unwrap();
     let storage = open(directory.path());

@@ -46,7 +46,9 @@ const ROUTER_UNITS: [&str; 13] = [
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
 /// leaves its transaction open for the next; script tests run first with FUNCTION, which a
 /// shard lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
-const CHANGES: [(&str, &str, &str); 10] = [
+const CHANGES: [(&str, &str, &str); 11] = [
+    // This test checks a variable that a skipped one sets.
+    ("tracking.tcl", "test {Able to redirect", "set reply {proto 3}\ntest {Able to redirect"),
     ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"),
@@ -66,6 +68,7 @@ const TAGS: &str = "-needs:debug -needs:pfdebug -needs:repl -slow";
 const UNIT_SECONDS: &str = "300";
 /// The exit status of `timeout` when it had to stop the suite.
 const TIMED_OUT: i32 = 124;
+const SKIPPED: &str = include_str!("redis_tcl_skipped.txt");
 const SHIM: &str = include_str!("redis_tcl_shim.tcl");
 /// Environment variable for the directory of the Redis sources.
 const SOURCES: &str = "RINGKV_REDIS_SOURCES";
@@ -77,7 +80,8 @@ fn redis_tcl_through_the_router() -> anyhow::Result<()> {
 
 #[test]
 fn redis_tcl_in_a_colocated_database() -> anyhow::Result<()> {
-    run(Target::Colocated, &[&SHARD_UNITS[..], &ROUTER_UNITS].concat())
+    // The tracking tests expect one message for the keys of a command, which takes one shard.
+    run(Target::Colocated, &[&SHARD_UNITS[..], &ROUTER_UNITS, &["unit/tracking"]].concat())
 }
 
 #[test]
@@ -96,11 +100,13 @@ fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyho
         remove_hash_tags(directory.path(), units)?;
     }
     let (host, port) = address.rsplit_once(':').context("no port")?;
+    let skipped = SKIPPED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mut results = Results::new();
     for unit in units {
         let output = Command::new("timeout")
             .args([UNIT_SECONDS, "tclsh", "tests/test_helper.tcl", "--host", host, "--port", port])
             .args(["--ignore-encoding", "--ignore-digest", "--durable"])
+            .args(skipped.clone().flat_map(|name| ["--skiptest", name]))
             .args(["--tags", TAGS, "--single", unit])
             .current_dir(directory.path())
             .output()

@@ -15,11 +15,11 @@ proc run_external_server_test {code overrides} {
     catch {[dict get $srv client] close}
 }
 
-# Many tests first tune Redis' encodings, which ringkv does not have. Those settings are ignored.
+# Many tests first tune encodings or tables that ringkv does not have. Those settings are ignored.
 rename ::redis::__dispatch__ ::redis::send_to_server
 proc ::redis::__dispatch__ {id method args} {
     lassign $args action name
-    if {$method eq "config" && [regexp {^(list|set|zset|hash|hll|stream)-} $name]} {
+    if {$method eq "config" && [regexp {^(list|set|zset|hash|hll|stream|tracking)-} $name]} {
         return [expr {$action eq "get" ? [list $name 0] : "OK"}]
     }
     ::redis::send_to_server $id $method {*}$args

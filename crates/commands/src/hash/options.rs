@@ -130,7 +130,9 @@ fn take_fields<'a, 'b>(
     if syntax == Syntax::Expire && rest.len() < 2 {
         return Err("ERR FIELDS requires at least numfields and one field argument".into());
     }
-    let count = parse_integer(rest.split_off_first().ok_or(TOO_FEW)?);
+    let name = if syntax == Syntax::Set { "hsetex" } else { "hgetex" };
+    let count = rest.split_off_first().ok_or_else(|| resp::commands::arity_error(name))?;
+    let count = parse_integer(count);
     let count =
         count.filter(|count| (1..=i64::from(i32::MAX)).contains(count)).ok_or(match syntax {
             Syntax::Expire => "ERR Parameter `numFields` should be greater than 0",

@@ -45,6 +45,7 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
         b"SCAN" => odd_cursor(request, &ours).or_else(|| page(&ours, &theirs)),
         b"BITCOUNT" | b"BITPOS" => checked_before_key(&ours, &theirs),
         b"ZRANK" | b"ZREVRANK" => unknown_rank_option(request, &ours, &theirs),
+        b"COMMAND" => keys_without_arguments(request, &ours),
         b"DBSIZE" => fewer(&ours, &theirs),
         _ => FAMILIES.iter().find_map(|(.., family)| (family.compare)(request, &ours, &theirs)),
     };
@@ -124,6 +125,13 @@ fn checked_before_key(ours: &Reply, theirs: &Reply) -> Option<Difference> {
 fn unknown_rank_option(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let are_errors = matches!((ours, theirs), (Reply::Error(_), Reply::Error(_)));
     (are_errors && request.args.len() > 3).then_some(Difference::Validation)
+}
+
+/// Redis 7.0 rejects COMMAND GETKEYS for its arity unless the named command has an argument.
+fn keys_without_arguments(request: &Request, ours: &Reply) -> Option<Difference> {
+    let is_bare =
+        matches!(&request.args[..], [_, name, _] if name.eq_ignore_ascii_case(b"GETKEYS"));
+    (is_bare && matches!(ours, Reply::Error(_))).then_some(Difference::Validation)
 }
 
 fn fewer(ours: &Reply, theirs: &Reply) -> Option<Difference> {

@@ -54,7 +54,7 @@ impl Difference {
                 "frames: ringkv requires CRLF after a length or an argument; Redis skips any two \
                  bytes there"
             }
-            Self::Validation => "BITCOUNT, BITPOS, ZRANK: arguments are checked as in Redis 7.4",
+            Self::Validation => "BITCOUNT, BITPOS, ZRANK, COMMAND: checked as in Redis 7.4",
             Self::Identity => "HELLO: each server has its own connection IDs, version and modules",
         }
     }

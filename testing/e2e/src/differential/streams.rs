@@ -139,9 +139,16 @@ fn same_description(ours: &Reply, theirs: &Reply) -> bool {
         .and_then(|previous| items[previous].bytes())
     {
         Some(b"radix-tree-keys" | b"radix-tree-nodes") => matches!(ours, Reply::Integer(_)),
+        // Redis 7.0 does not count a consumer that finds nothing as seen.
+        Some(b"idle") if is_less(ours, theirs) => true,
+        Some(b"seen-time") if is_less(theirs, ours) => true,
         Some(b"idle" | b"seen-time") => clock(ours, theirs, 1, 0).is_some(),
         _ if is_pending_entry && index + 2 == items.len() => clock(ours, theirs, 1, 0).is_some(),
         _ => same_description(ours, theirs),
     };
     our_items.len() == items.len() && our_items.into_iter().zip(items).enumerate().all(is_same)
+}
+
+fn is_less(one: &Reply, other: &Reply) -> bool {
+    matches!((one, other), (Reply::Integer(one), Reply::Integer(other)) if (0..*other).contains(one))
 }
