@@ -39,7 +39,7 @@ fn each_mode_hears_of_its_keys() -> anyhow::Result<()> {
         writer.require("MSET other 1 x 2 y 3 z 4", "OK").await?;
         expect(&mut plain, "[invalidate [other]]").await?;
 
-        // An invalidation follows the reply that it outdates, but does not wait for a blocked client.
+        // An invalidation follows the reply that it outdates, unless the client is blocked.
         let pipeline =
             [&[&b"GET"[..], b"k"][..], &[b"SET", b"k", b"new"], &[b"BLPOP", b"list", b"0"]];
         plain.send(&pipeline.map(frame).concat()).await?;

@@ -6,11 +6,10 @@ use bytes::{BufMut as _, Bytes};
 use crate::error::{Error, ErrorKind};
 use crate::format::{self, CRC};
 use crate::input::Input;
+pub use crate::item::MAX_LIBRARY_BYTES;
 use crate::item::SkipReason;
 use crate::output::put_string;
 
-/// Maximum size of a library's source. A [`Reader`](crate::Reader) skips larger ones.
-pub const MAX_LIBRARY_BYTES: usize = 2 << 20;
 /// The RDB version of Redis 7.0, which introduced functions.
 const VERSION: u16 = 10;
 

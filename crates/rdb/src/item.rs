@@ -4,12 +4,13 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::functions::MAX_LIBRARY_BYTES;
 use crate::value::Value;
 
 /// The maximum number of elements in a payload. A shard serves nobody else while it handles one.
 /// Any hash of 1 MiB is within this limit.
 pub const MAX_ELEMENTS: usize = 1 << 17;
+/// The maximum size of a function library's source. A [`Reader`](crate::Reader) skips larger ones.
+pub const MAX_LIBRARY_BYTES: usize = 2 << 20;
 
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -56,9 +56,8 @@ impl Executor {
             return CommandOutcome::Reply(reply, 0);
         }
         let Some(spec) = spec else { return run_unlisted(session, command) };
-        let reach = self.reach(session, spec.id);
-        let mut invocation =
-            Invocation { reach, ..Invocation::new(session.client.database(), prefetch) };
+        let mut invocation = Invocation::new(session.client.database(), prefetch);
+        invocation.reach = self.reach(session, spec.id);
         let inner;
         let (command, spec) = if is_wrapper(spec.id) {
             let Some((database, found, spec)) = command_within(command) else {
@@ -93,18 +92,16 @@ impl Executor {
                     outcome => immediate_reply(outcome),
                 }
             }
-            Kind::Server if spec.id == Id::Script => {
-                immediate_reply(self.script_cache.execute(command, scripting::check))
-            }
-            // Only routers keep a slow log.
-            Kind::Server if spec.id == Id::SlowLog => {
-                immediate_reply(SlowLog::default().execute(command))
-            }
-            Kind::Server => {
-                let mut info = self.add_shard_info(server_info());
-                info.database = invocation.database;
-                immediate_reply(execute_server_command(spec.id, command, &info))
-            }
+            Kind::Server => immediate_reply(match spec.id {
+                Id::Script => self.script_cache.execute(command, scripting::check),
+                // Only routers keep a slow log.
+                Id::SlowLog => SlowLog::default().execute(command),
+                id => {
+                    let mut info = self.add_shard_info(server_info());
+                    info.database = invocation.database;
+                    execute_server_command(id, command, &info)
+                }
+            }),
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
             Kind::PubSub => self.run_pubsub(session, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),

@@ -63,9 +63,8 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         | Bug::LimitKeepsWrites | Bug::WatchMissesRecreation
         | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
         Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
-        Bug::AckBeforeCommit | Bug::ClockLimitNotInLog => {
-            &[Unit("kvnode::replication::storage"), ReplicatedSimulation]
-        }
+        Bug::AckBeforeCommit
+        | Bug::ClockLimitNotInLog => &[Unit("kvnode::replication::storage"), ReplicatedSimulation],
         Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable | Bug::UncommittedInTables
         | Bug::WipedReplicaKeepsId => &[Unit("kvnode::replication::storage")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
@@ -92,9 +91,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
         Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
-        | Bug::GapKeepsCaches
-        | Bug::InvalidationOvertakesReply
-        | Bug::EventBeforeCommit
+        | Bug::GapKeepsCaches | Bug::InvalidationOvertakesReply | Bug::EventBeforeCommit
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
         Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
         | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded

@@ -82,9 +82,7 @@ pub(super) async fn run(
         replace_after,
         terminal,
     } = options;
-    let listener = net::listen((Ipv4Addr::LOCALHOST, coordinator_port).into(), Sharing::Exclusive)
-        .and_then(TcpListener::from_std)
-        .context("cannot listen on the loopback address")?;
+    let listener = listen_on_loopback(coordinator_port)?;
     let address = listener.local_addr().context("cannot get the coordinator's address")?;
     let coordinator_url = net::http::url_of(SocketAddr::new(advertised_ip, address.port()));
 
@@ -135,6 +133,12 @@ pub(super) async fn run(
     logs.poll().iter().for_each(|(process, line)| terminal.forward(process, line));
     http.abort();
     Ok(())
+}
+
+fn listen_on_loopback(port: u16) -> anyhow::Result<TcpListener> {
+    net::listen((Ipv4Addr::LOCALHOST, port).into(), Sharing::Exclusive)
+        .and_then(TcpListener::from_std)
+        .context("cannot listen on the loopback address")
 }
 
 fn coordinator_config(cluster: &ClusterFile, mode: &ProcessMode) -> CoordinatorConfig {

@@ -118,9 +118,10 @@ mod tests {
     /// The minimum number of arguments that `syntax` allows.
     fn min_args(syntax: &str) -> usize {
         let parts = split(syntax, ' ').filter(|part| !part.starts_with('['));
-        let words = |part: &str| match part.trim_end_matches("...").strip_prefix('(') {
-            Some(inside) if !inside.contains('|') => inside.split(' ').count(),
-            _ => 1,
+        let words = |part: &str| {
+            let group = part.trim_end_matches("...").strip_prefix('(');
+            let choices = group.and_then(|group| group.strip_suffix(')'));
+            choices.and_then(|choices| split(choices, '|').map(min_args).min()).unwrap_or(1)
         };
         parts.map(words).sum()
     }

@@ -119,7 +119,9 @@ proptest! {
         slots in list(any_point()),
     ) {
         let notified_classes = resp::redis::EventClasses((now_ms % 3) as u16);
-let grant = Grant { ticket, now_ms, max_growth, records, versions, pages, answers, notified_classes };
+        let grant = Grant {
+            ticket, now_ms, max_growth, records, versions, pages, answers, notified_classes,
+        };
         for response in [
             Response::Granted(grant),
             Response::Queued(slots.first().copied()),

@@ -58,11 +58,8 @@ impl Executor {
         guards.check_unlocked(&key, true)?;
         // A reader that still saw this key could otherwise find the value under both names.
         self.locks.participant.note_written(key.point());
-        self.check_capacity(if request.step.adds_data() {
-            Growth::Incidental
-        } else {
-            Growth::None
-        })?;
+        let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
+        self.check_capacity(growth)?;
 
         let now_ms = self.now_ms();
         let max_bytes = self.limits.max_value_bytes;
@@ -76,11 +73,7 @@ impl Executor {
             transaction.remove(&staging);
         }
         let effect = intents.apply(&request, current, now_ms);
-        let event = match effect {
-            Effect::Write(_) | Effect::Install(_) => Some(RENAME_TO),
-            Effect::Delete => Some(RENAME_FROM),
-            _ => None,
-        };
+        let event = event_of(&effect);
         let reply = match effect {
             Effect::Wait => return Err(self.guards(session, database).lock_refusal(key.point())),
             Effect::Reply(reply) => reply,
@@ -101,9 +94,7 @@ impl Executor {
                 StepReply::Yes
             }
         };
-        if let Some(event) = event {
-            notify(&mut transaction, event, &key);
-        }
+        event.into_iter().for_each(|event| notify(&mut transaction, event, &key));
         if intents != before {
             store_intents(&mut transaction, &record_key, &intents);
             self.renames.set(&record_key, intents);
@@ -202,6 +193,15 @@ impl Executor {
             self.publish_view();
         }
         std::mem::take(&mut self.renames.has_removed)
+    }
+}
+
+/// The keyspace event of a step's effect.
+fn event_of(effect: &Effect) -> Option<EventName> {
+    match effect {
+        Effect::Write(_) | Effect::Install(_) => Some(RENAME_TO),
+        Effect::Delete => Some(RENAME_FROM),
+        _ => None,
     }
 }
 

@@ -150,5 +150,6 @@ fn same_description(ours: &Reply, theirs: &Reply) -> bool {
 }
 
 fn is_less(one: &Reply, other: &Reply) -> bool {
-    matches!((one, other), (Reply::Integer(one), Reply::Integer(other)) if (0..*other).contains(one))
+    let (Reply::Integer(one), Reply::Integer(other)) = (one, other) else { return false };
+    (0..*other).contains(one)
 }
