@@ -13,7 +13,7 @@ use shell::simulation::next_u64;
 use tokio::time::sleep;
 
 use super::client::Connection;
-use super::queues::Outcome;
+use super::session::Outcome;
 use super::{RESP_PORT, below};
 use crate::collection::{Collection, Type, Words};
 use crate::coverage::Situation;
