@@ -12,6 +12,7 @@ mod field_ttls;
 mod flush;
 mod handoff;
 mod large_values;
+mod notifications;
 mod pages;
 mod range;
 mod reach;

@@ -61,7 +61,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::DropWritesDuringCopy | Bug::ExecIgnoresWatch | Bug::ExecChecksFirstCommand
         | Bug::ScriptChecksFirstKey | Bug::ServeMovingTags | Bug::NonAtomicWrites
         | Bug::LimitKeepsWrites | Bug::WatchMissesRecreation
-        | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
+        | Bug::ServeWithoutLease | Bug::EventBeforeCommit => &[Unit("kvnode::executor")],
         Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
         Bug::AckBeforeCommit
         | Bug::ClockLimitNotInLog => &[Unit("kvnode::replication::storage"), ReplicatedSimulation],
@@ -91,7 +91,7 @@ pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
         Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
         Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
         Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
-        | Bug::GapKeepsCaches | Bug::InvalidationOvertakesReply | Bug::EventBeforeCommit
+        | Bug::GapKeepsCaches | Bug::InvalidationOvertakesReply
         | Bug::GapKeepsSubscribers => &[Simulation("queues")],
         Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
         | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded
