@@ -2,7 +2,8 @@
 //!
 //! A scan goes around the ring like the hand of a clock. It moves only while the [`ledger`] cannot
 //! rule out that the data exceeds its limit. The closer the records that it has found come to the
-//! limit, the larger the share of the lowest [`ranks`] that it evicts.
+//! limit, the larger the share of the lowest [`ranks`] that it evicts. If that frees nothing
+//! because all keys are in use, it evicts any.
 
 mod accesses;
 mod ledger;
@@ -82,6 +83,11 @@ pub(crate) struct Evictor {
     sampled: SampledAccesses,
     ledger: Ledger,
     ranks: [Ranks; Order::COUNT],
+    /// The evictable data at the end of the last lap, if it exceeded its allowance.
+    overfull_bytes: Option<u64>,
+    /// Whether the last lap has failed to reduce that. A key that is used during every lap outranks
+    /// all samples of the previous one, so collections that keep growing would never be selected.
+    is_stalled: bool,
     random: SplitMix64,
     /// The running total of writes, by whether their database evicts.
     written: Sizes,
@@ -106,6 +112,8 @@ impl Evictor {
             sampled: SampledAccesses::new(),
             ledger: Ledger::new(),
             ranks: Default::default(),
+            overfull_bytes: None,
+            is_stalled: false,
             random: SplitMix64::new(0),
             written: Sizes::default(),
             last_key: (Point::MIN, false),
@@ -205,11 +213,15 @@ impl Evictor {
     /// Decides whether to evict a key that the scan has found.
     pub(crate) fn selects(&mut self, candidate: &Candidate) -> bool {
         let rank = self.rank(candidate);
-        let fill = self.ledger.found().evictable as f64 / self.allowance() as f64;
-        let urgency = (fill - EVICTING_FILL.start) / (EVICTING_FILL.end - EVICTING_FILL.start);
+        let urgency = self.urgency();
         let ranks = &mut self.ranks[candidate.order as usize];
         ranks.observe(rank, &mut self.random);
-        ranks.is_among_lowest(rank, urgency.min(1.0) * MAX_EVICTED_SHARE)
+        ranks.is_among_lowest(rank, urgency.min(1.0) * MAX_EVICTED_SHARE) || self.selects_any()
+    }
+
+    /// Whether every key that a policy covers is evicted, even one that has just been written.
+    pub(crate) fn selects_any(&self) -> bool {
+        self.is_stalled && self.urgency() > 1.0
     }
 
     /// Moves the scan past what it has found. `written` is from [`Self::visible_writes`].
@@ -223,6 +235,10 @@ impl Evictor {
     pub(crate) fn end_lap(&mut self, written: Sizes) {
         self.ledger.end_lap(written);
         self.ranks.iter_mut().for_each(Ranks::end_lap);
+        let n_bytes = self.ledger.found().evictable;
+        let is_overfull = self.ledger.is_valid() && n_bytes > self.allowance();
+        self.is_stalled = is_overfull && self.overfull_bytes.is_some_and(|last| n_bytes >= last);
+        self.overfull_bytes = is_overfull.then_some(n_bytes);
         self.admit(0);
     }
 
@@ -248,6 +264,12 @@ impl Evictor {
 
     fn evicts(&self, database: u8) -> bool {
         self.policies.order(database, true).is_some()
+    }
+
+    /// How far the evictable data has grown through [`EVICTING_FILL`], from 0 to 1 and beyond.
+    fn urgency(&self) -> f64 {
+        let fill = self.ledger.found().evictable as f64 / self.allowance() as f64;
+        (fill - EVICTING_FILL.start) / (EVICTING_FILL.end - EVICTING_FILL.start)
     }
 
     fn current_limit(&self) -> Option<u64> {

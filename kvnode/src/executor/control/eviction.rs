@@ -106,7 +106,7 @@ impl Executor {
         is_blocked
     }
 
-    /// Removes a key if a client could do so now, and it is as the scan has found it.
+    /// Removes a key if a client could do so now, and no write since the scan has saved it.
     fn evict(&mut self, candidate: &Candidate, now_ms: u64) -> Result<Eviction, StoreError> {
         let key = &candidate.key;
         let Self { range_table, captures, renames, locks, .. } = &*self;
@@ -115,10 +115,13 @@ impl Executor {
         if guards.check(key, true).is_err() || self.gate.held_until(since_boot).is_some() {
             return Ok(Eviction::Blocked);
         }
+        let selects_any = self.data.evictor.selects_any();
         let mut transaction = self.transaction(now_ms);
         // This also looks up a collection's pages, so that the removal frees them.
         let Some(header) = transaction.load_header(key)? else { return Ok(Eviction::Removed) };
-        if header.version != candidate.header.version {
+        // Only the loss of its TTL can take a key out of its database's policy.
+        let has_lost_ttl = candidate.header.expiry_ms.is_some() && header.expiry_ms.is_none();
+        if header.version != candidate.header.version && (!selects_any || has_lost_ttl) {
             return Ok(Eviction::Changed);
         }
         transaction.remove(key);

@@ -104,6 +104,47 @@ fn a_collection_counts_with_its_pages_and_leaves_them_to_the_collector() {
 }
 
 #[test]
+fn collections_that_are_written_during_every_lap_do_not_outgrow_the_limit() {
+    const ELEMENT_BYTES: u64 = 1_000;
+    let element = "e".repeat(ELEMENT_BYTES as usize);
+    for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl"] {
+        let mut cache = Cache::new(policy);
+        cache.settle();
+        for _ in 0..100 {
+            let scanned = cache.scan();
+            let mut n_elements = 0;
+            for list in 0..3 {
+                cache.shard.time.advance(2);
+                // The write is held if the scan is behind.
+                cache.shard.run(&format!("RPUSH {list} {element}"));
+                cache.shard.call(&format!("EXPIRE {list} 100"));
+                n_elements += cache.shard.call(&format!("LLEN {list}")).parse::<u64>().unwrap();
+            }
+            assert!(n_elements * ELEMENT_BYTES < LIMIT_BYTES * 3 / 2, "{policy}");
+            assert!(scanned.is_none_or(|scanned| !cache.evict(scanned)));
+        }
+        assert!(cache.shard.executor.data.stats.lookups.evicted > 0, "{policy}");
+    }
+}
+
+#[test]
+fn a_key_that_loses_its_ttl_stays_even_if_any_key_is_evicted() {
+    let mut cache = Cache::new("volatile-ttl");
+    cache.shard.call("SET k v EX 100");
+    let mut scanned = cache.scan_over_limit();
+    while !cache.shard.executor.data.evictor.selects_any() {
+        cache.shard.time.advance(2);
+        cache.shard.call("EXPIRE k 100");
+        cache.evict(scanned);
+        scanned = cache.scan().unwrap();
+    }
+    cache.shard.call("PERSIST k");
+    cache.evict(scanned);
+    cache.settle();
+    assert_eq!(cache.shard.call("EXISTS k"), "1");
+}
+
+#[test]
 fn a_key_that_has_changed_since_the_scan_stays() {
     let mut cache = Cache::new("volatile-ttl");
     cache.shard.call("SET k v EX 100");
