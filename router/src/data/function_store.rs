@@ -10,7 +10,7 @@ use resp::{Command, Protocol, Value};
 use shard_api::router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::commands::catalog_cache::{FailedRead, LEASE, SETTLE_TIME, StoredCatalog};
 use crate::commands::functions::{Change, FunctionCommand};
@@ -21,6 +21,8 @@ use crate::data::worker::Worker;
 
 const CONTENDED: &str = "TRYAGAIN other clients keep changing the libraries; the command was not \
     applied; try again";
+const QUEUED_TOO_LONG: &str = "TRYAGAIN earlier changes of the libraries have not finished; the \
+    command was not applied; try again";
 const UNREADABLE: &str = "ERR this router cannot read the stored libraries; upgrade it if it is \
     older than the others";
 
@@ -60,7 +62,9 @@ async fn apply(change: &Change, worker: &Rc<Worker>) -> Result<Reply, String> {
     let thread = &worker.thread;
     let cache = &thread.scripts.functions;
     let mut valid_at = Instant::now();
-    let _changing = cache.changing.lock().await;
+    // While the shard is unavailable, each change ahead of this one takes a whole timeout.
+    let changing = timeout(thread.retry_timeout(), cache.changing.lock());
+    let _changing = changing.await.map_err(|_| QUEUED_TOO_LONG)?;
     let added = load(change.clone()).await?;
     let deadline = thread.now() + thread.retry_timeout();
     while thread.now() < deadline {

@@ -1,10 +1,12 @@
 //! Tests of FUNCTION and FCALL, through several routers and across shards.
 
 use std::thread;
+use std::time::Duration;
 
 use resp::Value;
+use resp::commands::Id;
 use router::Router;
-use testkit::Client;
+use testkit::{Client, until};
 
 use crate::proxy::Proxy;
 use crate::world::{World, key_in, keys_in, part};
@@ -173,6 +175,27 @@ fn only_one_of_several_racing_loads_claims_a_name() {
         assert_eq!(replies.iter().filter(|reply| **reply == taken).count(), 3, "{replies:?}");
     }
     assert!(clients[0].call("FUNCTION STATS").contains("libraries_count 3"));
+}
+
+#[test]
+fn a_change_does_not_wait_indefinitely_for_earlier_ones() {
+    let world = World::start_with(1, |config| config.retry_timeout = Duration::from_millis(200));
+    world.shards[0].hold_only(|spec| spec.id == Id::RingkvPut);
+    let source = |version: u8| library("l", "f", &format!("return {version}"));
+    thread::scope(|scope| {
+        let loads = [1, 2].map(|version| {
+            let mut client = world.client();
+            scope.spawn(move || (load(&mut client, &source(version)), version))
+        });
+        until("one load has given up", || loads.iter().any(|load| load.is_finished()));
+        world.shards[0].hold(false);
+        let mut results = loads.map(|load| load.join().unwrap());
+        results.sort();
+        let [(refusal, _), (name, version)] = results;
+        assert!(refusal.starts_with("-TRYAGAIN earlier changes"), "{refusal}");
+        assert_eq!(name, "l");
+        assert_eq!(world.client().call("FCALL f 0"), version.to_string());
+    });
 }
 
 #[test]
