@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::{arity_error, unknown_subcommand_error};
-use resp::redis::{Catalog, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
+use resp::redis::{Catalog, Function, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
 
 const _: () = assert!(rdb::functions::MAX_LIBRARY_BYTES == MAX_LIBRARY_BYTES);
 
+/// What a function adds to the reply of FUNCTION LIST, besides its name and description, in bytes.
+const LISTED_FUNCTION_BYTES: usize = 128;
 const ENGINE: &str = "LUA";
 const HELP: &str = "\
 FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -139,6 +141,21 @@ fn shown(word: &[u8]) -> String {
 }
 
 impl Query {
+    /// About the size of the reply, in bytes, if it covers all libraries.
+    pub(crate) fn reply_bytes(&self, catalog: &Catalog) -> usize {
+        let sources = catalog.libraries().map(|library| library.source.len()).sum();
+        let functions = catalog.libraries().flat_map(|library| library.functions());
+        let listing = functions.map(|Function { name, description, .. }| {
+            LISTED_FUNCTION_BYTES + name.len() + description.as_ref().map_or(0, Bytes::len)
+        });
+        match self {
+            Self::List { with_code: true, .. } => listing.sum::<usize>() + sources,
+            Self::List { with_code: false, .. } => listing.sum(),
+            Self::Stats => 0,
+            Self::Dump => sources,
+        }
+    }
+
     /// An error is the text of the reply.
     pub(crate) fn answer(&self, catalog: &Catalog) -> Result<Reply, String> {
         match self {

@@ -16,8 +16,11 @@ use crate::commands::catalog_cache::{FailedRead, LEASE, SETTLE_TIME, StoredCatal
 use crate::commands::functions::{Change, FunctionCommand};
 use crate::data::client::RequestOutcome;
 use crate::data::client_task::submit;
+use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
 use crate::data::worker::Worker;
+use crate::error_replies::MORE_MEMORY;
+use crate::memory::{Account, Denied, Need, Usage};
 
 const CONTENDED: &str = "TRYAGAIN other clients keep changing the libraries; the command was not \
     applied; try again";
@@ -30,8 +33,10 @@ const UNREADABLE: &str = "ERR this router cannot read the stored libraries; upgr
 /// Without a command, the task only makes the router's catalog valid for the client's request.
 pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker>) {
     spawn_local(async move {
+        // Holds the memory for the reply until the client has been charged for it.
+        let mut account = worker.thread.metrics.clients_memory.account();
         let result = match command {
-            Some(command) => Box::pin(execute(&command, &worker)).await,
+            Some(command) => Box::pin(execute(&command, &mut account, &worker)).await,
             None => refresh(Instant::now(), &worker).await.map(|()| Reply::Ok),
         };
         let mut out = BytesMut::new();
@@ -46,15 +51,42 @@ pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker
     });
 }
 
-async fn execute(command: &Command, worker: &Rc<Worker>) -> Result<Reply, String> {
+async fn execute(
+    command: &Command,
+    account: &mut Account,
+    worker: &Rc<Worker>,
+) -> Result<Reply, String> {
     match FunctionCommand::parse(command)? {
         FunctionCommand::Local(reply) => Ok(reply),
         FunctionCommand::Query(query) => {
             refresh(Instant::now(), worker).await?;
-            query.answer(&worker.thread.scripts.functions.catalog())
+            let catalog = worker.thread.scripts.functions.catalog();
+            reserve_reply(query.reply_bytes(&catalog), account, &worker.thread).await?;
+            query.answer(&catalog)
         }
         FunctionCommand::Change(change) => apply(&change, worker).await,
     }
+}
+
+/// Waits until the budget has room for a reply of `n_bytes`.
+async fn reserve_reply(
+    n_bytes: usize,
+    account: &mut Account,
+    thread: &Thread,
+) -> Result<(), String> {
+    if n_bytes <= thread.allowance.get() {
+        return Ok(());
+    }
+    let n_bytes = n_bytes.min(thread.config.reply_bytes_max());
+    let need = Need::Reply { may_queue: true, is_urgent: false };
+    let granted = async {
+        while let Err(Denied::Wait(delay)) = account.ask(Usage::default(), need, n_bytes) {
+            sleep(delay).await;
+        }
+    };
+    timeout(thread.retry_timeout(), granted)
+        .await
+        .map_err(|_| format!("TRYAGAIN the router had no memory for the reply; {MORE_MEMORY}"))
 }
 
 /// Replaces the catalog by compare-and-set, and returns once no router uses the old one.

@@ -199,6 +199,26 @@ fn a_change_does_not_wait_indefinitely_for_earlier_ones() {
 }
 
 #[test]
+fn long_listings_wait_for_memory() {
+    let world = World::start_with(1, |config| {
+        config.clients_bytes_max = 4 << 20;
+        config.retry_timeout = Duration::from_secs(1);
+    });
+    world.bypass_proxies();
+    let mut client = world.client();
+    load(&mut client, &library("l", "f", &format!("--[[{}]]", "x".repeat(1 << 20))));
+    // These clients do not read, so their replies fill first the sockets and then the budget.
+    let mut idle = [(); 6].map(|()| world.client());
+    idle.iter_mut().for_each(|it| it.send_all(["FUNCTION LIST WITHCODE"; 16]));
+    until("a listing finds no memory", || {
+        client.call("FUNCTION LIST WITHCODE").starts_with("-TRYAGAIN the router had no memory")
+    });
+    drop(idle);
+    world.until_metrics("clients_memory_bytes 0");
+    assert!(client.call("FUNCTION LIST WITHCODE").len() > 1 << 20);
+}
+
+#[test]
 fn libraries_move_with_their_range() {
     let world = World::start(2);
     let mut client = world.client();
