@@ -8,7 +8,7 @@ use resp::commands::{CommandSpec, Id, Kind, arity_error, lookup};
 use resp::redis::{CommandResult, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use resp::{Command, Protocol, encode};
 
-/// Maximum total size of one client's prefixes, in bytes. Every written key is compared with each.
+/// Maximum total size of one client's prefixes, in bytes. Each is compared with all the others.
 const MAX_PREFIX_BYTES: usize = 64 << 10;
 /// What a prefix is charged in addition to its length, in bytes.
 const PREFIX_OVERHEAD_BYTES: usize = 64;

@@ -22,6 +22,24 @@ fn a_client_that_reads_more_keys_than_fit_is_told_to_drop_its_cache() {
 }
 
 #[test]
+fn prefixes_count_toward_the_memory_budget() {
+    let world = World::start_with(1, |config| {
+        config.threads = 1;
+        config.clients_bytes_max = 4 << 20;
+    });
+    world.bypass_proxies();
+    // The worker has room for about 1,000 prefixes.
+    let prefixes = Vec::from_iter((0..600).map(|number| format!("PREFIX {number}:")));
+    let command = format!("CLIENT TRACKING ON BCAST {}", prefixes.join(" "));
+    let [mut first, mut second] = [(); 2].map(|()| world.client());
+    assert_eq!(first.call(&command), "OK");
+    let refusal = second.call(&command);
+    assert!(refusal.starts_with("-TRYAGAIN no memory is free for prefixes"), "{refusal}");
+    assert_eq!(first.call("CLIENT TRACKING OFF"), "OK");
+    assert_eq!(second.call(&command), "OK");
+}
+
+#[test]
 fn tracking_and_notifications_wait_for_the_upgrade() {
     let world = World::start_without_transactions(1, |_| {});
     for command in ["CLIENT TRACKING ON", "CONFIG SET notify-keyspace-events KEA"] {

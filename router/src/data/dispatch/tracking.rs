@@ -12,6 +12,7 @@ use super::DispatchContext;
 use crate::commands::tracking::{Tracking, invalidation, written_keys};
 use crate::data::client::{Client, ClientState, DeferredReply};
 use crate::data::worker::Worker;
+use crate::error_replies::MORE_MEMORY;
 use crate::peers::message::{ClientMessage, Receipt};
 
 const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are available once \
@@ -95,6 +96,10 @@ impl ClientState {
             check_upgraded(&worker)?;
             if let Some(redirect) = tracking.redirect {
                 check_redirect(redirect, &worker).await?;
+            }
+            if !worker.messaging.caches.has_room_for(id, &tracking.mode) {
+                let advice = format!("use fewer, or {MORE_MEMORY}");
+                return Err(format!("TRYAGAIN no memory is free for prefixes; {advice}").into());
             }
             if client.is_connected() {
                 client.state.borrow_mut().set_tracking(Some(tracking), &client, &worker);

@@ -14,7 +14,7 @@ use crate::data::thread::Thread;
 use crate::memory::{Account, Usage};
 use crate::peers::message::{ClientMessage, Receipt};
 
-/// The tracked keys of all workers take at most the memory budget divided by this.
+/// The tracked keys and prefixes of all workers take at most the memory budget divided by this.
 const BUDGET_DIVISOR: usize = 8;
 
 /// One tracking client.
@@ -45,6 +45,12 @@ impl Caches {
 
     pub(super) fn is_empty(&self) -> bool {
         self.caches.borrow().is_empty()
+    }
+
+    /// Whether a client may change to this mode. Prefixes leave half of the memory to keys.
+    pub(crate) fn has_room_for(&self, id: u64, mode: &Mode) -> bool {
+        let Mode::Broadcast(prefixes) = mode else { return true };
+        self.interests.borrow().n_prefix_bytes_with(id, prefixes) <= self.max_bytes() / 2
     }
 
     /// Adds a client or changes its mode. Without a mode, removes it.
@@ -85,7 +91,7 @@ impl Caches {
     pub(crate) fn track<'a>(&self, id: u64, keys: impl Iterator<Item = &'a [u8]>) {
         let mut interests = self.interests.borrow_mut();
         for key in keys {
-            if interests.n_entries() >= self.max_entries() {
+            if interests.n_entries() >= self.max_entries(&interests) {
                 self.cache(id).inspect(|cache| cache.must_flush.set(true));
                 return;
             }
@@ -121,7 +127,7 @@ impl Caches {
     /// Makes room for more keys, and flushes the caches that are no longer covered.
     pub(super) fn tick(&self) {
         let interests = self.interests.borrow();
-        let is_crowded = interests.n_entries() > self.max_entries() / 8 * 7;
+        let is_crowded = interests.n_entries() > self.max_entries(&interests) / 8 * 7;
         let largest = is_crowded.then(|| interests.largest()).flatten();
         drop(interests);
         self.flush_where(|id, cache| cache.must_flush.get() || Some(id) == largest);
@@ -176,9 +182,13 @@ impl Caches {
         self.caches.borrow().get(&id).cloned()
     }
 
-    fn max_entries(&self) -> usize {
+    fn max_bytes(&self) -> usize {
         let config = &self.thread.config;
-        config.clients_bytes_max / BUDGET_DIVISOR / config.threads.max(1) / ENTRY_BYTES
+        config.clients_bytes_max / BUDGET_DIVISOR / config.threads.max(1)
+    }
+
+    fn max_entries(&self, interests: &Interests) -> usize {
+        self.max_bytes().saturating_sub(interests.n_prefix_bytes()) / ENTRY_BYTES
     }
 
     fn update_usage(&self) {
@@ -188,7 +198,7 @@ impl Caches {
         counters.tracked_keys.set(interests.n_entries());
         counters.tracked_prefixes.set(interests.n_prefixes());
         let mut account = self.account.borrow_mut();
-        match interests.n_entries() * ENTRY_BYTES {
+        match interests.n_entries() * ENTRY_BYTES + interests.n_prefix_bytes() {
             0 => account.release(),
             backlog => account.set(Usage { backlog, ..Usage::default() }),
         }

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher as _};
+use std::ops::Bound;
 
 use bytes::Bytes;
 use shard_api::router_protocol::feed::MAX_TRACKED_PREFIXES;
 
 /// The memory that a client's interest in one key takes, in bytes.
 pub(super) const ENTRY_BYTES: usize = 64;
+/// The memory that a client's interest in one prefix takes besides the prefix itself, in bytes.
+const PREFIX_BYTES: usize = 256;
 
 /// Keys are remembered by their hashes, since the shard names a key when it is written. As in
 /// Redis, keys of the same name in different databases are not told apart.
@@ -19,6 +22,9 @@ pub(super) struct Interests {
     keys: BTreeMap<u64, BTreeSet<u64>>,
     /// The clients that hear of all keys with a prefix.
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
+    /// The prefixes of each client that has any.
+    client_prefixes: BTreeMap<u64, BTreeSet<Bytes>>,
+    n_prefix_bytes: usize,
 }
 
 impl Interests {
@@ -29,6 +35,17 @@ impl Interests {
 
     pub(super) fn n_prefixes(&self) -> usize {
         self.prefixes.len()
+    }
+
+    /// The memory that the prefixes of all clients take, in bytes.
+    pub(super) const fn n_prefix_bytes(&self) -> usize {
+        self.n_prefix_bytes
+    }
+
+    /// What [`Self::n_prefix_bytes`] would be if a client had these prefixes.
+    pub(super) fn n_prefix_bytes_with(&self, client: u64, prefixes: &BTreeSet<Bytes>) -> usize {
+        let size = |all: &BTreeSet<Bytes>| all.iter().map(|it| it.len() + PREFIX_BYTES).sum();
+        self.n_prefix_bytes - self.client_prefixes.get(&client).map_or(0, size) + size(prefixes)
     }
 
     pub(super) fn has_keys(&self, client: u64) -> bool {
@@ -66,10 +83,16 @@ impl Interests {
 
     /// Replaces a client's prefixes.
     pub(super) fn set_prefixes(&mut self, client: u64, prefixes: &BTreeSet<Bytes>) {
-        self.prefixes.retain(|_, clients| {
-            clients.remove(&client);
-            !clients.is_empty()
-        });
+        self.n_prefix_bytes = self.n_prefix_bytes_with(client, prefixes);
+        for prefix in self.client_prefixes.remove(&client).unwrap_or_default() {
+            if self.prefixes.get_mut(&prefix).is_some_and(|it| it.remove(&client) && it.is_empty())
+            {
+                self.prefixes.remove(&prefix);
+            }
+        }
+        if !prefixes.is_empty() {
+            self.client_prefixes.insert(client, prefixes.clone());
+        }
         for prefix in prefixes {
             self.prefixes.entry(prefix.clone()).or_default().insert(client);
         }
@@ -96,14 +119,36 @@ impl Interests {
             }
         }
         let mut invalidations = Vec::from_iter(read);
-        for (prefix, clients) in &self.prefixes {
-            let matching = BTreeSet::from_iter(keys.iter().filter(|key| key.starts_with(prefix)));
-            let matching = Vec::from_iter(matching.into_iter().cloned());
-            if !matching.is_empty() {
-                invalidations.extend(clients.iter().map(|client| (*client, matching.clone())));
+        let mut by_prefix: BTreeMap<&Bytes, BTreeSet<&Bytes>> = BTreeMap::new();
+        for key in keys {
+            for prefix in self.prefixes_of(key) {
+                by_prefix.entry(prefix).or_default().insert(key);
             }
         }
+        for (prefix, matching) in by_prefix {
+            let matching = Vec::from_iter(matching.into_iter().cloned());
+            let clients = self.prefixes.get(prefix).into_iter().flatten();
+            invalidations.extend(clients.map(|client| (*client, matching.clone())));
+        }
         invalidations
+    }
+
+    /// The tracked prefixes of a key, longest first, found without visiting all others.
+    fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Bytes> {
+        let mut end = Bound::Included(key);
+        std::iter::from_fn(move || {
+            loop {
+                let mut below = self.prefixes.range::<[u8], _>((Bound::Unbounded, end));
+                let (nearest, _) = below.next_back()?;
+                if key.starts_with(nearest) {
+                    end = Bound::Excluded(nearest);
+                    return Some(nearest);
+                }
+                // A longer prefix of the key would sort after `nearest`.
+                let n_common = key.iter().zip(nearest).take_while(|(a, b)| a == b).count();
+                end = Bound::Included(key.get(..n_common)?);
+            }
+        })
     }
 }
 
@@ -137,6 +182,23 @@ mod tests {
         interests.remove_keys(1);
         interests.set_prefixes(3, &BTreeSet::new());
         assert_eq!((interests.n_entries(), interests.n_prefixes()), (0, 0));
+    }
+
+    #[test]
+    fn a_key_finds_exactly_its_prefixes() {
+        let words = ["", "a", "aa", "ab", "aba", "abb", "b"];
+        for subset in 0..1_u32 << words.len() {
+            let chosen = words.iter().enumerate().filter(|(bit, _)| subset & (1 << bit) != 0);
+            let prefixes = BTreeSet::from_iter(chosen.map(|(_, word)| Bytes::from(*word)));
+            let mut interests = Interests::default();
+            interests.set_prefixes(1, &prefixes);
+            for key in words.into_iter().chain(["abab", "abc", "ac", "c"]).map(str::as_bytes) {
+                let expected = prefixes.iter().rev().filter(|prefix| key.starts_with(prefix));
+                assert!(interests.prefixes_of(key).eq(expected), "{key:?} in {prefixes:?}");
+            }
+            interests.set_prefixes(1, &BTreeSet::new());
+            assert_eq!((interests.n_prefixes(), interests.n_prefix_bytes()), (0, 0));
+        }
     }
 
     #[test]
