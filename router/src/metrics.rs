@@ -197,7 +197,7 @@ impl Metrics {
             clients: AtomicU64::new(0),
             plaintext_clients: AtomicU64::new(0),
             blocked_clients: BlockedClients::default(),
-            peers: Arc::new(Peers::new(threads, run_id as u64)),
+            peers: Arc::new(Peers::new(threads, run_id as u64, clients_memory.capacity())),
             clients_memory,
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),

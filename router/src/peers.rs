@@ -27,6 +27,8 @@ const MIN_CONNECTION_ID: u64 = 1 << 51;
 const FIRST_ID_RANGE: u64 = 1 << 52;
 /// A request fails at once if its mailbox would hold more than this many bytes.
 const MAX_MAILBOX_BYTES: usize = 16 << 20;
+/// Together, a router's mailboxes also hold at most its memory budget divided by this.
+const BUDGET_DIVISOR: usize = 8;
 
 /// A request in a mailbox.
 pub(crate) struct Envelope {
@@ -46,20 +48,22 @@ pub(crate) type Inbox = mpsc::UnboundedReceiver<Envelope>;
 struct Mailbox {
     sender: mpsc::UnboundedSender<Envelope>,
     inbox: Mutex<Option<Inbox>>,
+    capacity: usize,
     room: Arc<Semaphore>,
 }
 
 impl Mailbox {
-    fn new() -> Self {
+    fn new(capacity: usize) -> Self {
         let (sender, inbox) = mpsc::unbounded_channel();
-        let room = Arc::new(Semaphore::new(MAX_MAILBOX_BYTES));
-        Self { sender, inbox: Mutex::new(Some(inbox)), room }
+        let room = Arc::new(Semaphore::new(capacity));
+        Self { sender, inbox: Mutex::new(Some(inbox)), capacity, room }
     }
 
     /// Queues a request. If the mailbox is full or closed, the returned channel is closed.
     fn post(&self, address: u64, request: &Arc<Request>, deadline: Instant) -> PendingResponse {
         let (respond_to, response) = oneshot::channel();
-        let n_bytes = u32::try_from(request.n_bytes()).unwrap_or(u32::MAX);
+        // A request that exceeds the capacity is accepted when the mailbox is empty.
+        let n_bytes = u32::try_from(request.n_bytes().min(self.capacity)).unwrap_or(u32::MAX);
         if let Ok(_room) = Arc::clone(&self.room).try_acquire_many_owned(n_bytes) {
             let request = Arc::clone(request);
             let _ = self.sender.send(Envelope { request, respond_to, address, deadline, _room });
@@ -93,12 +97,13 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// `random` determines the router's ID.
-    pub(crate) fn new(n_workers: usize, random: u64) -> Self {
+    /// `random` determines the router's ID, and `budget_bytes` the size of its mailboxes.
+    pub(crate) fn new(n_workers: usize, random: u64, budget_bytes: usize) -> Self {
+        let capacity = MAX_MAILBOX_BYTES.min(budget_bytes / BUDGET_DIVISOR / (n_workers + 1));
         Self {
             id: MIN_CONNECTION_ID + random % FIRST_ID_RANGE,
-            workers: (0..n_workers).map(|_| (Mailbox::new(), AtomicU64::new(0))).collect(),
-            relay: Mailbox::new(),
+            workers: (0..n_workers).map(|_| (Mailbox::new(capacity), AtomicU64::new(0))).collect(),
+            relay: Mailbox::new(capacity),
             other_routers: watch::Sender::new(OtherRouters::Unknown),
         }
     }
@@ -193,7 +198,7 @@ mod tests {
 
     #[test]
     fn ids_are_distinct_and_fit_into_a_double() {
-        let peers = Peers::new(3, u64::MAX);
+        let peers = Peers::new(3, u64::MAX, usize::MAX);
         let ids = [0, 2, 0, 1].map(|worker| peers.next_connection_id(worker));
         assert_eq!(ids.map(|id| id - peers.id), [0, 2, 3, 1]);
         assert!(ids.iter().all(|id| *id < 1 << 53 && peers.mailbox_of(*id).is_some()));
@@ -203,7 +208,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_is_delivered_or_reported_as_undelivered() {
-        let peers = Arc::new(Peers::new(1, 7));
+        let peers = Arc::new(Peers::new(1, 7, usize::MAX));
         let client = peers.next_connection_id(0);
         let mut inbox = peers.take_inbox(0).unwrap();
         let half = || "x".repeat(MAX_MAILBOX_BYTES / 2);
@@ -217,8 +222,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn mailboxes_shrink_with_the_memory_budget() {
+        let peers = Arc::new(Peers::new(3, 7, 32 << 20));
+        let client = peers.next_connection_id(0);
+        let mut inbox = peers.take_inbox(0).unwrap();
+        let oversized = receipt(&peers, client, "x".repeat(2 << 20));
+        assert_eq!(receipt(&peers, client, String::new()).await, Receipt::Unknown);
+        inbox.recv().await.unwrap().respond_to.send(Response::count(1)).unwrap();
+        assert_eq!(oversized.await, Receipt::Delivered);
+    }
+
+    #[tokio::test]
     async fn a_silent_router_makes_the_response_partial() {
-        let peers = Arc::new(Peers::new(1, 7));
+        let peers = Arc::new(Peers::new(1, 7, usize::MAX));
         peers.other_routers.send_replace(OtherRouters::Known(vec![MIN_CONNECTION_ID]));
         let response = peers.request(Request::Monitor { client: 1 }, Instant::now());
         let envelope = peers.take_inbox(0).unwrap().recv().await.unwrap();

@@ -24,7 +24,7 @@ pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_MARGIN: Duration = Duration::from_secs(5);
 /// Maximum size of the lines that wait on one worker for one monitor, in bytes.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
-/// The lines for one monitor also take at most the memory budget divided by this.
+/// The lines for one monitor on all workers also take at most the memory budget divided by this.
 const BUDGET_DIVISOR: usize = 64;
 
 /// What a worker keeps for one monitor.
@@ -64,8 +64,9 @@ impl Monitors {
         if session.database() >= DATABASES {
             return;
         }
+        let config = &self.thread.config;
         let max_bytes =
-            MAX_BUFFERED_BYTES.min(self.thread.config.clients_bytes_max / BUDGET_DIVISOR);
+            MAX_BUFFERED_BYTES.min(config.clients_bytes_max / BUDGET_DIVISOR / config.threads);
         let now_ms = self.thread.clock.unix_ms();
         for line in session.monitor_lines(command, now_ms) {
             for lease in self.leases.borrow().values() {
