@@ -41,8 +41,11 @@ const MIN_ALLOWANCE_DIVISOR: u64 = 16;
 /// Writes may get ahead of the scan by a size divided by this.
 const SLACK_DIVISOR: u64 = 8;
 /// If the disk stays short of space for this long, it is not for want of eviction or compaction, so
-/// writes stop waiting. This is less than the time for which a command may be held.
-const MAX_RECLAIM_WAIT: Duration = Duration::from_secs(8);
+/// writes stop waiting. After five seconds without a reply, a router would drop its connection.
+const MAX_RECLAIM_WAIT: Duration = Duration::from_secs(4);
+/// A write waits at most this long for the scan, which can need minutes to make up for one large
+/// value. The router's other commands for this shard wait behind it.
+const MAX_SCAN_WAIT: Duration = Duration::from_secs(1);
 /// A restore or an import ends by comparing the keys with their source, which may be a full cache
 /// of the same size. The limit is therefore this much higher until some time after its last write.
 const BULK_LOAD_LIMIT_PERCENT: u64 = 150;
@@ -97,6 +100,8 @@ pub(crate) struct Evictor {
     n_unassigned_bytes: u64,
     /// Writes to databases that evict wait once their running total exceeds this.
     n_admitted_bytes: u64,
+    /// Since when they have been seen to wait.
+    ahead_since: Option<Duration>,
     /// Since when the disk has been short of space, and when that was last seen.
     shortage: Option<Range<Duration>>,
 }
@@ -119,6 +124,7 @@ impl Evictor {
             last_key: (Point::MIN, false),
             n_unassigned_bytes: 0,
             n_admitted_bytes: u64::MAX,
+            ahead_since: None,
             shortage: None,
         }
     }
@@ -248,6 +254,14 @@ impl Evictor {
         self.shortage = is_short.then_some(since..now);
     }
 
+    /// Admits one more write if writes have waited too long for the scan. Call it before each.
+    pub(crate) fn limit_wait(&mut self, now: Duration) {
+        if self.ahead_since.is_some_and(|since| now >= since + MAX_SCAN_WAIT) {
+            self.n_admitted_bytes = self.n_admitted_bytes.max(self.written.evictable);
+        }
+        self.ahead_since = self.is_ahead().then(|| self.ahead_since.unwrap_or(now));
+    }
+
     /// Whether a full disk is expected to have space again soon.
     pub(crate) fn expects_space(&self) -> bool {
         self.is_enabled()
@@ -257,9 +271,12 @@ impl Evictor {
     /// Whether a write that adds data must wait, because eviction or compaction has fallen behind.
     /// `database` is `None` if it may be any.
     pub(crate) fn delays_write(&self, database: Option<u8>) -> bool {
-        let is_ahead = self.written.evictable > self.n_admitted_bytes;
-        is_ahead && database.is_none_or(|database| self.evicts(database))
+        self.is_ahead() && database.is_none_or(|database| self.evicts(database))
             || self.shortage.is_some() && self.expects_space()
+    }
+
+    const fn is_ahead(&self) -> bool {
+        self.written.evictable > self.n_admitted_bytes
     }
 
     fn evicts(&self, database: u8) -> bool {

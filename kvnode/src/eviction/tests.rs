@@ -225,6 +225,20 @@ fn writers_that_outrun_the_scan_follow_its_pace() {
 }
 
 #[test]
+fn a_write_that_has_waited_too_long_for_the_scan_is_admitted_and_the_next_waits_again() {
+    let mut shard = Shard::new("allkeys-lru");
+    (0..2 * CAPACITY).for_each(|number| shard.write(key(CACHE, number), None));
+    for start in [Duration::ZERO, MAX_SCAN_WAIT] {
+        let delays = [Duration::ZERO, MAX_SCAN_WAIT / 2, MAX_SCAN_WAIT].map(|waited| {
+            shard.evictor.limit_wait(start + waited);
+            shard.evictor.delays_write(Some(CACHE))
+        });
+        assert_eq!(delays, [true, true, false]);
+        shard.write(key(CACHE, "admitted"), None);
+    }
+}
+
+#[test]
 fn all_writes_wait_for_disk_space_but_not_for_long() {
     let mut evictor = Shard::new("allkeys-lru").evictor;
     let mut delays_at = |is_short, now| {

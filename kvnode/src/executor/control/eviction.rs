@@ -74,6 +74,7 @@ impl Executor {
             return Ok(());
         }
         self.observe_disk();
+        self.data.evictor.limit_wait(since_boot());
         if self.data.evictor.delays_write(database) { Err(NotRun::Eviction) } else { Ok(()) }
     }
 
