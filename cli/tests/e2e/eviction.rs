@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::disk::Disk;
 use e2e::random::Random;
@@ -62,6 +63,32 @@ fn a_cache_is_written_five_times_its_volume_beside_a_queue() -> anyhow::Result<(
         ensure!(jobs.items().iter().map(|it| it.text()).eq((0..n_rounds).map(|it| it.to_string())));
         ensure!(cache.words("DBSIZE").await?.parse::<usize>()? > 200, "the cache is too empty");
         cluster.stop().await
+    })
+}
+
+#[test]
+fn a_restore_or_an_import_that_does_not_fit_into_a_cache_says_so() -> anyhow::Result<()> {
+    scenario(async {
+        let directory = tempfile::tempdir()?;
+        let [backups, file] = ["backups", "dump.rdb"].map(|name| directory.path().join(name));
+        let source = LocalCluster::start(Options::shards(1)).await?;
+        let mut client = source.client().await?;
+        client.require("SELECT 1", "OK").await?;
+        // There are several batches, so the later ones wait for evictions.
+        for number in 0..100 {
+            client.require(&format!("SETRANGE {number} 99999 v"), "100000").await?;
+        }
+        Ringkv::new(["backup"]).arg(&backups).url(&source).json().await?;
+        Ringkv::new(["export"]).arg(&file).url(&source).json().await?;
+
+        let flags = "--eviction 1=allkeys-lru --eviction-bytes 1MiB";
+        let cluster = LocalCluster::start(options(1, flags)).await?;
+        for (command, location) in [("restore", &backups), ("import", &file)] {
+            let message = Ringkv::new([command]).arg(location).url(&cluster).failure().await?;
+            ensure!(message.contains("database 1 evicts keys"), "{message}");
+            cluster.client().await?.require("FLUSHALL", "OK").await?;
+        }
+        Ok(())
     })
 }
 

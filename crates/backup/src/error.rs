@@ -43,8 +43,8 @@ pub enum Error {
     /// After a restore, the contents of the cluster differ from the backup.
     #[error(
         "the restored cluster differs from the backup: it has {found} keys, and should have \
-         {expected} with the backup's values; if clients wrote to it, keep their writes by \
-         restoring with --id {id} --only '*', or restore into a new cluster"
+         {expected} with the backup's values{remark}; if clients wrote to it, keep their writes \
+         by restoring with --id {id} --only '*', or restore into a new cluster"
     )]
     Mismatch {
         /// The ID of the backup, followed by any `--db` options.
@@ -53,6 +53,8 @@ pub enum Error {
         expected: u64,
         /// The corresponding number in the cluster.
         found: u64,
+        /// From [`bulk::Cluster::eviction_remark`].
+        remark: String,
     },
     /// A cluster that is in use lacks most of the keys that were restored into a database.
     #[error(

@@ -173,6 +173,24 @@ impl Cluster {
         Ok(true)
     }
 
+    /// A remark for a failed comparison, in parentheses after a space, if one of these databases
+    /// evicts keys. It is empty otherwise, or if the cluster does not say.
+    pub async fn eviction_remark(&self, databases: DatabaseSet) -> String {
+        for database in databases.iter() {
+            let info = self.call(database, Command::new(&["INFO", "memory"])).await;
+            let Ok(Value::Bulk(Some(info)) | Value::Verbatim(_, info)) = info else { break };
+            let info = String::from_utf8_lossy(&info);
+            let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
+            if policy.is_some_and(|policy| policy != "noeviction") {
+                return format!(
+                    " (database {database} evicts keys; if they do not fit, raise the cluster's \
+                     --eviction-bytes or eviction.maxBytes, or leave the database out with --db)"
+                );
+            }
+        }
+        String::new()
+    }
+
     /// The time on the router's clock, in Unix milliseconds. It lags by the network's latency.
     pub async fn now_ms(&self) -> Result<u64, Error> {
         let known = *self.clock();

@@ -90,7 +90,8 @@ pub async fn import_file(
         let summary = compared(&summary, &contents.compare(cluster, progress).await?);
         let summary = Summary { written, existing: skipped_existing, expired, ..summary };
         if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
-            return Err(Error::FileDiffers(mismatch));
+            let remark = cluster.eviction_remark(options.databases.targets()).await;
+            return Err(Error::FileDiffers(mismatch + &remark));
         }
         claim.finish(&summary).await?;
         Ok(summary)

@@ -250,7 +250,8 @@ impl<'a> Importer<'a> {
         summary.difference = summary.difference.or_else(|| self.copier.summary.difference.clone());
         summary.source_had_writes = self.copier.source.has_had_writes;
         if let Some(mismatch) = summary.mismatch().filter(|_| !self.options.allow_differences) {
-            return Err(Error::ServerDiffers(mismatch));
+            let remark = self.claim.cluster.eviction_remark(self.options.databases.targets()).await;
+            return Err(Error::ServerDiffers(mismatch + &remark));
         }
         self.claim.finish(&summary).await?;
         Ok(summary)

@@ -79,7 +79,8 @@ impl Run<'_> {
             return Ok(());
         }
         let id = self.source().to_string();
-        Err(Error::Mismatch { id, expected: expected.keys, found: found.keys })
+        let remark = self.cluster.eviction_remark(databases).await;
+        Err(Error::Mismatch { id, expected: expected.keys, found: found.keys, remark })
     }
 
     /// Looks up every selected key in a cluster that is in use, and returns their number. Clients
