@@ -131,7 +131,6 @@ impl Caches {
         let largest = is_crowded.then(|| interests.largest()).flatten();
         drop(interests);
         self.flush_where(|id, cache| cache.must_flush.get() || Some(id) == largest);
-        largest.inspect(|id| self.interests.borrow_mut().remove_keys(*id));
         self.update_usage();
     }
 
@@ -140,7 +139,8 @@ impl Caches {
             if cache.is_confirmed.get() && is_due(*id, cache) {
                 cache.must_flush.set(false);
                 // A redirected message can overtake replies, whose keys must then stay tracked.
-                if redirect_of(&cache.client).is_none() {
+                let awaits_replies = !cache.client.state.borrow().pipeline.is_empty();
+                if !awaits_replies || redirect_of(&cache.client).is_none() {
                     self.interests.borrow_mut().remove_keys(*id);
                 }
                 self.thread.counters.caches_flushed.add(1);
