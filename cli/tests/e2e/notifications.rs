@@ -48,6 +48,8 @@ fn events_reach_every_router_and_the_setting_survives_a_restart() -> anyhow::Res
         ensure!(
             client.words("CONFIG SET notify-keyspace-events Q").await?.contains("Invalid event")
         );
+        let combined = client.words("CONFIG SET hz 10 notify-keyspace-events E").await?;
+        ensure!(combined.contains("send it alone"), "{combined}");
         client.require("CONFIG SET notify-keyspace-events EAnm", "OK").await?;
         client.require(GET_SETTING, "[notify-keyspace-events AnEm]").await?;
 

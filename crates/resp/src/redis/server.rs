@@ -120,6 +120,9 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
                  and --eviction-bytes, or spec.eviction in a KvCluster"
                 .into())
         }
+        (b"set", words) if (2..words).any(|it| command.arg_is(it, "notify-keyspace-events")) => {
+            Err("ERR only notify-keyspace-events can be set; send it alone, with its flags".into())
+        }
         (b"set" | b"rewrite", _) => {
             Err("ERR the configuration is fixed; restart with different options to change it"
                 .into())
