@@ -234,32 +234,50 @@ fn stream_keys(command: &Command) -> Range<usize> {
 
 /// Looks up a command by name, ignoring ASCII case.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
-    let mut buffer = [0; 24];
-    let lower = buffer.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    let letter = usize::from(lower.first()?.checked_sub(b'a')?);
-    let same_letter = COMMANDS.get(*BY_LETTER.get(letter)?..*BY_LETTER.get(letter + 1)?)?;
-    let at = same_letter.binary_search_by(|spec| spec.name.as_bytes().cmp(lower)).ok()?;
-    same_letter.get(at)
+    if name.len() > MAX_NAME_BYTES {
+        return None;
+    }
+    let mut bucket = first_bucket(name);
+    loop {
+        let spec = COMMANDS.get(usize::from(*BY_NAME.get(bucket)?))?;
+        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+            return Some(spec);
+        }
+        bucket = (bucket + 1) % BUCKETS;
+    }
 }
 
-/// The table index of the first command for each initial letter, followed by the table's end.
+/// No command has a longer name.
+const MAX_NAME_BYTES: usize = 24;
+/// Most buckets of [`BY_NAME`] are empty, so that few names collide.
+const BUCKETS: usize = 1_024;
+
+/// A hash table with linear probing. A bucket holds an index into [`COMMANDS`], or `u16::MAX`.
 #[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
-const BY_LETTER: [usize; 27] = {
-    let (mut positions, mut letter) = ([0; 27], 0);
-    while letter < positions.len() {
-        let mut n_before = 0;
-        while n_before < COMMANDS.len()
-            && COMMANDS[n_before].name.as_bytes()[0] < b'a' + letter as u8
-        {
-            n_before += 1;
+static BY_NAME: [u16; BUCKETS] = {
+    assert!(COMMANDS.len() < BUCKETS / 2);
+    let mut buckets = [u16::MAX; BUCKETS];
+    let mut index = 0;
+    while index < COMMANDS.len() {
+        let mut bucket = first_bucket(COMMANDS[index].name.as_bytes());
+        while buckets[bucket] != u16::MAX {
+            bucket = (bucket + 1) % BUCKETS;
         }
-        positions[letter] = n_before;
-        letter += 1;
+        buckets[bucket] = index as u16;
+        index += 1;
     }
-    positions
+    buckets
 };
+
+/// Hashes a name, ignoring the bit that distinguishes the cases of a letter.
+const fn first_bucket(mut name: &[u8]) -> usize {
+    let mut hash: usize = 0;
+    while let [byte, rest @ ..] = name {
+        hash = hash.wrapping_mul(31).wrapping_add((*byte | 0x20) as usize);
+        name = rest;
+    }
+    hash % BUCKETS
+}
 
 /// The error text for a wrong number of arguments. `name` has the form `get` or `client|id`.
 pub fn arity_error(name: &str) -> String {
