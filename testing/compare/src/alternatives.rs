@@ -10,6 +10,7 @@ mod disk;
 mod encryption;
 pub(crate) mod etcd;
 mod eviction;
+mod features;
 mod larger_than_memory;
 mod measurement;
 mod path;
@@ -83,6 +84,8 @@ pub(crate) enum Comparison {
     /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
     /// many keys
     Eviction(eviction::EvictionBenchmark),
+    /// The cost of eviction, keyspace notifications, client tracking and MONITOR to GET and SET
+    Features(features::FeaturesBenchmark),
 }
 
 /// Settings shared by all comparisons.
@@ -155,7 +158,13 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     println!("{conditions}cargo xtask bench {}", args.join(OsStr::new(" ")).display());
     let keys = match (options.keys, comparison) {
         (Some(keys), _) => keys.get(),
-        (None, Comparison::Copies(_) | Comparison::Transactions(_) | Comparison::Tls(_)) => 100_000,
+        (
+            None,
+            Comparison::Copies(_)
+            | Comparison::Transactions(_)
+            | Comparison::Tls(_)
+            | Comparison::Features(_),
+        ) => 100_000,
         (None, Comparison::Backup(backup)) => backup.keys(),
         (None, Comparison::Cached(_)) => 1_500_000,
         (None, _) => 1_000_000,
@@ -172,6 +181,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
         Comparison::Eviction(eviction) => eviction.run(&setup, &mut report),
+        Comparison::Features(features) => features.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();

@@ -52,8 +52,8 @@ enum Benchmark {
 
 #[derive(Debug, Args)]
 struct GlobalOptions {
-    /// Number of keys to preload and access [default: 1000000; for copies and tls 100000; for
-    /// cached 1500000; for cost 5000000]
+    /// Number of keys to preload and access [default: 1000000; for copies, features and tls
+    /// 100000; for cached 1500000; for cost 5000000]
     #[arg(long, value_name = "N", global = true)]
     keys: Option<NonZeroU64>,
     /// Throttle the disk to N writes per second for all processes of a comparison, like a cloud
