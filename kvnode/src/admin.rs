@@ -3,6 +3,7 @@
 mod body;
 pub(crate) mod long_poll;
 mod problem;
+pub(crate) mod profile;
 mod replica;
 
 #[cfg(test)]

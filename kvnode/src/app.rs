@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::task::JoinError;
 
+use crate::admin::profile::{self, Profiler};
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, OpenedVolume};
 use crate::eviction_scan::{self, EvictionScan};
@@ -180,14 +181,14 @@ pub(crate) fn assemble(
 
 /// Runs the control task until `stop` completes or a thread exits, then drains all components.
 pub(crate) async fn supervise(
-    opened: OpenedVolume,
+    mut opened: OpenedVolume,
     parts: ControlParts,
     drain: Drain,
     data: &mut DataServerExit,
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
     let drain_wait = parts.config.drain_wait;
-    maintenance::start(
+    let sizes = maintenance::start(
         &opened.store,
         &opened.clock,
         &parts.owned,
@@ -195,6 +196,12 @@ pub(crate) async fn supervise(
         &parts.client_metrics,
         &drain,
     );
+    opened.routes = opened.routes.merge(profile::routes(Profiler {
+        sizes,
+        control: parts.requests.clone(),
+        store: opened.store.clone(),
+        metrics: Arc::clone(&parts.client_metrics),
+    }));
     shell::task::spawn(maintenance::sample(
         opened.replica.clone(),
         parts.config.replication.as_ref().map(|it| it.assignment.host.clone()),

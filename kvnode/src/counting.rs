@@ -6,6 +6,7 @@
 
 mod budget;
 mod slices;
+mod slots;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -19,12 +20,12 @@ use commands::collection::Head;
 use resp::redis::DATABASES;
 use ring::{PageRange, RangeSet};
 use shard_api::router_protocol::Stored;
-use shard_api::{CollectionSize, LargeKey};
+use shard_api::{CollectionSize, LargeKey, MAX_PROFILE_WAIT, Profile};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;
 use store::{HybridClock, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError};
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep};
 
 use crate::executor::{ControlRequest, ControlSender};
 use crate::metrics::Metrics;
@@ -33,6 +34,10 @@ use slices::{Recount, Slices, Step};
 
 /// Pause between rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between rounds while a request waits for the counts.
+const HURRIED_ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of requests that the task holds. Further ones wait for their turn.
+pub(crate) const MAX_SIZE_REQUESTS: usize = 16;
 /// A round starts no step after this much time, which also bounds the delay of a shutdown.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(400);
 /// A step ends after this many records, or after this many bytes of records.
@@ -41,12 +46,23 @@ const MAX_STEP_BYTES: usize = 1 << 20;
 /// Longer values are stored apart from their headers, so a count does not read them.
 const MAX_READ_VALUE_BYTES: usize = 4 << 10;
 
+/// Asks for the parts of a [`Profile`] that describe the stored data.
+pub(crate) struct SizeRequest {
+    /// Whether to wait until the latest writes have been counted, unless the shard is busy.
+    pub(crate) is_fresh: bool,
+    pub(crate) reply: oneshot::Sender<Profile>,
+}
+
+/// A request, and when the task received it.
+type Waiting = (SizeRequest, Instant);
+
 /// The inputs and outputs of the counting task.
 pub(crate) struct Counting {
     pub(crate) store: Store,
     pub(crate) clock: HybridClock,
     pub(crate) owned: watch::Receiver<RangeSet>,
     pub(crate) requests: ControlSender,
+    pub(crate) size_requests: mpsc::Receiver<SizeRequest>,
     pub(crate) metrics: Arc<Metrics>,
     /// Receives the number of keys with a TTL after writes. It is `None` while that may be far from
     /// the number in the whole store: before the first count, and while ranges are moving.
@@ -59,13 +75,16 @@ impl Counting {
         let mut counter = Counter::new(self.store.clone());
         let mut published = None;
         let (mut last_round, mut n_commands) = (Instant::now(), 0);
+        let mut waiting: Vec<Waiting> = Vec::new();
         // Count as soon as the ranges are known, so that a failover does not show an empty shard.
         tokio::select! {
             _ = self.owned.changed() => self.owned.mark_changed(),
+            Some(request) = self.size_requests.recv() => waiting.push((request, Instant::now())),
             () = drain.signaled() => return,
         }
         loop {
-            let elapsed = mem::replace(&mut last_round, Instant::now()).elapsed();
+            let previous_round = mem::replace(&mut last_round, Instant::now());
+            let elapsed = previous_round.elapsed();
             let n_earlier = mem::replace(&mut n_commands, self.metrics.total_commands());
             let has_moved = self.owned.has_changed().unwrap_or(false);
             let round = Round {
@@ -83,8 +102,18 @@ impl Counting {
             } else {
                 counter.budget.refill(elapsed);
             }
-            if timeout(ROUND_PAUSE, drain.signaled()).await.is_ok() {
-                return;
+            counter.answer(&mut waiting, previous_round);
+            let pause = if waiting.is_empty() { ROUND_PAUSE } else { HURRIED_ROUND_PAUSE };
+            tokio::select! {
+                biased;
+                () = drain.signaled() => return,
+                Some(request) = self.size_requests.recv(), if waiting.len() < MAX_SIZE_REQUESTS => {
+                    if request.is_fresh {
+                        counter.slices.end_delays();
+                    }
+                    waiting.push((request, Instant::now()));
+                }
+                () = sleep(pause) => {}
             }
         }
     }
@@ -133,12 +162,42 @@ struct Counter {
     n_writes: u64,
     /// Whether the last report holds until the next write or change of ownership.
     is_settled: bool,
+    /// The pace of the last round.
+    pace: Pace,
 }
 
 impl Counter {
     fn new(store: Store) -> Self {
         let (slices, budget) = (Slices::default(), Budget::default());
-        Self { store, slices, budget, paused_until: Instant::now(), n_writes: 0, is_settled: true }
+        Self {
+            store,
+            slices,
+            budget,
+            paused_until: Instant::now(),
+            n_writes: 0,
+            is_settled: true,
+            pace: Pace::Quiet,
+        }
+    }
+
+    /// Answers the requests that have nothing more to wait for. The pace of the last round reflects
+    /// the load since `previous_round`, so it says nothing to a request that arrived later.
+    fn answer(&self, waiting: &mut Vec<Waiting>, previous_round: Instant) {
+        let is_busy = matches!(self.pace, Pace::Busy | Pace::BusyAndIncomplete);
+        let is_due = |(request, since): &mut Waiting| {
+            !request.is_fresh
+                || !self.slices.has_due_slices()
+                || is_busy && *since <= previous_round
+                || since.elapsed() >= MAX_PROFILE_WAIT
+        };
+        for (request, _) in waiting.extract_if(.., is_due) {
+            let _ = request.reply.send(Profile {
+                ring_share: self.slices.ring_share(),
+                bytes: self.slices.bytes_by_slot(),
+                is_counted: self.slices.is_complete(),
+                ..Profile::default()
+            });
+        }
     }
 
     fn has_work(&self) -> bool {
@@ -156,6 +215,7 @@ impl Counter {
         let n_owned_writes = self.slices.begin_round(|slice| writes.of(slice));
         let pace =
             Pace::of(round.elapsed, round.n_commands.max(n_writes), self.slices.is_complete());
+        self.pace = pace;
         self.budget.refill(round.elapsed);
 
         // The first count is not charged: it is finite, and the statistics are wrong without it.
@@ -213,9 +273,11 @@ fn scan(
             Ok(header) if header.is_live(now_ms) => {
                 if let Some((range, number)) = key.as_page() {
                     recount.contents.add_page(range, number, header.value_bytes as u64, &describe);
+                    recount.contents.slots.add(key.point(), header.value_bytes as u64);
                 } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
                     let bytes = (key.key().len() + header.value_bytes) as u64;
                     recount.contents.add(&key, database, header.expiry_ms.is_some(), bytes);
+                    recount.contents.slots.add(key.point(), bytes);
                 }
             }
             Ok(_) => {}

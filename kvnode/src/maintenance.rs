@@ -8,11 +8,11 @@ use ring::RangeSet;
 use shard_api::router_protocol::Replication;
 use shell::drain::{Drain, DrainToken};
 use store::{ExpiredKeys, HybridClock, Store, StoreError, Sweeper};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::admin::ReplicaApi;
-use crate::counting::Counting;
+use crate::counting::{Counting, MAX_SIZE_REQUESTS, SizeRequest};
 use crate::databases::Upkeep;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::garbage::{Collector, Source};
@@ -39,7 +39,8 @@ const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples of the statistics. Each changed sample is sent to every router.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Spawns the maintenance tasks, which run until the drain signal.
+/// Spawns the maintenance tasks, which run until the drain signal. Returns the way to ask them for
+/// the sizes of the slots.
 pub(crate) fn start(
     store: &Store,
     clock: &HybridClock,
@@ -47,13 +48,15 @@ pub(crate) fn start(
     requests: &ControlSender,
     metrics: &Arc<Metrics>,
     drain: &Drain,
-) {
+) -> mpsc::Sender<SizeRequest> {
+    let (sizes, size_requests) = mpsc::channel(MAX_SIZE_REQUESTS);
     let (requests, (n_expiring, counted)) = (requests.clone(), watch::channel(None));
     let counting = Counting {
         store: store.clone(),
         clock: clock.clone(),
         owned: owned.clone(),
         requests: requests.clone(),
+        size_requests,
         metrics: Arc::clone(metrics),
         n_expiring,
     };
@@ -77,6 +80,7 @@ pub(crate) fn start(
     shell::task::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     shell::task::spawn(manage_space(store.clone(), drain.token()));
     shell::task::spawn(reserve_versions(clock.clone(), drain.token()));
+    sizes
 }
 
 /// Refreshes the shard's statistics periodically, and whenever followers change. `host` is where

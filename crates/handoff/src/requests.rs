@@ -40,6 +40,7 @@ fn are_interchangeable(one: &RingDocument, other: &RingDocument) -> bool {
         && one.supports_store_format_13() == other.supports_store_format_13()
         && one.supports_transactions() == other.supports_transactions()
         && one.supports_redis_7_4() == other.supports_redis_7_4()
+        && one.supports_chosen_tokens() == other.supports_chosen_tokens()
         && one.colocated_databases == other.colocated_databases
         && one.closed_databases == other.closed_databases
 }

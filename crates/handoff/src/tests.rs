@@ -41,6 +41,7 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
         name: shard(*number).name,
         incarnation: shard(*number).incarnation.to_string(),
         salts: Vec::new(),
+        tokens: Vec::new(),
     };
     RingDocument {
         format: DEFAULT_FORMAT,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use handoff::{Incarnation, Shard};
 use ring::{
     COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DocumentError, FIRST_FORMAT,
-    HashTags, MIGRATING_FORMAT, Move, RESTORING_FORMAT, Ring, RingDocument, SUMMARIES_FORMAT,
-    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT,
-    TRANSACTIONS_RESTORING_FORMAT,
+    HashTags, MIGRATING_FORMAT, Move, REDIS_7_4_FORMAT, REDIS_7_4_RESTORING_FORMAT,
+    RESTORING_FORMAT, Ring, RingDocument, SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT,
+    TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT,
 };
 use shard_api::{Count, ShardState};
 
@@ -18,7 +18,7 @@ use crate::status::ClusterState;
 use crate::view::{Observed, View, rollback_error};
 
 /// The free space that a target needs, as a percentage of the bytes it will receive.
-const FREE_SPACE_PERCENT: u64 = 120;
+pub(crate) const FREE_SPACE_PERCENT: u64 = 120;
 
 /// Returns the next document to commit, if any. The plan's document takes precedence over one
 /// derived from the desired state. Accepted losses are marked dead in either, or the commit would
@@ -208,6 +208,7 @@ pub(crate) fn first_document(
     let preferred: &[u32] = match (config.restoring, config.hash_tags) {
         (true, _) => &[
             RESTORING_FORMAT,
+            REDIS_7_4_RESTORING_FORMAT,
             TRANSACTIONS_RESTORING_FORMAT,
             SUMMARIES_RESTORING_FORMAT,
             COLLECTIONS_RESTORING_FORMAT,
@@ -215,6 +216,7 @@ pub(crate) fn first_document(
         ],
         (false, true) => &[
             DEFAULT_FORMAT,
+            REDIS_7_4_FORMAT,
             TRANSACTIONS_FORMAT,
             SUMMARIES_FORMAT,
             COLLECTIONS_FORMAT,

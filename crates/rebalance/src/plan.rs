@@ -127,7 +127,8 @@ impl<'a> Planner<'a> {
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
                 // It may already use the newer store format, so an upgrade is not taken back.
                 let is_upgraded = self.view.shards.iter().any(|one| {
-                    one.supports_redis_7_4
+                    one.supports_chosen_tokens
+                        || one.supports_redis_7_4 && !document.supports_redis_7_4()
                         || one.supports_transactions && !document.supports_transactions()
                         || one.supports_store_format_13 && !document.supports_store_format_13()
                         || one.supports_collections && !document.supports_collections()

@@ -1,5 +1,6 @@
 //! Pure. The ring document: the list of shards, versioned by epoch, that determines the hash ring.
 
+mod chosen;
 mod error;
 mod format;
 mod member;
@@ -13,9 +14,9 @@ use crate::{DatabaseSet, HashTags, Point, TagMigration};
 pub use error::DocumentError;
 pub use format::{
     COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT,
-    MIGRATING_FORMAT, NEWEST_FORMAT, RESTORING_FORMAT, SUMMARIES_FORMAT,
-    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT,
-    TRANSACTIONS_RESTORING_FORMAT,
+    MIGRATING_FORMAT, NEWEST_FORMAT, REDIS_7_4_FORMAT, REDIS_7_4_RESTORING_FORMAT,
+    RESTORING_FORMAT, SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT,
+    TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT,
 };
 pub use member::{DeadShard, Member};
 
@@ -23,6 +24,8 @@ pub use member::{DeadShard, Member};
 pub const MAX_MEMBERS: usize = 256;
 /// Maximum number of tokens per member.
 pub const MAX_VIRTUAL_NODES: u16 = 1_000;
+/// Maximum number of chosen tokens in a document. They then take 384 KiB.
+pub const MAX_CHOSEN_TOKENS: usize = 1 << 16;
 /// Maximum length of a member's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 253;
 /// Maximum epoch and term. Unreachable in practice, and far enough below `u64::MAX` to increment.
@@ -153,7 +156,11 @@ impl RingDocument {
     pub fn with_member_removed(&self, name: &str) -> Result<Self, DocumentError> {
         self.next_with(|next| {
             let left = next.members.extract_if(.., |member| member.name == name).next();
-            next.leaving.push(left.ok_or_else(|| DocumentError::NotAMember(name.to_owned()))?);
+            let mut left = left.ok_or_else(|| DocumentError::NotAMember(name.to_owned()))?;
+            // Chosen tokens fit only the ring that they were chosen for.
+            left.tokens.clear();
+            left.salts.resize(self.n_salts(), 0);
+            next.leaving.push(left);
             Ok(())
         })
     }
@@ -262,10 +269,12 @@ impl RingDocument {
 
     /// Iterates over a member's tokens in index order.
     pub fn tokens<'a>(&self, member: &'a Member) -> impl Iterator<Item = Point> + use<'a> {
-        let (tokens, virtual_nodes) = (self.token_fn(&member.name), self.virtual_nodes);
-        (0..virtual_nodes).map(move |index| {
+        let tokens = self.token_fn(&member.name);
+        let n_hashed = if member.tokens.is_empty() { self.virtual_nodes } else { 0 };
+        let hashed = (0..n_hashed).map(move |index| {
             tokens(index, member.salts.get(usize::from(index)).copied().unwrap_or(0))
-        })
+        });
+        hashed.chain(member.tokens.iter().copied().map(Point::of_slot))
     }
 
     /// Returns a function from (index, salt) to token. If the ring has hash tags or is migrating to
@@ -303,6 +312,7 @@ impl RingDocument {
         }
         check_id("cluster", &self.cluster)?;
         self.check_virtual_nodes()?;
+        self.check_chosen_tokens()?;
         if !(1..=MAX_EPOCH).contains(&self.epoch) {
             return Err(DocumentError::Number { what: "epoch", value: self.epoch });
         }
@@ -407,7 +417,7 @@ impl RingDocument {
                 Placement::Balanced => layout.add_balanced(self.virtual_nodes, self.token_fn(name)),
             };
             let (name, incarnation) = (name.to_owned(), incarnation.to_owned());
-            self.members.push(Member { name, incarnation, salts });
+            self.members.push(Member { name, incarnation, salts, tokens: Vec::new() });
         }
         Ok(())
     }
@@ -420,15 +430,20 @@ impl RingDocument {
         }
     }
 
+    /// The number of salts of a member whose tokens are hashed.
+    fn n_salts(&self) -> usize {
+        match self.placement {
+            Placement::Classic => 0,
+            Placement::Balanced => usize::from(self.virtual_nodes),
+        }
+    }
+
     fn check_member(&self, member: &Member) -> Result<(), DocumentError> {
         if !is_valid_name(&member.name) {
             return Err(DocumentError::InvalidName(member.name.clone()));
         }
         check_id("incarnation", &member.incarnation)?;
-        let expected = match self.placement {
-            Placement::Classic => 0,
-            Placement::Balanced => usize::from(self.virtual_nodes),
-        };
+        let expected = if member.tokens.is_empty() { self.n_salts() } else { 0 };
         if member.salts.len() != expected || member.salts.iter().any(|salt| *salt >= CANDIDATES) {
             return Err(DocumentError::Salts {
                 name: member.name.clone(),

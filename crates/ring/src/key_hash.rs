@@ -7,6 +7,8 @@ use crate::{DatabaseSet, HashTags, PAGE_DATABASE, PageRange, Point, RingRange};
 
 /// Number of high bits of a point that form its slot. With hash tags, a slot has a single owner.
 const SLOT_BITS: u32 = 24;
+/// The number of slots in the ring.
+pub const SLOTS: u32 = 1 << SLOT_BITS;
 /// Mask for a point's offset within its slot.
 const SLOT_OFFSET_MASK: u128 = u128::MAX >> SLOT_BITS;
 /// Mask for the bits of a point that encode the database. The other bits identify the key.
@@ -128,6 +130,18 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 }
 
 impl Point {
+    /// The first point of the slot with this number. [`SLOTS`] wraps around to the first slot.
+    #[must_use]
+    pub const fn of_slot(number: u32) -> Self {
+        Self((number as u128) << (u128::BITS - SLOT_BITS))
+    }
+
+    /// The number of this point's slot, which is below [`SLOTS`].
+    #[must_use]
+    pub const fn slot_number(self) -> u32 {
+        (self.0 >> (u128::BITS - SLOT_BITS)) as u32
+    }
+
     pub(crate) const fn slot_start(self) -> Self {
         Self(self.0 & !SLOT_OFFSET_MASK)
     }

@@ -21,13 +21,14 @@ pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
     COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DeadShard, DocumentError,
-    FIRST_FORMAT, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VIRTUAL_NODES,
-    MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement, RESTORING_FORMAT, RingDocument,
-    SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT,
-    TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT, is_valid_name,
+    FIRST_FORMAT, MAX_CHOSEN_TOKENS, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES,
+    MAX_VIRTUAL_NODES, MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement, REDIS_7_4_FORMAT,
+    REDIS_7_4_RESTORING_FORMAT, RESTORING_FORMAT, RingDocument, SUMMARIES_FORMAT,
+    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT,
+    TRANSACTIONS_RESTORING_FORMAT, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
-pub use key_hash::{KeyHash, colocated_slot, database_of};
+pub use key_hash::{KeyHash, SLOTS, colocated_slot, database_of};
 pub use page::{PAGE_DATABASE, PageRange};
 pub use placement::{CANDIDATES, token};
 pub use point::Point;

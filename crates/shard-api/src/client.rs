@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 use crate::token::{Token, TokenRole};
 use crate::types::{
     Accepted, Count, CountRequest, CountResponse, HostAddresses, HostCommand, HostState,
-    Membership, PortRequest, Problem, ReplicaPorts, ReplicaState, Request, RingMembership,
-    SAMPLED_RECORDS, ShardState, TagRequest, TagResponse,
+    MAX_PROFILE_WAIT, Membership, PortRequest, Problem, Profile, ReplicaPorts, ReplicaState,
+    Request, RingMembership, SAMPLED_RECORDS, ShardState, TagRequest, TagResponse,
 };
 
 /// The number of records counted per request, small enough to finish well within any timeout.
@@ -105,6 +105,15 @@ impl ShardClient {
     /// Fetches the ring document that a shard has recorded (`GET /ring`).
     pub async fn ring(&self, address: &str) -> Result<RingDocument, ClientError> {
         self.send(address, Method::GET, "admin/v1/ring", Bytes::new()).await
+    }
+
+    /// Fetches the size and load of a shard's slots (`GET /profile`). For a fresh profile, a quiet
+    /// shard first counts its latest writes, which takes up to [`MAX_PROFILE_WAIT`].
+    pub async fn profile(&self, address: &str, is_fresh: bool) -> Result<Profile, ClientError> {
+        let wait = if is_fresh { MAX_PROFILE_WAIT } else { Duration::ZERO };
+        let client = Self { timeout: self.timeout + wait, ..self.clone() };
+        let path = format!("admin/v1/profile?fresh={is_fresh}");
+        client.send(address, Method::GET, &path, Bytes::new()).await
     }
 
     /// Applies a change (`POST /change`). The change is durable when this returns successfully.

@@ -5,6 +5,7 @@
 
 mod host;
 mod leader_change;
+mod profile;
 mod replica;
 mod snapshot;
 mod tag_migration;
@@ -22,6 +23,7 @@ pub use host::{
     PortRequest, ReplicaPorts,
 };
 pub use leader_change::{LeaderChange, LeaderChangeCause};
+pub use profile::{MAX_LISTED_SLOTS, MAX_PROFILE_WAIT, Profile, Weights};
 pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
 use ring::{NEWEST_FORMAT, Point, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
@@ -57,6 +59,9 @@ pub struct ShardState {
     /// Whether the persisted ring document allows the features of Redis 7.4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supports_redis_7_4: bool,
+    /// Whether the persisted ring document allows chosen tokens.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supports_chosen_tokens: bool,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -118,6 +123,9 @@ impl ShardState {
                 .ring()
                 .is_some_and(RingDocument::supports_transactions),
             supports_redis_7_4: decisions.ring().is_some_and(RingDocument::supports_redis_7_4),
+            supports_chosen_tokens: decisions
+                .ring()
+                .is_some_and(RingDocument::supports_chosen_tokens),
             admitted,
             admission_error: None,
             read_error: None,

@@ -105,6 +105,13 @@ impl Users {
         self.accounts.len()
     }
 
+    /// Each user's name with the last password on its line, which is the new one during a change.
+    pub fn logins(&self) -> impl Iterator<Item = (String, &Secret)> {
+        self.accounts.iter().map(|(name, Account { passwords: [_, last], .. })| {
+            (String::from_utf8_lossy(name).into_owned(), last)
+        })
+    }
+
     /// The role of the user with this name, if there is one.
     pub fn role(&self, name: &str) -> Option<Role> {
         self.accounts.get(name.as_bytes()).map(|account| account.role)

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Stored;
-use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES};
+use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES, Weights};
 use store::{OWNER_PAGE, RecordKey, Slice, Writes};
 
+use super::slots::LargestSlots;
 use super::tally::Tally;
 use super::trend::{Sample, Trend};
 
@@ -37,6 +38,7 @@ pub(super) struct Contents {
     large_keys: Vec<(Point, LargeKey)>,
     /// The collection whose pages are being scanned, with the bytes so far.
     collection: Option<(PageRange, u64)>,
+    pub(super) slots: LargestSlots,
 }
 
 impl Contents {
@@ -219,6 +221,27 @@ impl Slices {
     /// Whether the totals are exact as of the start of the last round.
     pub(super) fn is_exact(&self) -> bool {
         !self.slices.values().any(SliceState::is_outdated)
+    }
+
+    /// Whether a slice is still waiting for its count in this round.
+    pub(super) fn has_due_slices(&self) -> bool {
+        self.slices.values().any(|state| state.is_due(self.round))
+    }
+
+    /// Lets the next round count even the huge slices that have had only a few writes.
+    pub(super) fn end_delays(&mut self) {
+        self.slices.values_mut().for_each(|state| state.delayed_until = 0);
+    }
+
+    /// The fraction of the ring that the shard owns.
+    pub(super) fn ring_share(&self) -> f64 {
+        self.slices.values().map(|state| state.owned.share()).sum()
+    }
+
+    /// Returns the bytes in all slots, and in the largest ones.
+    pub(super) fn bytes_by_slot(&self) -> Weights {
+        let slots = self.slices.values().flat_map(|it| it.contents.slots.within(&it.counted));
+        Weights::new(self.estimate().to_stored().bytes as f64, slots.collect())
     }
 
     /// Plans a round, given the store's running totals of writes. Returns how many writes the owned

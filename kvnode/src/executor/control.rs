@@ -54,6 +54,7 @@ impl Executor {
             ControlRequest::CountCommands { counted } => {
                 let _ = counted.send(self.metrics.total_commands());
             }
+            ControlRequest::RecentLoad { reply } => drop(reply.send(self.traffic.recent.clone())),
             ControlRequest::Expire { keys, removed } => {
                 let _ = removed.send(self.expire(&keys));
             }
@@ -88,6 +89,7 @@ impl Executor {
             self.data.watched_streams.clear();
             self.load_renames();
             self.data.evictor.ownership_changed();
+            self.traffic.recent.ownership_changed();
             self.resume_scan();
         }
         self.stop_serving_if_unheard();

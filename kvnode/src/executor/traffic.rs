@@ -5,12 +5,16 @@
 //! are counted with the Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005), in a table
 //! that is cleared after each interval.
 
+mod recent;
+
 use std::time::Duration;
 
 use resp::redis::DATABASES;
 use shard_api::{HotKey, KeyName, MAX_LISTED_KEYS};
 use shell::rng::SplitMix64;
 use store::RecordKey;
+
+pub(crate) use recent::RecentLoad;
 
 /// Minimum length of an interval. A shorter one would give a noisy rate.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,6 +77,7 @@ pub(super) struct Traffic {
     counters: Vec<Counter>,
     /// The hot keys of the previous interval.
     listed: Vec<RecordKey>,
+    pub(super) recent: RecentLoad,
 }
 
 #[derive(Debug)]
@@ -102,6 +107,7 @@ impl Traffic {
             n_samples: 0,
             counters: Vec::new(),
             listed: Vec::new(),
+            recent: RecentLoad::new(),
         }
     }
 
@@ -144,6 +150,7 @@ impl Traffic {
 
     fn count(&mut self, key: &RecordKey) {
         self.n_samples += 1;
+        self.recent.add(key.point().slot_number());
         if let Some(counter) = self.counters.iter_mut().find(|counter| counter.key == *key) {
             counter.samples += 1.0;
         } else if self.counters.len() < MAX_COUNTERS {
@@ -160,6 +167,7 @@ impl Traffic {
     fn halve_sampling_rate(&mut self) {
         self.stride *= 2;
         self.n_samples /= 2;
+        self.recent.thin_out();
         for counter in &mut self.counters {
             counter.samples /= 2.0;
             counter.error /= 2.0;
@@ -187,7 +195,9 @@ impl Traffic {
         let hot_keys = hot.iter().filter_map(describe).collect();
         let commands_per_second = (self.n_commands as f64 / seconds).ceil() as u64;
         let n_accesses = self.n_accesses;
+        self.recent.end_interval(duration, self.n_commands);
         *self = Self {
+            recent: std::mem::replace(&mut self.recent, RecentLoad::new()),
             started: Some(now),
             random: self.random.clone(),
             listed: hot.into_iter().map(|(key, _)| key).collect(),

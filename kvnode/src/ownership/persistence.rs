@@ -23,7 +23,12 @@ struct Wrapper {
 }
 
 /// Newest first. Features that only add records need no generation of their own.
-const WRAPPERS: [Wrapper; 4] = [
+const WRAPPERS: [Wrapper; 5] = [
+    Wrapper {
+        prefix: br#"{"with_chosen_tokens":"#,
+        applies: RingDocument::supports_chosen_tokens,
+        generation: Generation::Summaries,
+    },
     Wrapper {
         prefix: br#"{"with_redis_7_4":"#,
         applies: RingDocument::supports_redis_7_4,

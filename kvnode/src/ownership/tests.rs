@@ -169,7 +169,7 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
     let newest = ring::RingDocument::bootstrap(&id, placement, 1, [("kv-0", &*id)]).unwrap();
     let older = ring::RingDocument { format: ring::TAGGED_FORMAT, ..newest.bootstrapped() };
     let upgrades = std::iter::successors(Some(older), |document| document.upgraded().ok());
-    for (document, format) in upgrades.zip([6, 11, 13, 13, 13]) {
+    for (document, format) in upgrades.zip([6, 11, 13, 13, 13, 13]) {
         decisions.record_ring(document.clone()).unwrap();
         persistence::write(&volume.store, &decisions).unwrap();
         let stored = || volume.store.get_meta(MetaKey::Decisions);
@@ -181,7 +181,9 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
         let starts_with = |prefix| stored().unwrap().unwrap().starts_with(prefix);
         let is_at_transactions = document.format == ring::TRANSACTIONS_FORMAT;
         assert_eq!(starts_with(&br#"{"with_transactions":"#[..]), is_at_transactions);
-        assert_eq!(starts_with(br#"{"with_redis_7_4":"#), document.supports_redis_7_4());
+        let is_at_redis_7_4 = document.format == ring::REDIS_7_4_FORMAT;
+        assert_eq!(starts_with(br#"{"with_redis_7_4":"#), is_at_redis_7_4);
+        assert_eq!(starts_with(br#"{"with_chosen_tokens":"#), document.supports_chosen_tokens());
         assert_eq!(volume.open().unwrap().ring(), Some(&document));
     }
 }

@@ -1,6 +1,6 @@
 use ring::{
-    COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, SUMMARIES_FORMAT, TAGGED_FORMAT,
-    TRANSACTIONS_FORMAT,
+    COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, REDIS_7_4_FORMAT, SUMMARIES_FORMAT,
+    TAGGED_FORMAT, TRANSACTIONS_FORMAT,
 };
 use shard_api::Change;
 
@@ -101,6 +101,8 @@ fn the_status_names_the_owner_of_the_slot() {
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
     for (readable, restoring, expected) in [
+        (14, false, 13),
+        (14, true, 14),
         (12, false, 11),
         (12, true, 12),
         (10, false, 9),
@@ -138,6 +140,7 @@ fn the_format_is_upgraded_only_once_every_process_is() {
         (COLLECTIONS_FORMAT, 6),
         (SUMMARIES_FORMAT, 8),
         (TRANSACTIONS_FORMAT, 10),
+        (REDIS_7_4_FORMAT, 12),
     ] {
         let mut world = converged(format);
         assert_eq!(world.document.format, format, "the rollout is not complete");
@@ -161,7 +164,8 @@ fn an_upgrade_that_one_shard_has_recorded_is_completed() {
         (TAGGED_FORMAT, COLLECTIONS_FORMAT),
         (COLLECTIONS_FORMAT, SUMMARIES_FORMAT),
         (SUMMARIES_FORMAT, TRANSACTIONS_FORMAT),
-        (TRANSACTIONS_FORMAT, DEFAULT_FORMAT),
+        (TRANSACTIONS_FORMAT, REDIS_7_4_FORMAT),
+        (REDIS_7_4_FORMAT, DEFAULT_FORMAT),
     ] {
         let mut world = converged(format);
         let shard = world.shards["kv-0"].shard().clone();
@@ -173,7 +177,7 @@ fn an_upgrade_that_one_shard_has_recorded_is_completed() {
 
 #[test]
 fn superseding_another_proposal_does_not_upgrade_the_format() {
-    for format in [COLLECTIONS_FORMAT, SUMMARIES_FORMAT, TRANSACTIONS_FORMAT] {
+    for format in [COLLECTIONS_FORMAT, SUMMARIES_FORMAT, TRANSACTIONS_FORMAT, REDIS_7_4_FORMAT] {
         let mut world = converged(format);
         let shard = world.shards["kv-0"].shard().clone();
         let epoch = world.document.epoch + 1;

@@ -1,6 +1,9 @@
 //! Pure. The errors of the ring document.
 
-use super::{MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VIRTUAL_NODES, NEWEST_FORMAT};
+use super::{
+    MAX_CHOSEN_TOKENS, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES, MAX_VIRTUAL_NODES,
+    NEWEST_FORMAT,
+};
 use crate::{CANDIDATES, TagMigration};
 
 /// An invalid ring document, or a change that the document does not allow.
@@ -54,4 +57,10 @@ pub enum DocumentError {
     TagMigration { format: u32, found: Option<TagMigration> },
     #[error("a ring document of format {0} cannot have colocated or closed databases")]
     Colocation(u32),
+    #[error("a ring document of format {0} cannot have chosen tokens")]
+    ChosenTokens(u32),
+    #[error("a ring can have at most {MAX_CHOSEN_TOKENS} chosen tokens, not {0}")]
+    TokenCount(usize),
+    #[error("the chosen tokens do not give every member exactly its ranges")]
+    Assignment,
 }

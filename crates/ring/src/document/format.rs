@@ -23,11 +23,15 @@ pub const SUMMARIES_RESTORING_FORMAT: u32 = 8;
 pub const TRANSACTIONS_FORMAT: u32 = 9;
 /// Like [`RESTORING_FORMAT`], for a ring that continues in [`TRANSACTIONS_FORMAT`].
 pub const TRANSACTIONS_RESTORING_FORMAT: u32 = 10;
-/// The format version used for new rings, which allows the features of Redis 7.4.
-pub const DEFAULT_FORMAT: u32 = 11;
+/// The format version that allows the features of Redis 7.4.
+pub const REDIS_7_4_FORMAT: u32 = 11;
+/// Like [`RESTORING_FORMAT`], for a ring that continues in [`REDIS_7_4_FORMAT`].
+pub const REDIS_7_4_RESTORING_FORMAT: u32 = 12;
+/// The format version used for new rings, which allows chosen tokens.
+pub const DEFAULT_FORMAT: u32 = 13;
 /// The format version of a new ring until its cluster has been restored from a backup. Routers
 /// serve no clients meanwhile. The fields are those of [`DEFAULT_FORMAT`].
-pub const RESTORING_FORMAT: u32 = 12;
+pub const RESTORING_FORMAT: u32 = 14;
 /// The newest format version that this release reads.
 pub const NEWEST_FORMAT: u32 = RESTORING_FORMAT;
 
@@ -44,6 +48,7 @@ impl RingDocument {
                 COLLECTIONS_RESTORING_FORMAT => COLLECTIONS_FORMAT,
                 SUMMARIES_RESTORING_FORMAT => SUMMARIES_FORMAT,
                 TRANSACTIONS_RESTORING_FORMAT => TRANSACTIONS_FORMAT,
+                REDIS_7_4_RESTORING_FORMAT => REDIS_7_4_FORMAT,
                 _ => DEFAULT_FORMAT,
             };
             Ok(())
@@ -57,7 +62,8 @@ impl RingDocument {
             TAGGED_FORMAT => Some(COLLECTIONS_FORMAT),
             COLLECTIONS_FORMAT => Some(SUMMARIES_FORMAT),
             SUMMARIES_FORMAT => Some(TRANSACTIONS_FORMAT),
-            TRANSACTIONS_FORMAT => Some(DEFAULT_FORMAT),
+            TRANSACTIONS_FORMAT => Some(REDIS_7_4_FORMAT),
+            REDIS_7_4_FORMAT => Some(DEFAULT_FORMAT),
             _ => None,
         }
     }
@@ -97,6 +103,13 @@ impl RingDocument {
     /// tracking. If so, every replica and router knows their records and feed messages.
     #[must_use]
     pub const fn supports_redis_7_4(&self) -> bool {
+        self.format >= REDIS_7_4_FORMAT
+    }
+
+    /// Whether members may have chosen tokens. If so, every shard reports the size and load of its
+    /// slots, and every router reads those tokens.
+    #[must_use]
+    pub const fn supports_chosen_tokens(&self) -> bool {
         self.format >= DEFAULT_FORMAT
     }
 
@@ -106,6 +119,7 @@ impl RingDocument {
         matches!(
             self.format,
             RESTORING_FORMAT
+                | REDIS_7_4_RESTORING_FORMAT
                 | TRANSACTIONS_RESTORING_FORMAT
                 | SUMMARIES_RESTORING_FORMAT
                 | COLLECTIONS_RESTORING_FORMAT

@@ -9,9 +9,14 @@ pub struct Member {
     pub name: String,
     /// The incarnation of the shard's volume, as 32 hexadecimal digits.
     pub incarnation: String,
-    /// The salt of each token, stored in JSON as one digit each. Empty with classic placement.
+    /// The salt of each token, stored in JSON as one digit each. Empty with classic placement,
+    /// and if the tokens were chosen.
     #[serde(default, with = "salts", skip_serializing_if = "Vec::is_empty")]
     pub salts: Vec<u8>,
+    /// Tokens that were chosen by measured size and load, in place of the hashed ones. Each is the
+    /// number of the slot that starts there, stored in JSON as six hexadecimal digits.
+    #[serde(default, with = "slots", skip_serializing_if = "Vec::is_empty")]
+    pub tokens: Vec<u32>,
 }
 
 impl Member {
@@ -35,6 +40,28 @@ mod salts {
         let digit = |byte: u8| byte.checked_sub(b'0').filter(|digit| *digit < crate::CANDIDATES);
         String::deserialize(from)?.bytes().map(digit).collect::<Option<_>>().ok_or_else(|| {
             serde::de::Error::custom(format!("salts must be digits below {}", crate::CANDIDATES))
+        })
+    }
+}
+
+/// Serializes slot numbers as one string.
+mod slots {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    const DIGITS: usize = 6;
+
+    pub(super) fn serialize<S: Serializer>(slots: &[u32], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(&slots.iter().map(|slot| format!("{slot:0DIGITS$x}")).collect::<String>())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u32>, D::Error> {
+        let slot = |digits: &[u8]| {
+            let append = |slot: u32, digit: &u8| Some(slot << 4 | char::from(*digit).to_digit(16)?);
+            digits.iter().try_fold(0, append).filter(|_| digits.len() == DIGITS)
+        };
+        let text = String::deserialize(from)?;
+        text.as_bytes().chunks(DIGITS).map(slot).collect::<Option<_>>().ok_or_else(|| {
+            serde::de::Error::custom(format!("tokens must have {DIGITS} hexadecimal digits each"))
         })
     }
 }

@@ -4,7 +4,7 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 12] = [
+const FIXTURES: [(u32, &str); 14] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
@@ -17,6 +17,8 @@ const FIXTURES: [(u32, &str); 12] = [
     (10, include_str!("../../fixtures/ring-document-10.json")),
     (11, include_str!("../../fixtures/ring-document-11.json")),
     (12, include_str!("../../fixtures/ring-document-12.json")),
+    (13, include_str!("../../fixtures/ring-document-13.json")),
+    (14, include_str!("../../fixtures/ring-document-14.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -45,9 +47,13 @@ fn fixtures_round_trip_unchanged() {
         let document = RingDocument::from_json(fixture.as_bytes()).unwrap();
         let tag_migration = (format == 3).then_some(TagMigration { done: 17, moving: true });
         let mut expected = RingDocument { format, tag_migration, ..sample(3) };
-        if matches!(format, 5 | 7 | 9 | 11) {
+        if matches!(format, 5 | 7 | 9 | 11 | 13) {
             expected.colocated_databases = DatabaseSet::from_iter([2, 15]);
             expected.closed_databases = DatabaseSet::from_iter([3]);
+        }
+        if format == 13 {
+            expected.members[0].salts.clear();
+            expected.members[0].tokens = vec![0x2a, 0xab_cdef];
         }
         let expected = expected
             .bootstrapped()
@@ -90,7 +96,9 @@ fn hash_tag_migration_proceeds_part_by_part() {
     assert!(document.supports_store_format_13() && !document.supports_transactions());
     document = document.upgraded().unwrap();
     assert!(document.supports_transactions() && !document.supports_redis_7_4());
-    assert!(new.supports_redis_7_4());
+    document = document.upgraded().unwrap();
+    assert!(document.supports_redis_7_4() && !document.supports_chosen_tokens());
+    assert!(new.supports_chosen_tokens());
     assert_eq!(document.upgraded().unwrap(), RingDocument { epoch: document.epoch + 1, ..new });
     assert_eq!(n_documents, u32::from(MIGRATION_PARTS) + 3);
 }
@@ -110,29 +118,82 @@ fn finishing_a_restore_changes_only_the_format() {
         (COLLECTIONS_RESTORING_FORMAT, COLLECTIONS_FORMAT),
         (SUMMARIES_RESTORING_FORMAT, SUMMARIES_FORMAT),
         (TRANSACTIONS_RESTORING_FORMAT, TRANSACTIONS_FORMAT),
+        (REDIS_7_4_RESTORING_FORMAT, REDIS_7_4_FORMAT),
     ] {
         assert_eq!(RingDocument { format, ..plain.clone() }.restored().unwrap().format, restored);
     }
     assert_eq!(restoring.restored().unwrap(), RingDocument { epoch: plain.epoch + 1, ..plain });
 }
 
+fn assignment_of(document: &RingDocument) -> crate::RangeMap<String> {
+    crate::Ring::from_document(document).unwrap().assignment()
+}
+
+#[test]
+fn chosen_tokens_give_any_slot_to_any_member() {
+    let hashed = sample(3).bootstrapped();
+    let mut assignment = assignment_of(&hashed);
+    for (point, owner) in [(Point::MIN, "kv-1"), (Point::MAX, "kv-2"), (Point::of(b"tag"), "kv-0")]
+    {
+        assignment.insert(point.slot(), owner.to_owned());
+    }
+    let chosen = hashed.with_assignment(&assignment).unwrap();
+    assert!(chosen.has_chosen_tokens() && !hashed.has_chosen_tokens());
+    let stored = RingDocument::from_json(chosen.to_json().as_bytes()).unwrap();
+    assert_eq!(assignment_of(&stored), assignment);
+
+    let removed = chosen.with_member_removed("kv-1").unwrap();
+    let moves = crate::diff(&assignment, &assignment_of(&removed));
+    assert!(!moves.is_empty() && moves.iter().all(|one| one.source == "kv-1"));
+    let added = chosen.with_member_added("kv-3", OTHER).unwrap();
+    let moves = crate::diff(&assignment, &assignment_of(&added));
+    assert!(!moves.is_empty() && moves.iter().all(|one| one.target == "kv-3"));
+}
+
+#[test]
+fn invalid_chosen_tokens_are_rejected() {
+    let hashed = sample(3).bootstrapped();
+    let point = Point::of(b"key");
+    let split_slot = crate::RingRange::new(point, point).unwrap();
+    for (range, owner) in [(split_slot, "kv-0"), (point.slot(), "kv-9")] {
+        let mut assignment = assignment_of(&hashed);
+        assignment.insert(point.slot(), "kv-1".to_owned());
+        assignment.insert(range, owner.to_owned());
+        assert_eq!(hashed.with_assignment(&assignment), Err(DocumentError::Assignment));
+    }
+    let choose = |document: &mut RingDocument, count| {
+        document.members[0].salts.clear();
+        document.members[0].tokens = vec![1; count];
+    };
+    check_invalid(|document| choose(document, MAX_CHOSEN_TOKENS + 1), "at most 65536 chosen");
+    let older = |document: &mut RingDocument| {
+        choose(document, 1);
+        document.format = REDIS_7_4_FORMAT;
+    };
+    check_invalid(older, "format 11 cannot have chosen tokens");
+    for tokens in ["00002", "+0002a", "00002g"] {
+        let json = FIXTURES[12].1.replace("00002aabcdef", tokens);
+        assert!(RingDocument::from_json(json.as_bytes()).is_err(), "{tokens}");
+    }
+}
+
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 13, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(13));
+    let error = RingDocument::from_json(br#"{"format": 15, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(15));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
 
 #[test]
 fn invalid_documents_are_rejected() {
-    check_invalid(|document| document.format = 13, "format 13");
+    check_invalid(|document| document.format = 15, "format 15");
     let two = DatabaseSet::from_iter([2]);
     check_invalid(|it| (it.format, it.colocated_databases) = (2, two), "cannot have colocated");
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 11 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 13 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");

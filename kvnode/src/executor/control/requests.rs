@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::eviction::{Found, Sizes};
 use crate::executor::range_table::Claims;
+use crate::executor::traffic::RecentLoad;
 use crate::executor::{Bookmark, CaptureQueue, Collected, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
@@ -63,6 +64,8 @@ pub(crate) enum ControlRequest {
     Sample(ReplicaSample),
     /// Returns the number of commands received so far, including the routers' long polls.
     CountCommands { counted: oneshot::Sender<u64> },
+    /// Returns the sample of the recent commands.
+    RecentLoad { reply: oneshot::Sender<RecentLoad> },
     /// Removes these records if they are still expired and this shard serves them. Of a hash, it
     /// removes some expired fields.
     Expire {
