@@ -34,6 +34,13 @@ pub(crate) struct ScaleRequest {
     pub(crate) shards: u16,
 }
 
+/// The response to `POST /balance`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BalanceResponse {
+    /// The ID that the status shows as `balance.completed_request` once the tokens are chosen.
+    pub(crate) request: String,
+}
+
 /// The body of `POST /replication-factor`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

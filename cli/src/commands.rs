@@ -2,6 +2,7 @@
 
 pub(crate) mod accept_loss;
 pub(crate) mod backup;
+pub(crate) mod balance;
 pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod completions;

@@ -23,8 +23,8 @@ use std::process::ExitCode;
 use absent::{self as crd, self as operator, self as plugin};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use commands::{
-    accept_loss, backup, bench, certs, completions, export, hash_tags, health, import, local, node,
-    plan, replication_factor, restore, ring, router, scale, status,
+    accept_loss, backup, balance, bench, certs, completions, export, hash_tags, health, import,
+    local, node, plan, replication_factor, restore, ring, router, scale, status,
 };
 #[cfg(feature = "kubernetes")]
 use commands::{crd, operator};
@@ -73,6 +73,7 @@ enum Command {
     Status(status::StatusArgs),
     Health(health::HealthArgs),
     Scale(scale::ScaleArgs),
+    Balance(balance::BalanceArgs),
     #[command(visible_alias = "copies")]
     ReplicationFactor(replication_factor::ReplicationFactorArgs),
     AcceptLoss(accept_loss::AcceptLossArgs),
@@ -139,6 +140,7 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
         Command::Status(args) => status::run(&args),
         Command::Health(args) => health::run(&args),
         Command::Scale(args) => scale::run(&args),
+        Command::Balance(args) => balance::run(&args),
         Command::ReplicationFactor(args) => replication_factor::run(&args),
         Command::AcceptLoss(args) => accept_loss::run(&args),
         Command::Plan(args) => plan::run(&args),

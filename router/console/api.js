@@ -88,6 +88,12 @@ export const locate = (key, database, inspect) =>
 /** @type {(shards: number) => Promise<Preview>} */
 export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);
 
+/** @type {() => Promise<Preview>} */
+export const planBalance = () => request("plan?balance=true&estimate=true", MAX_CHANGE_MS);
+
+/** @type {() => Promise<unknown>} */
+export const balance = () => request("balance", MAX_CHANGE_MS, {});
+
 /** @type {(shards: number) => Promise<unknown>} */
 export const scale = (shards) => request("scale", MAX_CHANGE_MS, { servers: shards });
 

@@ -1,4 +1,4 @@
-// The key lookup and the scaling preview.
+// The key lookup and the preview of scaling or balancing.
 
 /** @import { Child } from "./dom.js" */
 /** @import { KeyLocation, Overview, Preview } from "./types.js" */
@@ -12,6 +12,7 @@ import { markKey, moveLabel, shardLabel } from "./ring.js";
 const DATABASES = 16;
 const TYPING_PAUSE_MS = 250;
 const MAX_LISTED_MOVES = 8;
+const MAX_LISTED_SHARDS = 12;
 /** The router accepts URLs of just under 64 KiB. */
 const MAX_ENCODED_KEY_BYTES = 65_000;
 /** The hexadecimal digits of a point that its hash tag determines. */
@@ -84,15 +85,16 @@ async function locate(inspect = false) {
 }
 
 /** @type {(plan: Preview) => Child[]} */
-function nextStep({ to, refused, command: text }) {
+function nextStep({ from, to, refused, command: text }) {
+  const isBalance = from === to;
   const reasons = refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason)));
   if (text) return [...reasons, command(text)];
   if (reasons.length > 0 || cluster?.kubernetes) return reasons;
   if (cluster?.login.role !== "admin") {
     const hint = accessHint();
     return [
-      note("Scaling needs the role admin. As an admin, run:"),
-      command(withUrl(`ringkv scale ${to}`)),
+      note(`${isBalance ? "Balancing" : "Scaling"} needs the role admin. As an admin, run:`),
+      command(withUrl(isBalance ? "ringkv balance" : `ringkv scale ${to}`)),
       hint && note(hint),
     ];
   }
@@ -100,8 +102,41 @@ function nextStep({ to, refused, command: text }) {
     h(
       "button",
       { id: "apply", type: "button", class: "primary" },
-      `Scale to ${plural(to, "shard")}`,
+      isBalance ? "Balance the shards" : `Scale to ${plural(to, "shard")}`,
     ),
+  ];
+}
+
+/**
+ * The largest shards before and after the change, and the slots that prevent a balance.
+ * @type {(plan: Preview) => Child[]}
+ */
+function describeShards({ shards, oversized_slots }) {
+  const hasLoad = shards.some((shard) => shard.commands_per_second_before > 0);
+  const header = ["Shard", "Size now", "Size after", ...(hasLoad ? ["Commands/s"] : [])];
+  /** @param {Preview["shards"][number]} shard */
+  const largest = (shard) => Math.max(shard.bytes_before, shard.bytes_after);
+  const rows = shards
+    .toSorted((a, b) => largest(b) - largest(a))
+    .slice(0, MAX_LISTED_SHARDS)
+    .map((shard) =>
+      [
+        shardLabel(shard.name),
+        bytes(shard.bytes_before),
+        bytes(shard.bytes_after),
+        `${count(shard.commands_per_second_before)} → ${count(shard.commands_per_second_after)}`,
+      ].slice(0, header.length),
+    );
+  const warnings = oversized_slots.map(({ slot, shard, excess, colocated_database: database }) => {
+    const subject = database === null ? `Slot ${slot}` : `Colocated database ${database}`;
+    const adjective = excess === "size" ? "large" : "busy";
+    const text = `${subject} on ${shard} is too ${adjective} for the shards to be balanced.`;
+    return h("p", {}, icon("warning"), text);
+  });
+  return [
+    shards.some((shard) => shard.bytes_before > 0) && table(header, rows),
+    shards.length > rows.length && note(`And ${plural(shards.length - rows.length, "smaller shard")}.`),
+    ...warnings,
   ];
 }
 
@@ -109,7 +144,11 @@ function nextStep({ to, refused, command: text }) {
 function describePlan(plan) {
   const { from, to, moves } = plan;
   if (from === to && moves.length === 0) {
-    return [h("p", {}, `The cluster already has ${plural(to, "shard")}.`)];
+    return [
+      h("p", {}, `The cluster already has ${plural(to, "shard")}, and a balance would move nothing.`),
+      ...describeShards(plan),
+      ...plan.refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason))),
+    ];
   }
   const share = percent(sum(moves.map((move) => move.arc_share)));
   const rows = moves
@@ -128,12 +167,14 @@ function describePlan(plan) {
           h("strong", {}, `about ${plural(plan.keys, "key")}`),
           ` (${bytes(plan.bytes)}), or ${share} of the ring.`,
         ];
+  const change = from === to ? "Balancing" : `Scaling from ${from} to`;
   return [
-    h("p", {}, `Scaling from ${from} to ${plural(to, "shard")} moves `, ...amount),
+    h("p", {}, `${change} ${plural(to, "shard")} moves `, ...amount),
     note(`Estimated at ${clock(Date.now())}.`),
     rows.length > 0 && table(["Move", "Keys", "Data", "Share"], rows),
     moves.length > rows.length &&
       note(`And ${plural(moves.length - rows.length, "smaller move")}.`),
+    ...describeShards(plan),
     ...nextStep(plan),
   ];
 }
@@ -152,7 +193,9 @@ function resetPlan(message) {
 async function plan() {
   const request = resetPlan(note("Estimating…"));
   try {
-    const result = await api.plan(field("count").valueAsNumber);
+    const shards = field("count").valueAsNumber;
+    const isBalance = cluster?.status?.state === "converged" && shards === cluster.status.servers.length;
+    const result = await (isBalance ? api.planBalance() : api.plan(shards));
     if (request !== plans) return;
     preview = result;
     previewed = cluster;
@@ -163,11 +206,16 @@ async function plan() {
 }
 
 /** @param {Preview} plan */
-async function apply({ to }) {
+async function apply({ from, to }) {
   resetPlan(note("Sending…"));
   // The button that had the focus is gone.
   byId("scale").querySelector("button")?.focus({ preventScroll: true });
   try {
+    if (from === to) {
+      await api.balance();
+      resetPlan(h("p", {}, icon("good"), "The cluster has accepted the request for a balance."));
+      return;
+    }
     await api.scale(to);
     resetPlan(
       h("p", {}, icon("good"), `The cluster has accepted the change to ${plural(to, "shard")}.`),

@@ -162,7 +162,20 @@ export interface Preview {
   moves: { source: string; target: string; arc_share: number; keys: number; bytes: number }[];
   keys: number;
   bytes: number;
+  shards: {
+    name: string;
+    bytes_before: number;
+    bytes_after: number;
+    commands_per_second_before: number;
+    commands_per_second_after: number;
+  }[];
+  oversized_slots: {
+    slot: string;
+    shard: string;
+    excess: "size" | "load";
+    colocated_database: number | null;
+  }[];
   refused: string[];
-  /** The `kubectl scale` command, on Kubernetes. */
+  /** The kubectl command that makes the change, on Kubernetes. */
   command?: string | null;
 }

@@ -1,5 +1,6 @@
 //! Shell. `ringkv local`: runs a whole cluster on one machine, in one process or several.
 
+mod balancing;
 mod certificates;
 mod cluster_file;
 mod component;
@@ -125,6 +126,8 @@ pub(crate) struct LocalArgs {
     /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
+    #[command(flatten)]
+    balancing: balancing::Balancing,
     /// Run the router and each shard in separate, supervised processes, at some cost in throughput
     /// [default: false; saved]
     #[arg(long, visible_alias = "apart", value_name = "BOOL", hide_possible_values = true)]

@@ -1,15 +1,16 @@
-//! Shell. `ringkv plan`: previews the data that scaling would move, without changing anything.
+//! Shell. `ringkv plan`: previews the data that scaling or balancing would move.
 
 use clap::Args;
-use rebalance::Preview;
+use rebalance::{Preview, PreviewShard};
 
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::commands::status::oversized_slots;
 use crate::failure::Failure;
 use crate::options::{ClusterOptions, DesiredShards};
 use crate::output::humanize;
 use crate::output::terminal::Terminal;
 
-/// Preview the data that scaling would move
+/// Preview the data that scaling or balancing would move
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
@@ -17,7 +18,11 @@ pub(crate) struct PlanArgs {
     cluster: ClusterOptions,
     #[command(flatten)]
     shards: DesiredShards,
-    /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes and refused
+    /// Preview `ringkv balance` instead
+    #[arg(long, conflicts_with_all = ["count", "shards"])]
+    balance: bool,
+    /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes, shards,
+    /// oversized_slots and refused
     #[arg(long)]
     json: bool,
 }
@@ -25,14 +30,20 @@ pub(crate) struct PlanArgs {
 const EXAMPLES: &str = "\
 Examples:
   ringkv plan 5
+  ringkv plan --balance
   ringkv plan --shards 2 --json | jq .keys";
 
 pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
-    let path = format!("/plan?replicas={}", args.shards.get());
+    let path = path((!args.balance).then(|| args.shards.get()));
     let plan: Preview =
         block_on(async { ClusterClient::from_options(&args.cluster)?.get(&path).await })?;
     Terminal::print_document(args.json, &plan, text);
     Ok(())
+}
+
+/// The request for a preview of this number of shards, or else of a balance.
+pub(crate) fn path(shards: Option<u16>) -> String {
+    shards.map_or_else(|| "/plan?balance=true".to_owned(), |it| format!("/plan?replicas={it}"))
 }
 
 /// Renders a plan, ending with the command that applies it, if it has one.
@@ -62,6 +73,10 @@ pub(crate) fn text(plan: &Preview) -> String {
             humanize::bytes(plan.bytes),
         ));
     }
+    if plan.shards.iter().any(|shard| shard.bytes_before > 0) {
+        text.push_str(&format!("\n{}", shard_table(&plan.shards)));
+    }
+    text.push_str(&oversized_slots(&plan.oversized_slots));
     for refusal in &plan.refused {
         text.push_str(&format!("would not start: {refusal}\n"));
     }
@@ -71,9 +86,24 @@ pub(crate) fn text(plan: &Preview) -> String {
     text
 }
 
+/// Renders each shard before and after the change, with its load if that was considered.
+fn shard_table(shards: &[PreviewShard]) -> String {
+    let mut header = vec!["shard", "size before", "size after"];
+    if shards.iter().any(|shard| shard.commands_per_second_before > 0) {
+        header.extend(["commands/s before", "commands/s after"]);
+    }
+    let row = |shard: &PreviewShard| {
+        let sizes = [shard.bytes_before, shard.bytes_after].map(humanize::bytes);
+        let loads = [shard.commands_per_second_before, shard.commands_per_second_after];
+        let cells = [shard.name.clone()].into_iter().chain(sizes).chain(loads.map(humanize::count));
+        cells.take(header.len()).collect()
+    };
+    humanize::table(&header, &shards.iter().map(row).collect::<Vec<_>>())
+}
+
 #[cfg(test)]
 mod tests {
-    use rebalance::{Preview, PreviewMove};
+    use rebalance::{Preview, PreviewMove, PreviewShard};
 
     use super::text;
 
@@ -94,6 +124,13 @@ mod tests {
             moves: vec![pair("kv-0", 1_000), pair("kv-1", 24)],
             keys: 1_024,
             bytes: 102_400,
+            shards: vec![PreviewShard {
+                name: "kv-0".into(),
+                bytes_before: 307_200,
+                bytes_after: 204_800,
+                ..PreviewShard::default()
+            }],
+            oversized_slots: vec![],
             refused: vec!["kv-1 is unreachable".into()],
             command: Some("kubectl scale kvcluster/kv --replicas=3".into()),
         };
@@ -107,6 +144,9 @@ kv-0 -> kv-2     16.67 %  1,000  97.7 KiB
 kv-1 -> kv-2     16.67 %     24   2.3 KiB
 
 total: 1,024 keys, 100.0 KiB
+
+shard  size before  size after
+kv-0     300.0 KiB   200.0 KiB
 would not start: kv-1 is unreachable
 
 to apply the plan, run:

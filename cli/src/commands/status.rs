@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::{ColocatedDatabase, ListedKey, ShardStatus, Status};
+use rebalance::{ColocatedDatabase, ListedKey, OversizedSlot, ShardStatus, Status};
 use router::TransactionStatus;
 use shard_api::CollectionSize;
 use shell::clock::{Clock as _, SystemClock};
@@ -27,7 +27,7 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// colocated_databases, hot_keys, large_keys, problems and router
+    /// colocated_databases, balance, hot_keys, large_keys, problems and router
     #[arg(long)]
     json: bool,
 }
@@ -217,7 +217,18 @@ fn text(status: &Status) -> String {
         text.push_str(&reason);
         text.push('\n');
     }
-    text + &key_tables(status)
+    text + &oversized_slots(&status.balance.oversized_slots) + &key_tables(status)
+}
+
+/// Renders a line for each slot, with one of its keys unless it is a whole database.
+pub(crate) fn oversized_slots(slots: &[OversizedSlot]) -> String {
+    let line = |slot: &OversizedSlot| match &slot.example {
+        Some(key) if slot.colocated_database.is_none() => {
+            format!("{slot} It holds the key {key} of database {}.\n", key.database)
+        }
+        _ => format!("{slot}\n"),
+    };
+    slots.iter().map(line).collect()
 }
 
 fn lag_lines(shard: &ShardStatus) -> impl Iterator<Item = String> {

@@ -9,9 +9,11 @@ use shard_api::Change;
 use shell::clock::Clock;
 
 use crate::action::Plan;
+use crate::balance::Measurement;
 use crate::change::{moves_to, next_document, propose, targets_without_space};
 use crate::count::{Precision, count_moves};
 use crate::driver::{Driver, assignment_of};
+use crate::observe::Observation;
 use crate::store::{RingStore, RingStoreError};
 
 /// How long the result of a failed free-space check is reused.
@@ -23,15 +25,13 @@ impl<S: RingStore> Driver<S> {
     pub(crate) async fn commit_next(&mut self, plan: &Plan) -> Result<bool, Vec<String>> {
         let Some(document) = &self.document else { return Ok(false) };
         let next = next_document(document, plan, &self.desired, &self.observation.observed)?;
-        let Some(next) = next else {
+        let Some(mut next) = next else {
             self.failed_space_check = None;
             return Ok(false);
         };
         if plan.commit.is_none() {
-            self.check_space(&next).await?;
-            if *self.shared.desired.borrow() != self.desired {
-                return Err(vec!["the desired state has changed; replanning".to_owned()]);
-            }
+            next = self.prepare(next).await?;
+            self.check_desired_is_current()?;
         }
         self.commit(next).await?;
         if let Some(document) = &self.document {
@@ -44,8 +44,17 @@ impl<S: RingStore> Driver<S> {
         Ok(true)
     }
 
-    /// Checks that every target has enough disk space for its incoming data.
-    async fn check_space(&mut self, next: &RingDocument) -> Result<(), Vec<String>> {
+    /// Fails if a request has arrived since this round began.
+    pub(crate) fn check_desired_is_current(&self) -> Result<(), Vec<String>> {
+        if *self.shared.desired.borrow() == self.desired {
+            return Ok(());
+        }
+        Err(vec!["the desired state has changed; replanning".to_owned()])
+    }
+
+    /// Chooses the tokens of a document that the desired state requires, and checks that every
+    /// target has enough disk space for its incoming data.
+    async fn prepare(&mut self, next: RingDocument) -> Result<RingDocument, Vec<String>> {
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let now = self.shared.clock.monotonic();
         if let Some((checked_members, since, reasons)) = &self.failed_space_check
@@ -54,19 +63,30 @@ impl<S: RingStore> Driver<S> {
         {
             return Err(reasons.clone());
         }
-        let observation = &self.observation;
-        let moves =
-            moves_to(next, &observation.observed).map_err(|error| vec![error.to_string()])?;
-        let (client, precision) = (&self.shared.client, Precision::Estimate);
-        let counted = count_moves(client, &observation.addresses, moves, precision).await;
-        let counted = counted.map_err(|message| vec![message])?;
-        let reasons = targets_without_space(&counted, &observation.observed);
-        if reasons.is_empty() {
-            self.failed_space_check = None;
-            return Ok(());
-        }
-        self.failed_space_check = Some((members, now, reasons.clone()));
-        Err(reasons)
+        let committed = self.document.iter().flat_map(|document| &document.members);
+        let is_scaling = !committed.map(|one| &one.name).eq(&members);
+        // Recovery from a lost volume must not depend on a measurement.
+        let (next, measured) = match is_scaling && self.desired.accepted_losses.is_empty() {
+            true => self.place_members(next).await.map_err(|message| vec![message])?,
+            false => (next, None),
+        };
+        let reasons = self.lack_of_space(&next, measured.as_deref()).await;
+        let reasons = reasons.map_err(|message| vec![message])?;
+        self.failed_space_check = (!reasons.is_empty()).then(|| (members, now, reasons.clone()));
+        if reasons.is_empty() { Ok(next) } else { Err(reasons) }
+    }
+
+    /// Returns a message for each shard that lacks the disk space for the moves to `next`.
+    async fn lack_of_space(
+        &self,
+        next: &RingDocument,
+        measured: Option<&Measurement>,
+    ) -> Result<Vec<String>, String> {
+        let Observation { addresses, observed, .. } = &*self.observation;
+        let moves = moves_to(next, observed).map_err(|error| error.to_string())?;
+        let precision = Precision::Estimate(measured);
+        let counted = count_moves(&self.shared.client, addresses, moves, precision).await?;
+        Ok(targets_without_space(&counted, observed))
     }
 
     /// Has every live member record the document, then replaces the stored one.

@@ -7,12 +7,17 @@ use net::Tls;
 use ring::{DatabaseSet, Placement};
 use shard_api::Token;
 
+use crate::balance::AutoBalance;
+
 /// The default limit on concurrent handoffs in a cluster. Four are enough to saturate a machine
 /// that runs all shards, given that a handoff spends about half of its time waiting for disks and
 /// peers.
 pub const DEFAULT_PARALLEL_HANDOFFS: usize = 4;
 /// The default number of tokens (virtual nodes) per shard.
 pub const DEFAULT_VIRTUAL_NODES: u16 = 100;
+
+/// The default mean size of the shards below which their sizes are not balanced, in bytes.
+pub(crate) const DEFAULT_MIN_BALANCED_BYTES: u64 = 1 << 20;
 
 /// The coordinator's configuration.
 #[derive(Clone, Debug)]
@@ -43,6 +48,10 @@ pub struct CoordinatorConfig {
     pub parallel_handoffs: usize,
     /// The rate limit for each source's handoff streams, in bytes per second; `None` for no limit.
     pub max_bytes_per_second: Option<u64>,
+    /// When to balance the shards without a request; `None` for never.
+    pub auto_balance: Option<AutoBalance>,
+    /// The mean size of the shards below which their sizes are not balanced, in bytes.
+    pub min_balanced_bytes: u64,
     /// The timeout for a request to a shard.
     pub request_timeout: Duration,
     /// The interval between polls of the shards until the cluster has converged.
@@ -71,6 +80,8 @@ impl CoordinatorConfig {
             is_rolled_out: true,
             parallel_handoffs: DEFAULT_PARALLEL_HANDOFFS,
             max_bytes_per_second: None,
+            auto_balance: None,
+            min_balanced_bytes: DEFAULT_MIN_BALANCED_BYTES,
             request_timeout: Duration::from_secs(2),
             poll_moving: Duration::from_millis(50),
             poll_idle: Duration::from_secs(1),

@@ -10,6 +10,7 @@ use shard_api::{RingMembership, ShardClient};
 use shell::clock::SystemClock;
 use tokio::sync::watch;
 
+use crate::balance;
 use crate::config::CoordinatorConfig;
 use crate::count::Counter;
 use crate::desired::DesiredState;
@@ -60,7 +61,7 @@ impl Coordinator {
             .with_token(config.token.as_ref())
             .with_tls(config.tls.clone());
         let shared = Arc::new(Shared {
-            counter: Counter::new(client.clone()),
+            counter: Counter::new(client.clone(), config.min_balanced_bytes),
             client,
             config,
             desired_shards: watch::Sender::new(desired.shards()),
@@ -97,6 +98,26 @@ impl Coordinator {
     /// being deleted cannot rejoin until the deletion has finished.
     pub fn set_members(&self, members: &[String]) -> Result<MemberChange, ChangeError> {
         self.change(|desired| desired.set(members))
+    }
+
+    /// Requests that tokens move between the shards until their sizes and loads are even. It starts
+    /// once the cluster has converged, and replaces any request that is still waiting. `id` then
+    /// appears in [`Status::balance`]. Repeating a request has no effect.
+    pub fn request_balance(&self, id: String) -> Result<(), ChangeError> {
+        let membership = self.shared.membership.borrow().clone();
+        balance::check_supported(&membership.ok_or(ChangeError::Starting)?.document)?;
+        self.shared.update_desired(|desired| {
+            if desired.completed_balance.as_ref() != Some(&id) {
+                desired.balance_request = Some(id);
+            }
+        });
+        Ok(())
+    }
+
+    /// The ID of the balance request that is waiting, if there is one.
+    #[must_use]
+    pub fn pending_balance(&self) -> Option<String> {
+        self.shared.desired.borrow().balance_request.clone()
     }
 
     /// Accepts the permanent loss of a volume and its data. Fails unless it is reported as lost.
@@ -136,13 +157,14 @@ impl Coordinator {
         self.shared.update_desired(|desired| desired.is_restored = true);
     }
 
-    /// Reports what scaling would move, and what would block it. Unless the request asks for an
-    /// estimate, this scans keys on the shards, so it can be slow.
+    /// Reports what scaling or a balance would move, and what would block it. Unless the request
+    /// asks for an estimate, this scans keys on the shards, so it can be slow.
     pub async fn preview(&self, request: PreviewRequest) -> Result<Preview, ChangeError> {
         let observation = self.shared.observation.borrow().clone();
         let mut desired = self.shared.desired.borrow().clone();
-        desired.scale(request.shards, &self.shared.config.name_prefix)?;
-        self.shared.counter.preview(&observation, desired.members, request.estimate).await
+        let scale = |shards| desired.scale(shards, &self.shared.config.name_prefix);
+        let members = request.shards.map(scale).transpose()?.map(|change| change.to);
+        self.shared.counter.preview(&observation, members, request.estimate).await
     }
 
     /// Returns the current status. Key and byte counts are from the most recent count.

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
-use ring::Move;
+use futures_util::future::{join, join_all, try_join_all};
+use ring::{Move, RingDocument};
 use shard_api::{Count, ShardAddresses, ShardClient};
 use shell::clock::{Clock, SystemClock};
 use tokio::sync::{Mutex, Semaphore, watch};
 
+use crate::balance::{self, Measurement};
+use crate::balancer;
 use crate::change::{moves_to, targets_without_space, with_members};
+use crate::driver::assignment_of;
 use crate::observe::Observation;
-use crate::status::{ChangeError, MemberChange, Preview, PreviewMove, Status};
+use crate::status::{ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status};
 
 /// How many moves are counted at once. A large change has thousands, and each needs a connection.
 const MAX_PARALLEL_COUNTS: usize = 64;
@@ -22,6 +25,10 @@ const MAX_PARALLEL_COUNTS: usize = 64;
 pub(crate) struct Counter {
     client: ShardClient,
     clock: SystemClock,
+    /// The mean size of the shards below which their sizes are not balanced, in bytes.
+    min_bytes: u64,
+    /// The result of the most recent complete measurement.
+    pub(crate) oversized_slots: watch::Sender<Vec<OversizedSlot>>,
     /// The most recent count of each shard.
     pub(crate) by_shard: watch::Sender<BTreeMap<String, Count>>,
     /// The monotonic time of that count. Locked while counting.
@@ -34,12 +41,13 @@ pub(crate) struct Counter {
     sample_lock: Mutex<()>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Precision {
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Precision<'a> {
     /// Scans every record.
     Exact,
     /// Extrapolates from a sample, so the time taken does not depend on the amount of data.
-    Estimate,
+    /// That fails for the bytes of uneven data, so those come from the measurement, if there is one.
+    Estimate(Option<&'a Measurement>),
 }
 
 /// Counts the data of each move at its source.
@@ -47,7 +55,7 @@ pub(crate) async fn count_moves(
     client: &ShardClient,
     addresses: &BTreeMap<String, ShardAddresses>,
     moves: Vec<Move>,
-    precision: Precision,
+    precision: Precision<'_>,
 ) -> Result<Vec<(Move, Count)>, String> {
     let permits = Semaphore::new(MAX_PARALLEL_COUNTS);
     let counted = moves.into_iter().map(|one| async {
@@ -55,7 +63,12 @@ pub(crate) async fn count_moves(
         let address = addresses.get(&one.source).map_or("", |addresses| &addresses.http);
         let count = match precision {
             Precision::Exact => client.count(address, one.ranges.clone()).await,
-            Precision::Estimate => client.estimate(address, one.ranges.clone()).await,
+            Precision::Estimate(measured) => {
+                let uneven = measured.filter(|it| !it.is_even());
+                let sampled = client.estimate(address, one.ranges.clone()).await;
+                let bytes = uneven.map(|it| it.bytes_of(&one) as u64);
+                sampled.map(|count| Count { bytes: bytes.unwrap_or(count.bytes), ..count })
+            }
         };
         match count {
             Ok(count) => Ok((one, count)),
@@ -66,14 +79,22 @@ pub(crate) async fn count_moves(
 }
 
 impl Counter {
-    pub(crate) fn new(client: ShardClient) -> Self {
-        let (by_shard, counted_at, ring_lock, scan_lock, sample_lock) = Default::default();
-        let clock = SystemClock::new();
-        Self { client, clock, by_shard, counted_at, ring_lock, scan_lock, sample_lock }
+    pub(crate) fn new(client: ShardClient, min_bytes: u64) -> Self {
+        Self {
+            client,
+            clock: SystemClock::new(),
+            min_bytes,
+            oversized_slots: watch::Sender::default(),
+            by_shard: watch::Sender::default(),
+            counted_at: Mutex::default(),
+            ring_lock: Arc::default(),
+            scan_lock: Mutex::default(),
+            sample_lock: Mutex::default(),
+        }
     }
 
     /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
-    pub(crate) async fn recount(&self, observation: &Observation, max_age: Duration) {
+    pub(crate) async fn recount(&self, observation: &Arc<Observation>, max_age: Duration) {
         // Read the clock first, so that requests that queue up behind a slow count share the next.
         let requested_at = self.clock.monotonic();
         let mut counted_at = self.counted_at.lock().await;
@@ -86,12 +107,15 @@ impl Counter {
             let count = self.client.count(address, state.owned.ranges()).await.ok()?;
             Some((name.clone(), count))
         }));
-        self.by_shard.send_replace(counted.await.into_iter().flatten().collect());
+        // A shard that does not respond is reported elsewhere.
+        let (counted, _) = join(counted, self.measure(observation, false)).await;
+        self.by_shard.send_replace(counted.into_iter().flatten().collect());
         *counted_at = Some(started_at);
     }
 
     /// Copies the most recent counts into `status`.
     pub(crate) fn fill_in(&self, status: &mut Status) {
+        status.balance.oversized_slots.clone_from(&self.oversized_slots.borrow());
         let by_shard = self.by_shard.borrow();
         for shard in &mut status.shards {
             if let Some(count) = by_shard.get(&shard.name) {
@@ -100,54 +124,85 @@ impl Counter {
         }
     }
 
-    /// Computes the moves that a ring of `members` would require. This takes seconds of CPU time
-    /// for large rings, so it runs on a blocking thread, one request at a time.
-    async fn moves_of(
+    /// Measures the shards as [`balancer::measure`] does, and notes the oversized slots.
+    pub(crate) async fn measure(
         &self,
         observation: &Arc<Observation>,
-        members: &[String],
-    ) -> Result<Vec<Move>, ChangeError> {
+        is_fresh: bool,
+    ) -> Result<Option<Measurement>, String> {
+        let measured =
+            balancer::measure(&self.client, observation, self.min_bytes, is_fresh).await?;
+        let complete = measured.as_ref().filter(|it| it.is_complete());
+        if let Some((measured, document)) = complete.zip(observation.document.as_ref()) {
+            self.oversized_slots.send_replace(measured.oversized_slots(document));
+        }
+        Ok(measured)
+    }
+
+    /// Computes the document that a change to `members` would commit, or else a balance. This takes
+    /// seconds of CPU time for large rings, so it runs on a blocking thread, one request at a time.
+    async fn document_with(
+        &self,
+        observation: &Arc<Observation>,
+        members: Option<Vec<String>>,
+        measured: Option<Arc<Measurement>>,
+    ) -> Result<RingDocument, ChangeError> {
         let guard = Arc::clone(&self.ring_lock).lock_owned().await;
-        let (observation, members) = (Arc::clone(observation), members.to_vec());
+        let observation = Arc::clone(observation);
         let computed = shell::blocking::run(move || {
             // The work continues if the request is cancelled, so it must own the lock.
             let _guard = guard;
             let document = observation.document.clone().ok_or(ChangeError::Starting)?;
-            let next = with_members(document, &members, &observation.observed)?;
-            Ok(moves_to(&next, &observation.observed)?)
+            let measured = measured.filter(|_| balance::check_supported(&document).is_ok());
+            let room = balancer::room(&observation.observed);
+            let Some(members) = members else {
+                let next = measured.and_then(|it| balance::improve(&document, &it, &room));
+                return Ok(next.unwrap_or(document));
+            };
+            let next = with_members(document.clone(), &members, &observation.observed)?;
+            Ok(match measured.filter(|_| next != document) {
+                Some(measured) => balance::for_new_members(next, &measured, &room),
+                None => next,
+            })
         });
         computed.await.unwrap_or(Err(ChangeError::Starting))
     }
 
-    /// Reports what a change to these members would move, and what would block it.
+    /// Reports what a change to these members would move, and what would block it. Without members,
+    /// reports on a balance of the present ones.
     pub(crate) async fn preview(
         &self,
         observation: &Arc<Observation>,
-        members: Vec<String>,
+        members: Option<Vec<String>>,
         estimate: bool,
     ) -> Result<Preview, ChangeError> {
-        let document = observation.document.as_ref().ok_or(ChangeError::Starting)?;
-        let moves = self.moves_of(observation, &members).await?;
-        let current = document.members.iter().map(|one| one.name.clone()).collect();
-        let change = MemberChange::between(current, members);
-        let unreachable = observation.observed.unreachable.iter();
-        let mut preview = Preview {
-            from: change.from.len(),
-            to: change.to.len(),
-            joining: change.joining,
-            leaving: change.leaving,
-            refused: unreachable
-                .map(|(name, reason)| format!("{name} is unreachable: {reason}"))
-                .collect(),
-            ..Preview::default()
-        };
-        let (precision, _guard) = match estimate {
-            true => (Precision::Estimate, self.sample_lock.lock().await),
-            false => (Precision::Exact, self.scan_lock.lock().await),
-        };
-        match count_moves(&self.client, &observation.addresses, moves, precision).await {
+        let Observation { document, addresses, observed } = &**observation;
+        let document = document.as_ref().ok_or(ChangeError::Starting)?;
+        let current: Vec<String> = document.members.iter().map(|one| one.name.clone()).collect();
+        let change = MemberChange::between(current.clone(), members.clone().unwrap_or(current));
+        let unreachable = observed.unreachable.iter();
+        let mut refused: Vec<String> =
+            unreachable.map(|(name, reason)| format!("{name} is unreachable: {reason}")).collect();
+        let unsupported = balance::check_supported(document).err().filter(|_| members.is_none());
+        refused.extend(unsupported.map(|error| error.to_string()));
+
+        let _guard = if estimate { &self.sample_lock } else { &self.scan_lock }.lock().await;
+        let measured = self.measure(observation, true).await;
+        let measured =
+            measured.map_err(|message| refused.push(message)).ok().flatten().map(Arc::new);
+        let next = self.document_with(observation, members, measured.clone()).await?;
+        let mut preview =
+            Preview { from: change.from.len(), to: change.to.len(), refused, ..Preview::default() };
+        if let Some(measured) = &measured {
+            let names: Vec<&String> = change.from.iter().chain(&change.joining).collect();
+            preview.shards = measured.compare(&assignment_of(Some(&next)), &names);
+            preview.oversized_slots = measured.oversized_slots(&next);
+        }
+        let precision =
+            if estimate { Precision::Estimate(measured.as_deref()) } else { Precision::Exact };
+        match count_moves(&self.client, addresses, moves_to(&next, observed)?, precision).await {
             Ok(counted) => {
-                preview.refused.extend(targets_without_space(&counted, &observation.observed));
+                preview.refused.extend(targets_without_space(&counted, observed));
                 preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
                 preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
                 let moves = counted.into_iter().map(|(one, count)| PreviewMove {
@@ -161,7 +216,7 @@ impl Counter {
             }
             Err(message) => preview.refused.push(message),
         }
-        Ok(preview)
+        Ok(Preview { joining: change.joining, leaving: change.leaving, ..preview })
     }
 }
 
@@ -182,8 +237,8 @@ mod tests {
         runtime.unwrap().block_on(async {
             let (release, gate) = std::sync::mpsc::channel::<()>();
             tokio::task::spawn_blocking(move || gate.recv());
-            let counter = Counter::new(ShardClient::new(TIMEOUT));
-            assert!(counter.moves_of(&Arc::default(), &[]).now_or_never().is_none());
+            let counter = Counter::new(ShardClient::new(TIMEOUT), 0);
+            assert!(counter.document_with(&Arc::default(), None, None).now_or_never().is_none());
             assert!(counter.ring_lock.try_lock().is_err());
             drop(release);
             drop(counter.ring_lock.lock().await);

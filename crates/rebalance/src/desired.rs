@@ -26,6 +26,10 @@ pub struct DesiredState {
     pub colocated: Option<DatabaseSet>,
     /// Whether all replicas and routers run the same release as the shards' leaders.
     pub is_rolled_out: bool,
+    /// The ID of a requested balance, until its ring document has been committed.
+    pub balance_request: Option<String>,
+    /// The ID of the last request that has been carried out.
+    pub completed_balance: Option<String>,
 }
 
 impl DesiredState {
@@ -120,6 +124,7 @@ impl DesiredState {
     pub(crate) fn has_same_goal(&self, other: &Self) -> bool {
         (&self.members, &self.accepted_losses, self.hash_tags, self.colocated)
             == (&other.members, &other.accepted_losses, other.hash_tags, other.colocated)
+            && self.balance_request == other.balance_request
     }
 
     /// All shards that should exist, including those that are still leaving.

@@ -13,6 +13,7 @@ use shell::rng::{OsRng, Rng};
 use tokio::sync::watch;
 
 use crate::action::{Action, Plan};
+use crate::balance::Schedule;
 use crate::change::{first_document, has_ring_history, latest_committable};
 use crate::colocation::{Refused, locate};
 use crate::desired::DesiredState;
@@ -22,7 +23,7 @@ use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;
 use crate::shared::{Directory, Shared, send_if_changed};
-use crate::status::{ClusterState, Status};
+use crate::status::{BalanceStatus, ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
 
@@ -50,6 +51,7 @@ pub(crate) struct Driver<S> {
     /// The last failed free-space check: the proposed members, the time, and the messages.
     pub(crate) failed_space_check: Option<(Vec<String>, Duration, Vec<String>)>,
     pub(crate) refused: Refused,
+    pub(crate) schedule: Schedule,
     /// Set when the stored ring document differs from the cached one. Either another coordinator
     /// replaced it, or one of our own writes succeeded but its response was lost.
     pub(crate) has_conflict: bool,
@@ -63,6 +65,7 @@ impl<S: RingStore> Driver<S> {
         directory: Directory,
     ) -> Self {
         Self {
+            schedule: Schedule::starting_at(shared.clock.monotonic()),
             shared,
             store,
             directory,
@@ -137,6 +140,9 @@ impl<S: RingStore> Driver<S> {
                 }
             };
         }
+        if plan.state == ClusterState::Moving {
+            self.schedule = Schedule::starting_at(self.shared.clock.monotonic());
+        }
         let committed = match plan.commit_after_migration.clone() {
             Some(next) => {
                 self.report(Some(&plan), Vec::new());
@@ -148,7 +154,10 @@ impl<S: RingStore> Driver<S> {
                     if self.colocation_status().1 {
                         self.report(Some(&plan), Vec::new());
                     }
-                    self.colocate().await
+                    match self.colocate().await {
+                        Ok(false) => self.balance().await,
+                        colocated => colocated,
+                    }
                 }
                 committed => committed,
             },
@@ -339,10 +348,12 @@ impl<S: RingStore> Driver<S> {
         let document = self.document.as_ref();
         let input = StatusInput { document, desired: &self.desired, observation, counts: &counts };
         let (colocation_refusals, is_colocation_pending) = self.colocation_status();
+        let is_balance_pending = self.desired.balance_request.is_some();
+        let is_pending = is_colocation_pending || is_balance_pending;
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
             Some(ClusterState::Converged) if !wait_reasons.is_empty() => ClusterState::Blocked,
-            Some(ClusterState::Converged) if is_colocation_pending => ClusterState::Moving,
+            Some(ClusterState::Converged) if is_pending => ClusterState::Moving,
             state => state.unwrap_or_default(),
         };
         let mut reasons = wait_reasons;
@@ -350,6 +361,9 @@ impl<S: RingStore> Driver<S> {
         reasons.extend(self.errors.iter().cloned());
         if is_colocation_pending {
             reasons.push("changing which databases are colocated".to_owned());
+        }
+        if is_balance_pending {
+            reasons.push("measuring the size and load of the shards, to balance them".to_owned());
         }
         reasons.dedup();
         let status = Status {
@@ -365,6 +379,10 @@ impl<S: RingStore> Driver<S> {
                 .map_or_else(Vec::new, |document| locate(document, &observation.observed)),
             colocation_refusals,
             is_colocation_pending,
+            balance: BalanceStatus {
+                completed_request: self.desired.completed_balance.clone(),
+                oversized_slots: self.shared.counter.oversized_slots.borrow().clone(),
+            },
             desired_members: self.desired.members.clone(),
             ..Status::default()
         };

@@ -5,6 +5,8 @@
 //! document. The driver is the shell around it that does the I/O.
 
 mod action;
+mod balance;
+mod balancer;
 mod change;
 mod colocation;
 mod commit;
@@ -32,6 +34,7 @@ mod view;
 mod tests;
 
 pub use action::{Action, Handoff, PendingMoves, Plan};
+pub use balance::AutoBalance;
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
@@ -40,9 +43,10 @@ pub use observer::{Observer, Survey};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    ChangeError, ClusterState, ColocatedDatabase, HandoffProgress, HandoffState, ListedKey,
-    LostVolume, MemberChange, PairProgress, Preview, PreviewMove, PreviewRequest, Rebalance,
-    ReplicationStatus, ShardRole, ShardStatus, Status, SurvivingReplica,
+    BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, Excess, HandoffProgress,
+    HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot, PairProgress, Preview,
+    PreviewMove, PreviewRequest, PreviewShard, Rebalance, ReplicationStatus, ShardRole,
+    ShardStatus, Status, SurvivingReplica,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use view::Observed;

@@ -11,6 +11,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::sync::Mutex;
 
 use self::tracker::Tracker;
+use crate::config::DEFAULT_MIN_BALANCED_BYTES;
 use crate::count::Counter;
 use crate::observe::{Observation, observe};
 use crate::status::{ChangeError, Preview, Status};
@@ -39,7 +40,12 @@ impl Observer {
     #[must_use]
     pub fn new(polling: ShardClient, counting: ShardClient) -> Self {
         let (tracker, clock) = (Arc::default(), SystemClock::new());
-        Self { client: polling, counter: Counter::new(counting), tracker, clock }
+        Self {
+            client: polling,
+            counter: Counter::new(counting, DEFAULT_MIN_BALANCED_BYTES),
+            tracker,
+            clock,
+        }
     }
 
     /// Polls the shards. Call it at least once before each rebalance, and regularly during it.
@@ -73,14 +79,15 @@ impl Observer {
         status
     }
 
-    /// Reports what a change to these members would move, and what would block it.
+    /// Reports what a change to these members would move, and what would block it. Without members,
+    /// reports on a balance of the present ones.
     ///
     /// # Errors
     /// Fails if the members do not make a valid ring.
     pub async fn preview(
         &self,
         survey: &Survey,
-        members: Vec<String>,
+        members: Option<Vec<String>>,
         estimate: bool,
     ) -> Result<Preview, ChangeError> {
         self.counter.preview(&survey.observation, members, estimate).await

@@ -1,5 +1,8 @@
 //! Pure. The public status of a cluster and the results of scaling requests, served as JSON.
 
+mod balance;
+mod preview;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +10,9 @@ use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
 use shard_api::{HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
+
+pub use balance::{BalanceStatus, Excess, OversizedSlot};
+pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -42,6 +48,9 @@ pub struct Status {
     /// Whether a requested change of colocation has been neither completed nor refused.
     #[serde(skip)]
     pub is_colocation_pending: bool,
+    /// The state of balancing by size and load.
+    #[serde(default)]
+    pub balance: BalanceStatus,
     /// The cluster's hottest keys, highest rate first. Filled in by the router.
     #[serde(default)]
     pub hot_keys: Vec<ListedKey<HotKey>>,
@@ -322,63 +331,6 @@ pub struct LostVolume {
     pub ranges: RangeSet,
 }
 
-/// The query of `GET /plan`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct PreviewRequest {
-    /// The number of shards after the change.
-    #[serde(alias = "replicas")]
-    pub shards: usize,
-    /// Whether to extrapolate from a sample instead of counting every key that would move.
-    #[serde(default)]
-    pub estimate: bool,
-}
-
-impl PreviewRequest {
-    /// Describes the valid queries, for error messages.
-    pub const USAGE: &str =
-        "expected a number of shards, as in /plan?shards=5 or /plan?shards=5&estimate=true";
-}
-
-/// A dry run of a scaling request, as shown by `ringkv plan --shards N`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Preview {
-    /// The current number of shards.
-    pub from: usize,
-    /// The number of shards after the change.
-    pub to: usize,
-    /// The shards that would join.
-    pub joining: Vec<String>,
-    /// The shards that would leave.
-    pub leaving: Vec<String>,
-    /// The moves that the change requires.
-    pub moves: Vec<PreviewMove>,
-    /// The total number of keys that would move.
-    pub keys: u64,
-    /// The total number of bytes that would move.
-    pub bytes: u64,
-    /// Why the change would be rejected or delayed. Empty if it would start immediately.
-    pub refused: Vec<String>,
-    /// On Kubernetes, the kubectl command that applies the change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-}
-
-/// The data that would move from one shard to another.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PreviewMove {
-    /// The name of the source shard.
-    pub source: String,
-    /// The name of the target shard.
-    pub target: String,
-    /// The fraction of the ring that would move.
-    #[serde(rename = "arc_share")]
-    pub ring_share: f64,
-    /// The number of keys.
-    pub keys: u64,
-    /// The size of those keys and their values, in bytes.
-    pub bytes: u64,
-}
-
 /// The response to an accepted `POST /add-shard`, `POST /remove-shard` or `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChange {
@@ -430,6 +382,18 @@ pub enum ChangeError {
     /// The ring document has not been loaded or created yet.
     #[error("the cluster is still starting; retry shortly")]
     Starting,
+    /// The tokens of a ring with classic placement cannot move.
+    #[error(
+        "a cluster with classic placement cannot be balanced; restore a backup of it into a \
+         cluster with balanced placement"
+    )]
+    ClassicPlacement,
+    /// The ring document has a format without chosen tokens.
+    #[error(
+        "the cluster cannot be balanced until hash tags are on and every shard and router has \
+         been upgraded; finish the upgrade, and run `ringkv hash-tags` or set spec.hashTags"
+    )]
+    OlderRing,
     /// The user tried to accept the loss of a volume that is not reported as lost.
     #[error("volume {incarnation} of shard {name} is not reported as lost; see `lost` in /status")]
     NotLost {
@@ -450,6 +414,7 @@ impl From<ChangeError> for Problem {
             ChangeError::LastShard => (409, "the last server stays"),
             ChangeError::InvalidShardCount(_) => (400, "impossible number of servers"),
             ChangeError::Document(_) => (400, "impossible ring"),
+            ChangeError::ClassicPlacement | ChangeError::OlderRing => (409, "cannot balance"),
             ChangeError::Starting => (503, "starting"),
         };
         Self::new(status, title, error.to_string())

@@ -65,6 +65,7 @@ pub(crate) fn advice(
             let factor = request.replication_factor.filter(|factor| matches!(factor, 1 | 3));
             patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
         }
+        "/balance" => balance_command(cluster),
         "/hash-tags" => patch("hashTags", "true"),
         _ => scale(request.shards),
     };
@@ -75,6 +76,14 @@ pub(crate) fn advice(
 pub(super) fn scale_command(cluster: &ClusterName, replicas: &dyn Display) -> String {
     let ClusterName { namespace, name } = cluster;
     format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
+}
+
+/// The command that requests a balance. Each request needs a new value.
+pub(super) fn balance_command(cluster: &ClusterName) -> String {
+    let ClusterName { namespace, name } = cluster;
+    format!(
+        "kubectl annotate --overwrite kvcluster/{name} -n {namespace} ringkv.dev/balance=$(date +%s)"
+    )
 }
 
 /// The command that accepts a shard's loss with this ID.

@@ -12,7 +12,7 @@ use shard_api::{Access, ShardClient};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::advice::scale_command;
+use super::advice::{balance_command, scale_command};
 use super::resource::{Resource, shard_names};
 use super::watch_state::ObservedState;
 
@@ -127,14 +127,18 @@ impl Inspector {
         Ok(self.read(|resource| resource.status(Some(status))))
     }
 
-    /// Reports what scaling would move, and the command that does it.
+    /// Reports what scaling or a balance would move, and the command that does it.
     pub(crate) async fn preview(&self, request: PreviewRequest) -> Result<Preview, ChangeError> {
         let PreviewRequest { shards, estimate } = request;
+        let Some(shards) = shards else {
+            let preview = self.observer.preview(&*self.survey().await?, None, estimate).await?;
+            return Ok(Preview { command: Some(balance_command(&self.cluster)), ..preview });
+        };
         if !(1..=ring::MAX_MEMBERS).contains(&shards) {
             return Err(ChangeError::InvalidShardCount(shards));
         }
         let (survey, members) = (self.survey().await?, shard_names(&self.cluster, shards));
-        let mut preview = self.observer.preview(&survey, members, estimate).await?;
+        let mut preview = self.observer.preview(&survey, Some(members), estimate).await?;
         let factor = self.read(|resource| resource.desired.replication_factor);
         if shards < factor {
             preview.refused.push(format!(

@@ -10,6 +10,7 @@ use ring::{DatabaseSet, Placement};
 use serde::{Deserialize, Serialize};
 use shard_api::ReplicaPorts;
 
+use super::balancing::Balancing;
 use super::limits::Limits;
 use crate::options::Durability;
 
@@ -53,6 +54,8 @@ pub(super) struct ClusterFile {
     pub(super) highest_group_id: Option<u64>,
     #[serde(flatten)]
     pub(super) limits: Limits,
+    #[serde(flatten)]
+    pub(super) balancing: Balancing,
     /// Saved so that a restart without the option does not disable authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) password_file: Option<PathBuf>,

@@ -18,12 +18,13 @@ use serde::{Deserialize, Serialize};
 use shard_api::{
     Accepted, HostAddresses, PortRequest, Problem, ReplicaPorts, RingMembership, Token,
 };
+use shell::rng::{OsRng, Rng as _};
 
 use super::MAX_SHARDS;
 use super::cluster_file::{check_hosts, check_name};
 use super::controller::Controller;
 use crate::cluster_api::{
-    AcceptLostReplicasRequest, ReplicationRequest, ScaleRequest, ShardSelector,
+    AcceptLostReplicasRequest, BalanceResponse, ReplicationRequest, ScaleRequest, ShardSelector,
 };
 
 /// How long a long poll is held if nothing changes.
@@ -42,6 +43,7 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
         .route("/add-shard", post(add_shard))
         .route("/remove-shard", post(remove_shard))
         .route("/scale", post(scale))
+        .route("/balance", post(balance))
         .route("/replication-factor", post(set_replication_factor))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
@@ -59,8 +61,8 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
             ApiError::new(
                 404,
                 "no such path",
-                "see /status, /plan, /scale, /replication-factor, /add-shard, /remove-shard, \
-                 /hash-tags",
+                "see /status, /plan, /scale, /balance, /replication-factor, /add-shard, \
+                 /remove-shard, /hash-tags",
             )
         })
         .method_not_allowed_fallback(async || {
@@ -157,6 +159,14 @@ async fn scale(
     api.change(|coordinator, _| Ok(coordinator.set_shard_count(check_max_shards(shards.into())?)?))
 }
 
+/// Joins a request that is still waiting, so that neither replaces the other.
+async fn balance(State(api): State<Api>) -> ApiResult<BalanceResponse> {
+    let new_id = || format!("{:016x}", OsRng.next_u64());
+    let request = api.coordinator.pending_balance().unwrap_or_else(new_id);
+    api.coordinator.request_balance(request.clone())?;
+    Ok((StatusCode::ACCEPTED, Json(BalanceResponse { request })))
+}
+
 async fn set_replication_factor(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
@@ -179,9 +189,9 @@ async fn plan(
     let Query(request) = query.map_err(|error| {
         ApiError::bad_request(format!("{}; {}", error.body_text(), PreviewRequest::USAGE))
     })?;
-    check_max_shards(request.shards)?;
+    request.shards.map(check_max_shards).transpose()?;
     let mut preview = api.coordinator.preview(request).await?;
-    preview.refused.extend(api.check_shard_count(request.shards).err().map(|it| it.0.detail));
+    preview.refused.extend(api.check_shard_count(preview.to).err().map(|it| it.0.detail));
     Ok((StatusCode::OK, Json(preview)))
 }
 

@@ -147,6 +147,7 @@ fn coordinator_config(cluster: &ClusterFile, mode: &ProcessMode) -> CoordinatorC
         virtual_nodes: cluster.virtual_nodes,
         colocated: Some(cluster.colocated_databases),
         max_bytes_per_second: cluster.max_bytes_per_second,
+        auto_balance: cluster.balancing.auto(),
         // Followers of another release could not read the formats that the leaders support.
         is_rolled_out: !matches!(mode, ProcessMode::ChildProcesses { program: Some(_) }),
         ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())

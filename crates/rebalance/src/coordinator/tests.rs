@@ -190,7 +190,7 @@ async fn a_coordinator_cannot_start_after_the_maximum_term() {
 async fn a_preview_counts_keys_without_changing_the_ring() {
     let (shards, coordinator) = cluster(2).await;
     let before = shards.world().document.clone();
-    let request = |shards| PreviewRequest { shards, estimate: false };
+    let request = |shards| PreviewRequest { shards: Some(shards), estimate: false };
     let preview = coordinator.preview(request(4)).await.unwrap();
     assert_eq!((preview.from, preview.to), (2, 4));
     assert_eq!(preview.joining, ["kv-2", "kv-3"]);

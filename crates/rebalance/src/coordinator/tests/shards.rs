@@ -12,7 +12,9 @@ use axum::response::{IntoResponse, Json, Response};
 use ring::RingDocument;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shard_api::{Accepted, Count, CountRequest, Problem, Request, ShardAddresses};
+use shard_api::{
+    Accepted, Count, CountRequest, Problem, Profile, Request, ShardAddresses, Weights,
+};
 use tokio::sync::watch;
 
 use crate::coordinator::Coordinator;
@@ -159,6 +161,11 @@ async fn handle(
     match (method.as_str(), request) {
         ("GET", "state") => json(&world.state_of(&name)),
         ("GET", "ring") => json(&world.shards[&name].ring()),
+        ("GET", "profile") => {
+            let ring_share = world.shards[&name].owned().ranges().share();
+            let bytes = Weights::new(100.0 * world.n_keys * ring_share, Vec::new());
+            json(&Profile { ring_share, bytes, is_counted: true, ..Profile::default() })
+        }
         ("POST", "count") => {
             let ranges = parse::<CountRequest>(&body).ranges;
             let keys = (ranges.share() * world.n_keys) as u64;

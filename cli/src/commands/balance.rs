@@ -1,0 +1,74 @@
+//! Shell. `ringkv balance`: evens out the shards' sizes and loads, and follows the rebalance.
+
+use clap::Args;
+use rebalance::Status;
+use serde_json::json;
+
+use crate::cluster_api::BalanceResponse;
+use crate::cluster_client::{ClusterClient, block_on};
+use crate::commands::follow::follow;
+use crate::commands::status::oversized_slots;
+use crate::failure::Failure;
+use crate::options::ClusterOptions;
+use crate::output::terminal::Terminal;
+
+/// Move data between the shards until their sizes and loads are even
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct BalanceArgs {
+    #[command(flatten)]
+    cluster: ClusterOptions,
+    /// Return without waiting for the rebalance to finish
+    #[arg(long)]
+    no_wait: bool,
+    /// Print JSON with the fields request and, unless --no-wait is given, moved and oversized_slots
+    #[arg(long)]
+    json: bool,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  ringkv plan --balance                      show what would move
+  ringkv balance
+  ringkv balance --no-wait && ringkv status
+
+The number of shards stays the same, and a balanced cluster moves nothing. The rebalance continues
+if you interrupt this command.
+
+HTTP API:
+  curl -X POST localhost:5000/balance";
+
+const STATUS_PATH: &str = "/status?count=false";
+
+pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
+    block_on(balance(args))
+}
+
+async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
+    let client = ClusterClient::from_options(&args.cluster)?;
+    let before = client.status(STATUS_PATH).await?.status;
+    let response: BalanceResponse = client.post("/balance", &json!({})).await?;
+    if args.no_wait {
+        Terminal::print_document(args.json, &response, |_| "requested a balance\n".to_owned());
+        return Ok(());
+    }
+    // A later request may complete before the data of this one has moved.
+    let mut is_completed = false;
+    let is_done = |status: &Status| {
+        is_completed |= status.balance.completed_request.as_ref() == Some(&response.request);
+        is_completed
+    };
+    let again = "the cluster was restarted before the balance began; run this command again";
+    follow(&client, is_done, |_| Some(again.to_owned())).await?;
+
+    let after = client.status(STATUS_PATH).await?.status;
+    let moved = after.epoch != before.epoch;
+    let slots = &after.balance.oversized_slots;
+    let result = json!({ "request": response.request, "moved": moved, "oversized_slots": slots });
+    let outcome = match moved {
+        true => "the shards are as even as their slots and disks allow\n",
+        false => "nothing moved; the shards are as even as their slots and disks allow\n",
+    };
+    Terminal::print_document(args.json, &result, |_| outcome.to_owned() + &oversized_slots(slots));
+    Ok(())
+}

@@ -1,0 +1,232 @@
+//! Pure. Packs items into bins so that none is overloaded, while moving few bytes.
+//!
+//! The problem is NP-hard, so this is a heuristic in three steps:
+//! 1. Large items are placed in descending order. Each stays at home if it fits beside the larger
+//!    ones, and otherwise goes to the emptiest bin in which it does.
+//! 2. Overloaded bins give away small items, the cheapest first, while that lowers the sum of the
+//!    squared overloads. An item that has left home already is free to move again.
+//! 3. Small items return home where there is room left.
+
+use std::array;
+
+use super::GRAIN;
+use super::measurement::{BYTES, LOAD, Weight, add};
+
+/// The size at which an item is large. Smaller ones can fill the gaps between those.
+const MIN_LARGE_SIZE: f64 = 0.1;
+/// How full large items may make a bin.
+const MAX_LARGE_FILL: f64 = 1.06;
+/// A large item that fits nowhere leaves home only for a bin that would be this much less full.
+const HOME_ADVANTAGE: f64 = 0.03;
+/// A move may add at most this share of the penalty that it removes.
+const MAX_PENALTY_SHARE: f64 = 0.8;
+/// Maximum number of passes over the bins in step 2, with and without overshooting.
+const MAX_PASSES: usize = 8;
+
+/// Something that cannot be split.
+pub(super) struct Item {
+    /// Its weight, as a fraction of what each bin should hold.
+    pub(super) weight: Weight,
+    /// The cost of moving it.
+    pub(super) bytes: f64,
+    /// The bin that has it now, unless that is being removed.
+    pub(super) home: Option<usize>,
+}
+
+impl Item {
+    fn size(&self) -> f64 {
+        fill(self.weight)
+    }
+
+    /// How full a bin would be with this item, in the respects in which the item matters.
+    fn fill_with(&self, weight: Weight) -> f64 {
+        let sum = add(weight, self.weight);
+        fill(array::from_fn(|at| if self.weight[at] >= GRAIN { sum[at] } else { 0.0 }))
+    }
+}
+
+/// How the large items are placed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Strategy {
+    MoveLittle,
+    /// Each goes to the bin that has the least of the larger ones, wherever it is now.
+    PackTightly,
+}
+
+/// Returns the bin of each item. `room` has the bytes that each bin can receive, which is exceeded
+/// only for an item that has no home and fits nowhere. Bins are relieved down to `target`.
+pub(super) fn pack(items: &[Item], room: &[f64], target: f64, strategy: Strategy) -> Vec<usize> {
+    let bins = room.iter().map(|room| Bin { weight: Weight::default(), room: *room }).collect();
+    let mut packing = Packing { items, bins, places: vec![None; items.len()], target };
+    let mut order: Vec<usize> = (0..items.len()).collect();
+    order.sort_by(|a, b| items[*b].size().total_cmp(&items[*a].size()));
+    let (large, small) =
+        order.split_at(order.partition_point(|it| items[*it].size() >= MIN_LARGE_SIZE));
+    for (index, item) in items.iter().enumerate() {
+        item.home.inspect(|home| packing.put(index, *home));
+    }
+    packing.place_large(large, small, strategy);
+    for &index in small.iter().filter(|index| items[**index].home.is_none()) {
+        let bin = packing.cheapest_bin(index).map_or_else(|| packing.roomiest_bin(), |it| it.0);
+        packing.put(index, bin);
+    }
+    for may_overshoot in [false, true] {
+        let _ = (0..MAX_PASSES).all(|_| packing.relieve_all(small, may_overshoot));
+    }
+    packing.return_home(small);
+    packing.places.into_iter().map(Option::unwrap_or_default).collect()
+}
+
+fn fill(weight: Weight) -> f64 {
+    weight.into_iter().fold(0.0, f64::max)
+}
+
+struct Bin {
+    weight: Weight,
+    /// The bytes that it can still receive. Items that leave free none, since they leave later.
+    room: f64,
+}
+
+struct Packing<'a> {
+    items: &'a [Item],
+    bins: Vec<Bin>,
+    /// The bin of each item.
+    places: Vec<Option<usize>>,
+    target: f64,
+}
+
+impl Packing<'_> {
+    fn put(&mut self, index: usize, bin: usize) {
+        let item = &self.items[index];
+        let previous = self.places[index].replace(bin);
+        for (bin, sign) in previous.map(|bin| (bin, -1.0)).into_iter().chain([(bin, 1.0)]) {
+            let bytes = if item.home == Some(bin) { 0.0 } else { item.bytes };
+            let Bin { weight, room } = &mut self.bins[bin];
+            *weight = add(*weight, item.weight.map(|it| sign * it));
+            *room -= sign * bytes;
+        }
+    }
+
+    /// The bins that have the disk space for an item.
+    fn bins_with_room(&self, item: &Item) -> impl Iterator<Item = usize> {
+        (0..self.bins.len())
+            .filter(|bin| item.home == Some(*bin) || item.bytes <= self.bins[*bin].room)
+    }
+
+    fn roomiest_bin(&self) -> usize {
+        let bins = 0..self.bins.len();
+        bins.max_by(|a, b| self.bins[*a].room.total_cmp(&self.bins[*b].room)).unwrap_or_default()
+    }
+
+    fn place_large(&mut self, large: &[usize], small: &[usize], strategy: Strategy) {
+        // Every bin needs its share of the ordinary data, and so must leave room for that load.
+        let weights = small.iter().map(|index| self.items[*index].weight);
+        let ordinary_load: f64 = weights.map(|weight| weight[LOAD].min(weight[BYTES])).sum();
+        let mut placed = vec![[0.0, ordinary_load / self.bins.len() as f64]; self.bins.len()];
+        let harmless_fill = if strategy == Strategy::MoveLittle { MAX_LARGE_FILL } else { 0.0 };
+        for &index in large {
+            let item = &self.items[index];
+            let rank = |bin: usize| {
+                let is_home = item.home == Some(bin);
+                let fill_of_large = item.fill_with(placed[bin]);
+                let is_over = fill_of_large > harmless_fill;
+                let advantage = if is_home { HOME_ADVANTAGE } else { 0.0 };
+                let excess = if is_over { fill_of_large - advantage } else { 0.0 };
+                [excess, f64::from(!is_home), item.fill_with(self.bins[bin].weight)]
+            };
+            let best = lowest(self.bins_with_room(item).map(|bin| (bin, rank(bin))));
+            let bin = best.map_or_else(|| self.roomiest_bin(), |(bin, _)| bin);
+            placed[bin] = add(placed[bin], item.weight);
+            self.put(index, bin);
+        }
+    }
+
+    fn overload(&self, weight: Weight) -> Weight {
+        weight.map(|it| (it - self.target).max(0.0))
+    }
+
+    /// How much the penalty of a bin changes if `change` is added to its weight.
+    fn penalty_change(&self, bin: usize, change: Weight) -> f64 {
+        let penalty = |weight| self.overload(weight).iter().map(|it| it * it).sum::<f64>();
+        let weight = self.bins[bin].weight;
+        penalty(add(weight, change)) - penalty(weight)
+    }
+
+    /// Returns the other bin to which an item adds the least penalty, and that penalty.
+    fn cheapest_bin(&self, index: usize) -> Option<(usize, f64)> {
+        let item = &self.items[index];
+        let others = self.bins_with_room(item).filter(|bin| self.places[index] != Some(*bin));
+        let rank = |bin: usize| {
+            let weight = self.bins[bin].weight;
+            // What matters is how full the bin is in those respects in which the item weighs.
+            let crowding = (0..weight.len()).map(|at| weight[at] * item.weight[at]).sum();
+            [self.penalty_change(bin, item.weight), f64::from(item.home != Some(bin)), crowding]
+        };
+        lowest(others.map(|bin| (bin, rank(bin)))).map(|(bin, [penalty, ..])| (bin, penalty))
+    }
+
+    /// Runs one pass of step 2, the fullest bin first, and returns whether anything moved.
+    fn relieve_all(&mut self, small: &[usize], may_overshoot: bool) -> bool {
+        let mut contents = vec![Vec::new(); self.bins.len()];
+        for &index in small {
+            self.places[index].inspect(|bin| contents[*bin].push(index));
+        }
+        let mut bins: Vec<_> = contents.into_iter().enumerate().collect();
+        bins.sort_by(|(a, _), (b, _)| {
+            fill(self.bins[*b].weight).total_cmp(&fill(self.bins[*a].weight))
+        });
+        let mut has_moved = false;
+        for (bin, contents) in bins {
+            has_moved |= self.relieve(bin, contents, may_overshoot);
+        }
+        has_moved
+    }
+
+    /// Moves some of `contents`, which are in descending order of size, out of a bin.
+    fn relieve(&mut self, bin: usize, mut contents: Vec<usize>, may_overshoot: bool) -> bool {
+        let is_overloaded = self.overload(self.bins[bin].weight).map(|it| f64::from(it > 0.0));
+        let relief_per_byte = |item: &Item| {
+            let relief: Weight = array::from_fn(|at| item.weight[at] * is_overloaded[at]);
+            let cost = if item.home == Some(bin) { item.weight[BYTES] } else { 0.0 };
+            if cost > 0.0 { relief.iter().sum::<f64>() / cost } else { f64::INFINITY }
+        };
+        let items = self.items;
+        contents
+            .sort_by(|a, b| relief_per_byte(&items[*b]).total_cmp(&relief_per_byte(&items[*a])));
+        let mut has_moved = false;
+        for index in contents {
+            let item = &items[index];
+            let weight = self.bins[bin].weight;
+            let overload = self.overload(weight);
+            let is_needed_whole = (0..weight.len())
+                .any(|at| overload[at] > 0.0 && item.weight[at] <= overload[at] + GRAIN);
+            if !(is_needed_whole || may_overshoot && fill(weight) > MAX_LARGE_FILL) {
+                continue;
+            }
+            let saved = -self.penalty_change(bin, item.weight.map(|it| -it));
+            if let Some((other, added)) = self.cheapest_bin(index)
+                && added < MAX_PENALTY_SHARE * saved
+            {
+                self.put(index, other);
+                has_moved = true;
+            }
+        }
+        has_moved
+    }
+
+    fn return_home(&mut self, small: &[usize]) {
+        for &index in small {
+            let Item { weight, home, .. } = self.items[index];
+            if let Some(home) = home.filter(|home| self.places[index] != Some(*home))
+                && self.penalty_change(home, weight) <= 0.0
+            {
+                self.put(index, home);
+            }
+        }
+    }
+}
+
+/// Returns the first bin with the lowest rank.
+fn lowest(ranked: impl Iterator<Item = (usize, [f64; 3])>) -> Option<(usize, [f64; 3])> {
+    ranked.reduce(|best, next| if next.1 < best.1 { next } else { best })
+}
