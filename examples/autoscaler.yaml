@@ -8,6 +8,9 @@ spec:
   # `replicas` is omitted because reapplying it would override the autoscaler. It defaults to 3.
   storage:
     size: 1Gi
+  rebalance:
+    # Moving data takes CPU time, which must not make the autoscaler add even more shards.
+    autoscalerPauseSeconds: 120
   node:
     resources:
       # The 70% utilization target is relative to these requests.

@@ -18,7 +18,8 @@ copies: null
 # only with 3 replicas per shard. Defaults to 600.
 replaceAfterSeconds: null
 
-# Creates a HorizontalPodAutoscaler for the KvCluster. If enabled, `replicas` is ignored.
+# Creates a HorizontalPodAutoscaler for the KvCluster. If enabled, `replicas` is ignored. The
+# autoscaler is paused while data moves, and for rebalance.autoscalerPauseSeconds afterwards.
 autoscaling:
   enabled: false
   minReplicas: 3
@@ -72,7 +73,10 @@ durability: null
 storage:
   # Size of each volume. It can be increased but not decreased.
   size: 10Gi
-  # Name of the StorageClass. If empty, the default class is used. Immutable.
+  # If set, the volumes grow by themselves before they are full, up to this size.
+  maxSize: ""
+  # Name of the StorageClass. If empty, the default class is used. It can be changed only with 3
+  # replicas per shard, and the operator then replaces the volumes one at a time.
   class: ""
 
 # What happens to PVCs that are no longer needed: Retain or Delete.
@@ -81,8 +85,9 @@ pvcRetentionPolicy:
   whenScaled: Delete
   # Applies to all PVCs when the cluster is deleted, which includes uninstalling the release.
   whenDeleted: Retain
-  # With 3 replicas per shard, applies to a volume that has been unreachable for replaceAfterSeconds
-  # or that pins two replicas of a shard to one node. Defaults to Delete.
+  # With 3 replicas per shard, applies to a volume that has been unreachable for
+  # replaceAfterSeconds, that pins two replicas of a shard to one node, or that has an earlier
+  # storage class. Defaults to Delete.
   whenReplaced: null
 
 # Image for storage pods and routers. Defaults to the operator's own image.
@@ -160,6 +165,9 @@ auth:
   usersSecret: ""
   # An upgrade that turns `enabled` off, or omits it, fails unless an earlier one set this to true.
   allowRemoval: false
+  # Labels and annotations for the Secret <name>-user-<user> that each user gets, such as
+  # [{user: shop, annotations: {example.com/copy-to: shop}}].
+  connectionSecrets: []
 
 # TLS on every connection. If null, there is none. Any map, even {}, turns it on, and the operator
 # issues and renews the certificates that you do not supply. On an existing cluster, first set
@@ -184,6 +192,12 @@ tls: null
 rebalance:
   maxBytesPerSecond: null
   parallelHandoffs: null
+  # Any map, even {}, balances the shards whenever one is much larger or busier than the mean. The
+  # defaults are {thresholdPercent: 125, cooldownSeconds: 600}.
+  auto: null
+  # How long an autoscaler stays paused after data has moved. Defaults to 120 with
+  # autoscaling.enabled, and otherwise to no pause at all.
+  autoscalerPauseSeconds: null
 
 # Scheduled backups. To enable them, set location, schedule, and either credentialsSecret,
 # serviceAccountName or volumeClaim.
@@ -239,6 +253,8 @@ restore:
 
 # Suspends reconciliation. Storage pods and routers keep running unchanged.
 paused: false
+# Stops all pods, and keeps the volumes, passwords and certificates.
+hibernated: false
 
 # Settings for the `helm test` pod.
 tests:

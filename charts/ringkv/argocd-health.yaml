@@ -15,7 +15,7 @@ data:
     local ready = conditions.Ready
     if ready == nil or status.observedGeneration ~= obj.metadata.generation then
       return { status = "Progressing", message = "waiting for the operator" }
-    elseif ready.reason == "Paused" then
+    elseif ready.reason == "Paused" or ready.reason == "Hibernated" then
       return { status = "Suspended", message = ready.message }
     elseif holds("Stalled") then
       return { status = "Degraded", message = conditions.Stalled.message }

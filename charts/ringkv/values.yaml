@@ -39,9 +39,9 @@ rbac:
   # is set.
   aggregateRoles: true
   # If watchNamespaces is set, also grants read access to Nodes, PersistentVolumes,
-  # VolumeAttachments and pods in all namespaces, which the operator needs to repair a cluster after
-  # losing a node. Without watchNamespaces, it always has this access. Changing this value restarts
-  # the operator.
+  # VolumeAttachments, StorageClasses and pods in all namespaces, which the operator needs to repair
+  # a cluster after losing a node, and to change its storage class. Without watchNamespaces, it
+  # always has this access. Changing this value restarts the operator.
   readNodes: false
 
 serviceAccount:

@@ -20,7 +20,7 @@ use kube::core::{ApiResource, DynamicObject, TypeMeta};
 use serde_json::{Value, json};
 
 pub(crate) use self::pod::resources;
-pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, managed_secret};
+pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, connection_secret, managed_secret};
 use crate::observed::ObservedState;
 use crate::validate::ValidCluster;
 
@@ -50,10 +50,22 @@ pub(crate) fn objects(
         disruption::for_routers(cluster),
         network_policy::for_storage(cluster, operator_namespace, observed.replication.is_enabled),
         network_policy::for_routers(cluster),
-        stateful_set::build(cluster, observed.stateful_set.as_ref(), storage_pods),
-        router::build(cluster),
     ]);
+    objects.extend(workloads(cluster, observed, storage_pods, cluster.spec.router.replicas));
     objects
+}
+
+/// Builds the StatefulSet and the Deployment. A StatefulSet that is being deleted is left out,
+/// because applying it just after it has gone would bring back its PVC template.
+pub(crate) fn workloads(
+    cluster: &ValidCluster,
+    observed: &ObservedState,
+    storage_pods: i32,
+    routers: i32,
+) -> Vec<Manifest> {
+    let stays = observed.stateful_set.as_ref().is_none_or(|set| !set.is_terminating);
+    let set = stays.then(|| stateful_set::build(cluster, observed, storage_pods));
+    set.into_iter().chain([router::build(cluster, routers)]).collect()
 }
 
 /// Builds an object of kind `K`, omitting null fields.

@@ -79,8 +79,9 @@ pub(crate) fn summarize(
     let find_condition = |condition_type, value| {
         status.condition(condition_type).filter(|it| it.status == value).cloned()
     };
-    // While the cluster is paused, the other conditions are not updated.
-    let paused = find_condition(Progressing, "False").filter(|it| it.reason == reason::PAUSED);
+    // While the cluster is paused or hibernated, the other conditions are not updated.
+    let paused = find_condition(Progressing, "False")
+        .filter(|it| [reason::PAUSED, reason::HIBERNATED].contains(&&*it.reason));
     let unavailable =
         find_condition(Available, "False").filter(|it| it.reason != reason::BOOTSTRAPPING);
     let degraded = find_condition(Degraded, "True");

@@ -9,7 +9,7 @@ use handoff::ClusterId;
 use kube::Client;
 use kube::runtime::reflector::ObjectRef;
 use net::Tls;
-use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
+use rebalance::{AutoBalance, ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
 use shard_api::{Secret, ShardAddresses};
 use tokio::sync::{mpsc, watch};
 
@@ -26,6 +26,13 @@ type Settings = (ClusterId, crd::Rebalance, bool, Secret);
 
 fn settings(cluster: &ValidCluster, token: Secret) -> Settings {
     (cluster.id, cluster.spec.rebalance, cluster.spec.restore.is_some(), token)
+}
+
+fn auto_balance(spec: crd::AutoBalance) -> AutoBalance {
+    AutoBalance {
+        threshold: f64::from(spec.threshold_percent) / 100.0,
+        cooldown: Duration::from_secs(spec.cooldown_seconds.unsigned_abs().into()),
+    }
 }
 
 /// A running coordinator, which stops when this value is dropped.
@@ -57,6 +64,7 @@ impl RunningCoordinator {
             virtual_nodes: u16::try_from(spec.virtual_nodes).unwrap_or(1),
             parallel_handoffs: usize::try_from(spec.rebalance.parallel_handoffs).unwrap_or(1),
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
+            auto_balance: spec.rebalance.auto.map(auto_balance),
             restoring: spec.restore.is_some(),
             colocated: cluster.colocated(),
             // Each reconcile states this anew.
@@ -108,5 +116,17 @@ pub(crate) async fn trigger_on_change<T>(
 ) {
     while status.changed().await.is_ok() && triggers.send(cluster.clone()).await.is_ok() {
         tokio::time::sleep(every).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_spec_has_the_defaults_of_the_coordinator() {
+        let AutoBalance { threshold, cooldown } = auto_balance(crd::AutoBalance::default());
+        assert_eq!(threshold, AutoBalance::DEFAULT.threshold);
+        assert_eq!(cooldown, AutoBalance::DEFAULT.cooldown);
     }
 }

@@ -11,7 +11,7 @@ use crate::condition::{ConditionState, summarize};
 
 /// The remedy for a volume that cannot be expanded.
 pub(crate) const EXPANSION_REMEDY: &str = "allow expansion in the storage class and the quota, \
-    or set spec.storage.size back to status.volumeSize";
+    or set spec.storage.size, and maxSize if it is set, back to status.volumeSize";
 
 /// Why a reconcile could not complete. All but `Paused` and `InvalidSpec` are retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use crd::{
-    AcceptedLoss, ConditionType, KvClusterStatus, RebalanceStatus, condition_reasons as reason,
+    AcceptedLoss, ConditionType, KvClusterStatus, RebalanceStatus, VolumeReplacement,
+    condition_reasons as reason,
 };
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
@@ -12,6 +13,7 @@ use shard_api::LeaderChangeCause;
 
 use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
+use crate::quantity::from_bytes;
 use crate::validate::ValidCluster;
 
 /// Maximum length of an event's note, in characters.
@@ -44,9 +46,12 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
             let note = format!("shard {pod_name} holds no data and is being removed");
             (pod_name, "ServerRetired", "ScaleDown", note)
         }
-        Step::ExpandPvc { pod_name, .. } => {
-            let note =
-                format!("expanding the volume of {pod_name} to {}", cluster.spec.storage.size);
+        Step::RecreateSet { .. } => {
+            let note = "recreating the StatefulSet with a new PVC template; its pods keep running";
+            return Some(normal("StatefulSetRecreated", "Recreate", note));
+        }
+        Step::ExpandPvc { pod_name, size, .. } => {
+            let note = format!("expanding the volume of {pod_name} to {}", from_bytes(*size));
             (pod_name, "VolumeGrows", "GrowVolume", note)
         }
         Step::DeletePvc { pod_name, .. } => {
@@ -159,6 +164,9 @@ pub(crate) fn between(
     };
     match changed(ConditionType::Available) {
         Some((_, true, new)) => events.push(normal("Available", "Serve", &new.message)),
+        Some((_, _, new)) if [reason::HIBERNATING, reason::HIBERNATED].contains(&&*new.reason) => {
+            events.push(normal(&new.reason, "Hibernate", &new.message));
+        }
         Some((true, false, new)) => events.push(warning("Unavailable", "Serve", &new.message)),
         _ => {}
     }
@@ -185,8 +193,10 @@ pub(crate) fn between(
         }
         _ => {}
     }
-    if let Some((_, false, new)) = changed(ConditionType::Spread) {
-        events.push(warning(&new.reason, "Spread", &new.message));
+    for (of, action) in [(ConditionType::Spread, "Spread"), (ConditionType::AutoGrowth, "Grow")] {
+        if let Some((_, false, new)) = changed(of) {
+            events.push(warning(&new.reason, action, &new.message));
+        }
     }
     if let Some((_, true, new)) = changed(ConditionType::StartedEmpty) {
         events.push(warning(&new.reason, "Bootstrap", &new.message));
@@ -199,16 +209,19 @@ pub(crate) fn between(
         events.push(warning(&new.reason, "BackUp", &new.message));
     }
     let announced = after.volume_replacements.iter();
-    events.extend(announced.filter(|it| !before.volume_replacements.contains(it)).map(|it| {
-        let note = format!(
-            "PVC {} will be deleted at {} ({}); to prevent this, set \
-             spec.pvcRetentionPolicy.whenReplaced to Retain",
-            it.claim, it.time.0, it.reason
-        );
-        warning("VolumeReplacementScheduled", "Heal", &note)
-    }));
+    let announced = announced.filter(|it| !before.volume_replacements.contains(it));
+    events.extend(announced.map(of_announcement));
     events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
+}
+
+fn of_announcement(VolumeReplacement { claim, reason, time }: &VolumeReplacement) -> Event {
+    let note = format!(
+        "PVC {claim} will be deleted at {} ({reason}); to prevent this, set \
+         spec.pvcRetentionPolicy.whenReplaced to Retain",
+        time.0
+    );
+    warning("VolumeReplacementScheduled", "Heal", &note)
 }
 
 /// Returns the event for a restore that has ended, or does not apply.

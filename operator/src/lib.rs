@@ -11,6 +11,7 @@ mod error;
 mod events;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
+mod hibernation;
 mod jobs;
 mod kubernetes;
 mod metrics;
@@ -27,6 +28,7 @@ mod status;
 mod tests;
 mod validate;
 mod view;
+mod volumes;
 
 pub use config::Config;
 #[doc(hidden)]

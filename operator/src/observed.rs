@@ -39,6 +39,9 @@ use crate::quota::Demand;
 /// joined. Other PVCs are deleted only by the rule in [`crate::replicas::healing`].
 pub(crate) const RETIRED: &str = "ringkv.dev/retired";
 
+/// The annotation that `kubectl rollout restart` sets on a pod template.
+pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+
 /// A container counts as crash-looping after this many restarts.
 const CRASH_LOOP_RESTARTS: i32 = 2;
 
@@ -76,6 +79,12 @@ pub(crate) struct ObservedState {
     pub(crate) nodes: Arc<BTreeMap<String, ObservedNode>>,
     /// PersistentVolumes by pod name. Empty if the operator may not read them.
     pub(crate) volumes: BTreeMap<String, ObservedVolume>,
+    /// Whether each StorageClass allows expansion. `None` if they cannot be read.
+    pub(crate) storage_classes: Option<Arc<BTreeMap<String, bool>>>,
+    /// Whether the stored status has a `pendingStorageClass`.
+    pub(crate) is_changing_class: bool,
+    /// The size in bytes to which the volumes must grow, because one has been short of space.
+    pub(crate) growth: Option<u128>,
     /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. If
     /// so, they must not be used to move a pod or to delete a PVC.
     pub(crate) is_infrastructure_stale: bool,
@@ -98,6 +107,11 @@ pub(crate) struct ObservedStatefulSet {
     pub(crate) demand: Demand,
     /// The size in the PVC template, which is immutable.
     pub(crate) pvc_size: Option<String>,
+    /// The storage class in that template.
+    pub(crate) pvc_class: Option<String>,
+    /// The value of [`RESTARTED_AT`] in the pod template.
+    pub(crate) restarted_at: Option<String>,
+    pub(crate) is_terminating: bool,
 }
 
 /// The observed state of a storage pod.
@@ -120,6 +134,8 @@ pub(crate) struct ObservedPod {
     pub(crate) node_name: Option<String>,
     /// The pod's zone, if Kubernetes labels pods with it.
     pub(crate) zone: Option<String>,
+    /// The value of [`RESTARTED_AT`].
+    pub(crate) restarted_at: Option<String>,
 }
 
 /// The observed state of a storage pod's PVC.
@@ -135,6 +151,8 @@ pub(crate) struct ObservedPvc {
     pub(crate) has_source: bool,
     /// The value of the [`RETIRED`] annotation.
     pub(crate) retired_annotation: Option<String>,
+    /// The name of its storage class.
+    pub(crate) class: Option<String>,
     /// The requested size.
     pub(crate) size: String,
     /// The actual size of its volume.
@@ -160,6 +178,7 @@ impl ObservedStatefulSet {
         let status = status.filter(|status| status.observed_generation == metadata.generation);
         let pvc = spec.and_then(|spec| spec.volume_claim_templates.as_ref()?.first());
         let template = spec.and_then(|spec| spec.template.spec.as_ref());
+        let annotations = spec.and_then(|it| it.template.metadata.as_ref()?.annotations.as_ref());
         Self {
             uid: set.uid().unwrap_or_default(),
             resource_version: metadata.resource_version.clone(),
@@ -168,6 +187,9 @@ impl ObservedStatefulSet {
             image: template.and_then(|spec| rollout::image(spec, Component::Storage)),
             demand: template.map(Demand::of).unwrap_or_default(),
             pvc_size: pvc.map(requested_size),
+            pvc_class: pvc.and_then(storage_class),
+            restarted_at: annotations.and_then(|all| all.get(RESTARTED_AT)).cloned(),
+            is_terminating: metadata.deletion_timestamp.is_some(),
         }
     }
 }
@@ -197,6 +219,7 @@ impl ObservedPod {
             volume_cluster_id: exit.and_then(|report| report.volume_cluster_id),
             node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
             zone: pod.labels().get(ZONE).cloned(),
+            restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
         }
     }
 }
@@ -297,6 +320,7 @@ impl ObservedPvc {
                 it.data_source.is_some() || it.data_source_ref.is_some() || it.selector.is_some()
             }),
             retired_annotation: pvc.annotations().get(RETIRED).cloned(),
+            class: storage_class(pvc),
             size: requested_size(pvc),
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             resize_error: resize_error(pvc),
@@ -307,6 +331,10 @@ impl ObservedPvc {
             owners: pvc.owner_references().iter().map(|owner| owner.uid.clone()).collect(),
         }
     }
+}
+
+fn storage_class(pvc: &PersistentVolumeClaim) -> Option<String> {
+    pvc.spec.as_ref()?.storage_class_name.clone()
 }
 
 fn requested_size(pvc: &PersistentVolumeClaim) -> String {
@@ -364,6 +392,12 @@ impl ObservedState {
         let pvcs = pvcs.filter(|one| !one.is_terminating);
         let sizes = pvcs.filter_map(|one| Some((bytes(&one.capacity)?, &*one.capacity)));
         sizes.min().map(|(_, size)| size)
+    }
+
+    /// The largest size that a PVC of these pods has both requested and received, in bytes.
+    pub(crate) fn largest_volume(&self, pods: &[String]) -> u128 {
+        let pvcs = pods.iter().filter_map(|pod| self.pvcs.get(pod));
+        pvcs.filter_map(|one| bytes(&one.size).min(bytes(&one.capacity))).max().unwrap_or(0)
     }
 
     /// Whether the pod of every volume has an address. Without a ring document, nothing may be

@@ -13,7 +13,7 @@ use crd::PvcRetention;
 use planted::Bug;
 use rebalance::{ClusterState, ShardRole};
 
-use crate::observed::{ObservedPod, ObservedPvc, ReplacementCause};
+use crate::observed::{ObservedPod, ObservedPvc, ObservedStatefulSet, ReplacementCause};
 use crate::quantity::bytes;
 use crate::view::View;
 
@@ -33,7 +33,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) outdated_pods: usize,
 }
 
-/// One action on one pod or PVC.
+/// One action on one object.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step<'a> {
     /// Annotate the PVC with the incarnation (volume ID) of its retired shard, or as never used.
@@ -42,14 +42,16 @@ pub(crate) enum Step<'a> {
     Unmark { pvc: &'a ObservedPvc },
     /// Add or remove the owner reference through which the PVC is deleted with the KvCluster.
     SetPvcOwner { pvc: &'a ObservedPvc, is_owned: bool },
-    /// Expand the PVC to the desired size.
-    ExpandPvc { pod_name: &'a str, pvc: &'a ObservedPvc },
+    /// Expand the PVC to this size in bytes.
+    ExpandPvc { pod_name: &'a str, pvc: &'a ObservedPvc, size: u128 },
     /// Delete the PVC of a shard that retired or never joined.
     DeletePvc { pod_name: &'a str, pvc: &'a ObservedPvc },
     /// Delete the pod, so that the StatefulSet recreates it from the current template.
     ReplacePod { pod_name: &'a str, pod: &'a ObservedPod, why: PodReplacement },
     /// Delete a PVC by the rule in [`crate::replicas::healing`]. Other pods have all of its data.
     DiscardPvc { pod_name: &'a str, pvc: &'a ObservedPvc, cause: &'a ReplacementCause },
+    /// Delete the StatefulSet without its pods, so that it is created with a new PVC template.
+    RecreateSet { set: &'a ObservedStatefulSet },
 }
 
 /// Why a pod is replaced.
@@ -104,6 +106,7 @@ impl fmt::Display for Step<'_> {
             Self::ExpandPvc { pvc, .. } => ("expand", pvc),
             Self::DeletePvc { pvc, .. } => ("delete", pvc),
             Self::DiscardPvc { pvc, .. } => ("discard", pvc),
+            Self::RecreateSet { .. } => return write!(f, "recreate the StatefulSet"),
             Self::ReplacePod { pod_name, why, .. } => {
                 let which = match why {
                     PodReplacement::Outdated | PodReplacement::PvcTerminating => "",
@@ -124,14 +127,22 @@ impl<'a> View<'a> {
     pub(crate) fn plan(&self) -> Plan<'a> {
         let (n_pods, mark) = self.plan_pod_count();
         let pvcs = self.observed.pvcs.iter().filter(|(_, pvc)| !pvc.is_terminating);
+        let size = self.volume_bytes();
         let steps = pvcs.flat_map(|(pod_name, pvc)| {
-            [self.ownership_step(pod_name, pvc), self.pvc_step(pod_name, pvc, n_pods)]
+            [self.ownership_step(pod_name, pvc), self.pvc_step(pod_name, pvc, n_pods, size)]
         });
         let is_held =
             self.observed.rollout.restart_refusal.is_some() || self.unproven_image().is_some();
         let pod_step = self.pod_step().filter(|step| !is_held || step.restart().is_none());
         let steps = steps.chain([mark, pod_step]).flatten().collect();
         Plan { members: self.members(), n_pods, steps, outdated_pods: self.outdated_pods().count() }
+    }
+
+    /// The steps while the cluster is hibernated. The retention policy can still change, and the
+    /// cluster can be deleted.
+    pub(crate) fn hibernated_steps(&self) -> Vec<Step<'a>> {
+        let pvcs = self.observed.pvcs.iter().filter(|(_, pvc)| !pvc.is_terminating);
+        pvcs.filter_map(|(pod_name, pvc)| self.ownership_step(pod_name, pvc)).collect()
     }
 
     fn pod_step(&self) -> Option<Step<'a>> {
@@ -171,10 +182,16 @@ impl<'a> View<'a> {
 
     /// Returns how many pods are needed for the desired shards and for those that may still own
     /// data. Pods are removed from the highest ordinal down. If a pod's PVC will be deleted too, it
-    /// must be annotated first; that step is returned as well.
+    /// must be annotated first; that step is returned as well. So is the step that gives new pods a
+    /// new PVC template.
     fn plan_pod_count(&self) -> (i32, Option<Step<'a>>) {
         let needed = self.cluster.spec.replicas.max(self.n_pods_for_data());
+        let needed = needed.max(self.n_pods_before_restart());
         let Some(set) = &self.observed.stateful_set else { return (needed, None) };
+        let may_recreate = !set.is_terminating && (1..=needed).contains(&set.replicas);
+        if set.is_terminating || may_recreate && self.is_pvc_template_outdated() {
+            return (set.replicas, may_recreate.then_some(Step::RecreateSet { set }));
+        }
         // A deliberate bug that tests must detect. Always false without the `planted` feature.
         if planted::is(Bug::ScaleSetBeforeDrainReport) {
             return (self.cluster.spec.replicas, None);
@@ -205,6 +222,27 @@ impl<'a> View<'a> {
         let highest = match self.document {
             Some(document) => document.listed().filter_map(|one| ordinal(&one.name)).max(),
             None => self.observed.pods_with_volume().filter_map(ordinal).max(),
+        };
+        highest.map_or(0, |highest| highest.saturating_add(1))
+    }
+
+    /// The number of pods that a StatefulSet had before it was deleted or scaled to zero. A pod
+    /// whose shard has left the ring may still hold replicas of other shards.
+    fn n_pods_before_restart(&self) -> i32 {
+        let observed = self.observed;
+        let ordinal = |pod_name: &String| self.cluster.names().ordinal(pod_name);
+        let highest = match &observed.stateful_set {
+            Some(set) if set.replicas > 0 => None,
+            Some(_) => {
+                let is_kept = |pod: &&String| {
+                    observed.pvcs.get(*pod).is_some_and(|pvc| pvc.retired_annotation.is_none())
+                };
+                observed.pods_with_volume().filter(is_kept).filter_map(ordinal).max()
+            }
+            None => {
+                let staying = observed.pods.iter().filter(|(_, pod)| !pod.is_terminating);
+                staying.filter_map(|(pod_name, _)| ordinal(pod_name)).max()
+            }
         };
         highest.map_or(0, |highest| highest.saturating_add(1))
     }
@@ -265,18 +303,27 @@ impl<'a> View<'a> {
         self.observed.pvcs.get(pod_name).is_some_and(|pvc| pvc.is_terminating)
     }
 
-    /// Returns the next step for a PVC, given the planned number of pods.
-    fn pvc_step(&self, pod_name: &'a str, pvc: &'a ObservedPvc, pods: i32) -> Option<Step<'a>> {
+    /// Returns the next step for a PVC, given the planned number of pods and size of volumes.
+    fn pvc_step(
+        &self,
+        pod_name: &'a str,
+        pvc: &'a ObservedPvc,
+        pods: i32,
+        size: u128,
+    ) -> Option<Step<'a>> {
         let ordinal = self.cluster.names().ordinal(pod_name)?;
         let is_marked = pvc.retired_annotation.is_some();
         let set_replicas = self.observed.stateful_set.as_ref().map(|set| set.replicas);
         if self.is_desired(pod_name) || self.is_listed(pod_name) {
-            let is_small = bytes(&pvc.size).is_some_and(|size| size < self.cluster.storage_bytes);
+            let is_small = bytes(&pvc.size).is_some_and(|requested| requested < size)
+                && !self.grows_by_replacement(pvc);
             return match is_marked {
                 // A bound PVC is annotated only when its pod is removed. Wait until the StatefulSet
                 // includes the pod, or a reverted spec would leave the PVC behind for good.
                 true => set_replicas.is_some_and(|n| ordinal < n).then_some(Step::Unmark { pvc }),
-                false => (pvc.is_bound && is_small).then_some(Step::ExpandPvc { pod_name, pvc }),
+                false => {
+                    (pvc.is_bound && is_small).then_some(Step::ExpandPvc { pod_name, pvc, size })
+                }
             };
         }
         if ordinal < pods || self.document.is_none() {

@@ -1,8 +1,16 @@
-//! Pure. Parses Kubernetes resource quantities, such as `10Gi`.
+//! Pure. Parses and formats Kubernetes resource quantities, such as `10Gi`.
 
 /// Parses a quantity into bytes, rounding up. Returns `None` if it is invalid.
 pub(crate) fn bytes(quantity: &str) -> Option<u128> {
     Some(millis(quantity)?.div_ceil(1_000))
+}
+
+/// Formats bytes as a quantity, in the largest binary unit that divides them.
+pub(crate) fn from_bytes(n_bytes: u128) -> String {
+    let mut units = [(40, "Ti"), (30, "Gi"), (20, "Mi")].into_iter();
+    let (shift, suffix) =
+        units.find(|(shift, _)| n_bytes.trailing_zeros() >= *shift).unwrap_or((0, ""));
+    format!("{}{suffix}", n_bytes >> shift)
 }
 
 /// Parses a quantity into thousandths, the unit of CPU requests. Returns `None` if it is invalid.
@@ -57,5 +65,6 @@ mod tests {
             assert_eq!(bytes(quantity), expected, "{quantity}");
         }
         assert_eq!(["250m", "0.5", "2"].map(millis), [Some(250), Some(500), Some(2_000)]);
+        assert_eq!([3 << 30, 3 << 29, 1_000].map(from_bytes), ["3Gi", "1536Mi", "1000"]);
     }
 }

@@ -1,9 +1,11 @@
 //! Shell. One reconcile of one cluster. [`Reconcile::run`] lists its phases in order.
 
 mod act;
+mod connections;
 pub(crate) mod context;
 mod credentials;
 mod decide;
+mod hibernate;
 mod jobs;
 mod observe;
 mod report;
@@ -24,6 +26,7 @@ use shard_api::LeaderChangeCause;
 
 use self::context::{ClusterMemory, Context, name_of};
 use crate::error::ReconcileError;
+use crate::hibernation;
 use crate::kubernetes::watches::Cluster;
 
 /// The delay before the next reconcile if the observed state turned out to be outdated.
@@ -78,8 +81,19 @@ pub(crate) async fn reconcile(
 impl Reconcile<'_> {
     /// Runs the phases. A failure drops `hosting`, which restarts the replacement timers.
     async fn run(&mut self) -> Result<Report, ReconcileError> {
-        let (mut observation, coordinator, mut hosting) = Box::pin(self.observe()).await?;
-        let blocker = observation.blocker.take();
+        let mut objects = Box::pin(self.observe_objects()).await?;
+        let mut obstacle = None;
+        if objects.cluster.is_hibernated() {
+            let jobs = self.context.watched.jobs(&objects.cluster.namespace, &objects.cluster.name);
+            obstacle = hibernation::obstacle(&objects.observed, &jobs);
+            if obstacle.is_none() {
+                return Ok(Box::pin(self.hibernate(objects)).await);
+            }
+        }
+        let blocker = objects.blocker.take();
+        let are_secrets_usable = blocker.is_none();
+        let (mut observation, coordinator, mut hosting) =
+            Box::pin(self.observe_processes(objects)).await?;
         let decisions = self.decide(&mut observation, &mut hosting).await;
         let outcome = match blocker {
             None => self.act(&decisions, &coordinator, &mut hosting).await,
@@ -87,10 +101,13 @@ impl Reconcile<'_> {
                 self.act_on_running_pods(&decisions, &coordinator, &mut hosting, error).await
             }
         };
-        let report = self.report(&decisions, outcome, &hosting);
+        let report = self.report(&decisions, outcome, &hosting, obstacle.as_deref());
         self.memory.hosting = Some(hosting);
 
-        // The Jobs come last, so that a request that hangs there leaves the timers running.
+        // These come last, so that a request that hangs there leaves the timers running.
+        if are_secrets_usable {
+            Box::pin(self.maintain_connection_secrets(decisions.view.cluster)).await;
+        }
         Ok(self.run_jobs(decisions.view, &coordinator, report).await)
     }
 

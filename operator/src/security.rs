@@ -12,6 +12,7 @@
 
 mod authority;
 mod clients;
+pub(crate) mod connections;
 pub(crate) mod credentials;
 pub(crate) mod generated;
 mod internal;

@@ -1,5 +1,6 @@
 //! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
+mod balance;
 mod colocation;
 mod health;
 mod recovery;
@@ -7,7 +8,6 @@ mod replication;
 mod rollout;
 mod volumes;
 
-use crd::names::Component;
 use crd::{
     ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary,
     condition_reasons as reason,
@@ -16,6 +16,7 @@ use handoff::Incarnation;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus};
 
+pub(crate) use self::balance::balance_request;
 pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
 use crate::error::EXPANSION_REMEDY;
@@ -64,6 +65,8 @@ impl View<'_> {
         ];
         let spread = spread.map(|state| (ConditionType::Spread, state));
         let colocated = self.colocated().map(|state| (ConditionType::Colocated, state));
+        let growth = self.auto_growth().map(|state| (ConditionType::AutoGrowth, state));
+        let (selector, autoscaler_resume_time) = self.autoscaler_selector(before, now);
         let status = KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
@@ -73,9 +76,12 @@ impl View<'_> {
             copies: Some(format!("{in_sync}/{}", self.cluster.replication_factor)),
             phase: Some(activity),
             volume_size: self.observed.smallest_volume(&self.cluster.shards()).map(str::to_owned),
-            selector: Some(self.cluster.names().selector_text(Component::Storage)),
+            pending_storage_class: self.pending_class().cloned(),
+            selector: Some(selector),
+            autoscaler_resume_time,
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
+            balance: self.balance_status(before),
             servers: self.ring.shards.iter().map(|one| self.shard_summary(one)).collect(),
             colocated_databases: self.colocated_databases(),
             attempted_moves: Vec::new(),
@@ -87,6 +93,7 @@ impl View<'_> {
                 .into_iter()
                 .chain(spread)
                 .chain(colocated)
+                .chain(growth)
                 .chain(self.started_empty(before).map(|it| (ConditionType::StartedEmpty, it)))
                 .map(|(of, state)| state.condition(of, generation, before, now))
                 .collect(),
@@ -167,6 +174,10 @@ impl View<'_> {
         if let Some(it) = colocating.filter(|_| self.ring.rebalance.is_none()) {
             return ConditionState::yes(it.reason, it.message);
         }
+        if let Some(rebalance) = self.ring.rebalance.as_ref().filter(|it| self.is_balancing(it)) {
+            let message = format!("balancing {} shards: {}", rebalance.to, progress(rebalance));
+            return ConditionState::yes(reason::BALANCING, message);
+        }
         if self.is_scaling() {
             let message = match &self.ring.rebalance {
                 Some(rebalance @ Rebalance { from, to, .. }) => {
@@ -186,6 +197,9 @@ impl View<'_> {
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
             let message = "waiting for Kubernetes to observe the new spec";
             return ConditionState::yes(reason::ROLLING, message);
+        }
+        if let Some(message) = self.class_progress() {
+            return ConditionState::yes(reason::CHANGING_CLASS, message);
         }
         if let Some(message) = self.replication_progress() {
             return ConditionState::yes(reason::COPYING, message);
@@ -274,9 +288,10 @@ impl View<'_> {
 
     /// Describes a volume that its driver cannot expand to the desired size.
     fn stuck_volume(&self) -> Option<String> {
+        let desired = self.volume_bytes();
         self.observed.pvcs.iter().find_map(|(shard, pvc)| {
             let (error, size) = (pvc.resize_error.as_ref()?, &pvc.capacity);
-            let is_small = bytes(size)? < self.cluster.storage_bytes;
+            let is_small = bytes(size)? < desired;
             let message = || {
                 format!("cannot expand the {size} volume of {shard}: {error}; {EXPANSION_REMEDY}")
             };
@@ -303,7 +318,8 @@ impl View<'_> {
         let desired = self.cluster.shards().into_iter();
         let stuck = desired.filter(|shard| !serves(shard)).filter_map(|it| self.pod_failure(&it));
         let stuck = stuck.chain(self.observed.replication.rejections.iter().cloned());
-        if let Some(stuck) = joined(stuck.chain(self.rollout_problem())) {
+        if let Some(stuck) = joined(stuck.chain(self.rollout_problem()).chain(self.class_refusal()))
+        {
             return Some(stuck);
         }
         let is_starting = self.ring.shards.iter().any(|one| one.incarnation.is_none());

@@ -269,6 +269,11 @@ impl Case {
         self.observed.pvcs.get_mut(pod_name).expect("a PVC")
     }
 
+    /// Describes the planned steps.
+    pub(crate) fn steps(&self) -> Vec<String> {
+        self.view(|view| view.plan().steps.iter().map(ToString::to_string).collect())
+    }
+
     pub(crate) fn view<T>(&self, inspect: impl FnOnce(View<'_>) -> T) -> T {
         let mut ring = self.ring.clone();
         if ring.desired_members.is_empty() {

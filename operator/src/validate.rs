@@ -29,6 +29,8 @@ pub(crate) struct ValidCluster {
     pub(crate) id: ClusterId,
     /// `spec.storage.size` in bytes.
     pub(crate) storage_bytes: u128,
+    /// `spec.storage.maxSize` in bytes.
+    pub(crate) max_storage_bytes: Option<u128>,
     /// The replication factor: `spec.copies`, or the current one if that is not set.
     pub(crate) replication_factor: usize,
     /// The spec, with `image` always set.
@@ -53,6 +55,11 @@ impl ValidCluster {
     /// `spec.replaceAfterSeconds`.
     pub(crate) fn replace_after(&self) -> Duration {
         Duration::from_secs(self.spec.replace_after_seconds.unsigned_abs().into())
+    }
+
+    /// `spec.hibernated`.
+    pub(crate) fn is_hibernated(&self) -> bool {
+        self.spec.hibernated == Some(true)
     }
 
     /// `spec.colocatedDatabases`.
@@ -112,13 +119,15 @@ pub(crate) fn validate(
     // A pod's pull secrets are keyed by name, so they must be unique.
     let mut named = BTreeSet::new();
     spec.image_pull_secrets.retain(|one| !one.name.is_empty() && named.insert(one.name.clone()));
+    let max_size = spec.storage.max_size.as_ref();
     Ok(ValidCluster {
         name,
         namespace: cluster.namespace().unwrap_or_default(),
         uid: cluster.uid().unwrap_or_default(),
         generation: cluster.metadata.generation,
         id,
-        storage_bytes: storage_bytes(&spec.storage.size)?,
+        storage_bytes: storage_bytes("size", &spec.storage.size)?,
+        max_storage_bytes: max_size.map(|size| storage_bytes("maxSize", size)).transpose()?,
         replication_factor: if spec.copies == Some(3) { 3 } else { 1 },
         spec,
     })
@@ -155,6 +164,8 @@ fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
             "spec.colocatedDatabases lists {number}; use numbers between 0 and {last_database}"
         ));
     }
+    let auto = spec.rebalance.auto.unwrap_or_default();
+    let pause = spec.rebalance.autoscaler_pause_seconds.unwrap_or(0);
     for (field, value, min, max) in [
         ("replicas", spec.replicas.into(), replication_factor.into(), max_shards),
         ("replaceAfterSeconds", spec.replace_after_seconds.into(), 10, i32::MAX.into()),
@@ -162,6 +173,9 @@ fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
         ("router.replicas", spec.router.replicas.into(), 1, 100),
         ("rebalance.parallelHandoffs", spec.rebalance.parallel_handoffs.into(), 1, 64),
         ("rebalance.maxBytesPerSecond", rate, 1024, i64::MAX),
+        ("rebalance.auto.thresholdPercent", auto.threshold_percent.into(), 110, 1000),
+        ("rebalance.auto.cooldownSeconds", auto.cooldown_seconds.into(), 10, i32::MAX.into()),
+        ("rebalance.autoscalerPauseSeconds", pause.into(), 0, 3600),
         ("tls.validityDays", spec.tls.as_ref().map_or(1, |it| it.validity_days).into(), 1, 1095),
     ] {
         if !(min..=max).contains(&value) {
@@ -213,8 +227,8 @@ pub(crate) fn check_job(section: &str, job: &JobSettings) -> Result<(), String> 
     Err(format!("spec.{section}.{problem}"))
 }
 
-fn storage_bytes(size: &str) -> Result<u128, String> {
-    let invalid = |remedy| format!("spec.storage.size is {size:?}; set it to {remedy}");
+fn storage_bytes(field: &str, size: &str) -> Result<u128, String> {
+    let invalid = |remedy| format!("spec.storage.{field} is {size:?}; set it to {remedy}");
     let bytes = bytes(size).ok_or_else(|| invalid("a number with a suffix, such as 10Gi"))?;
     if bytes < MIN_STORAGE_BYTES {
         return Err(invalid("at least 64Mi, preferably several Gi"));

@@ -8,7 +8,7 @@ replicas: 3
 copies: 3
 replaceAfterSeconds: 300
 virtualNodes: 64
-placement: Classic
+placement: Balanced
 hashTags: true
 colocatedDatabases: [2]
 eviction:
@@ -18,6 +18,7 @@ eviction:
 durability: EverySec
 storage:
   size: 2Gi
+  maxSize: 20Gi
   class: standard
 pvcRetentionPolicy:
   whenScaled: Retain
@@ -130,6 +131,12 @@ auth:
   existingSecret: everything-password
   usersSecret: everything-users
   allowRemoval: true
+  connectionSecrets:
+    - user: shop
+      labels:
+        example.com/team: shop
+      annotations:
+        example.com/copy-to: shop
 tls:
   validityDays: 90
   clients:
@@ -143,6 +150,10 @@ tls:
 rebalance:
   maxBytesPerSecond: 10485760
   parallelHandoffs: 4
+  auto:
+    thresholdPercent: 150
+    cooldownSeconds: 3600
+  autoscalerPauseSeconds: 0
 backup:
   location: s3://backups/everything
   schedule: "0 3 * * *"
@@ -180,6 +191,7 @@ restore:
   annotations:
     example.com/note: job
 paused: true
+hibernated: true
 tests:
   image: registry.example.com/ringkv:0.2.0
   url: http://everything.example.com:5000

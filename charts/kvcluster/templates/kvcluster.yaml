@@ -84,13 +84,22 @@ spec:
   tls:
     {{- toYaml .Values.tls | nindent 4 }}
   {{- end }}
-  {{- if or .Values.rebalance.maxBytesPerSecond .Values.rebalance.parallelHandoffs }}
+  {{- $isAuto := kindIs "map" .Values.rebalance.auto }}
+  {{- $hasPause := not (kindIs "invalid" .Values.rebalance.autoscalerPauseSeconds) }}
+  {{- $pauses := or $hasPause .Values.autoscaling.enabled }}
+  {{- if or .Values.rebalance.maxBytesPerSecond .Values.rebalance.parallelHandoffs $isAuto $pauses }}
   rebalance:
     {{- with .Values.rebalance.maxBytesPerSecond }}
     maxBytesPerSecond: {{ int64 . }}
     {{- end }}
     {{- with .Values.rebalance.parallelHandoffs }}
     parallelHandoffs: {{ int . }}
+    {{- end }}
+    {{- if $isAuto }}
+    auto: {{ toJson .Values.rebalance.auto }}
+    {{- end }}
+    {{- if $pauses }}
+    autoscalerPauseSeconds: {{ ternary (int .Values.rebalance.autoscalerPauseSeconds) 120 $hasPause }}
     {{- end }}
   {{- end }}
   {{- range $section := list "backup" "restore" }}
@@ -102,4 +111,7 @@ spec:
   {{- /* Rendering false would make Helm 4 own the field and conflict with `kubectl patch`. */}}
   {{- if .Values.paused }}
   paused: true
+  {{- end }}
+  {{- if .Values.hibernated }}
+  hibernated: true
   {{- end }}

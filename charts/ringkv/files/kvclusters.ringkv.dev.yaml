@@ -78,6 +78,38 @@ spec:
                       password is still required.
                     nullable: true
                     type: boolean
+                  connectionSecrets:
+                    description: |-
+                      Labels and annotations for the Secrets `<cluster>-user-<name>`, which the operator writes
+                      for every user, for example to have a tool copy one into an application's namespace.
+                    items:
+                      description: The metadata of the Secret with one user's connection details.
+                      properties:
+                        annotations:
+                          additionalProperties:
+                            type: string
+                          description: Additional annotations for the Secret.
+                          maxProperties: 64
+                          type: object
+                        labels:
+                          additionalProperties:
+                            maxLength: 63
+                            type: string
+                          description: Additional labels for the Secret.
+                          maxProperties: 64
+                          type: object
+                        user:
+                          description: The name of the user, or `default` for the cluster's password.
+                          maxLength: 128
+                          type: string
+                      required:
+                      - user
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - user
+                    x-kubernetes-list-type: map
                   existingSecret:
                     description: |-
                       Name of a Secret in the same namespace that holds the password under the key `password`. If
@@ -366,6 +398,12 @@ spec:
                 description: |-
                   Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
                   always have hash tags. This cannot be undone.
+                type: boolean
+              hibernated:
+                description: |-
+                  Stops all pods, and keeps the volumes, passwords and certificates. Remove the field or set
+                  it to false to start them again.
+                nullable: true
                 type: boolean
               image:
                 description: >-
@@ -1633,8 +1671,9 @@ spec:
                   whenReplaced:
                     default: Delete
                     description: |-
-                      Applies if `copies` is 3 and a volume is lost, is unreachable, or pins two replicas of a
-                      shard to one node. With Retain, the operator never deletes the PVC and leaves that to you.
+                      Applies if `copies` is 3 and a volume is lost, is unreachable, pins two replicas of a shard
+                      to one node, or has an earlier storage class. With Retain, the operator never deletes the
+                      PVC and leaves that to you.
                     enum:
                     - Retain
                     - Delete
@@ -1652,8 +1691,40 @@ spec:
               rebalance:
                 default:
                   parallelHandoffs: 8
-                description: Limits on moving data between shards.
+                description: When and how fast data moves between shards.
                 properties:
+                  auto:
+                    description: |-
+                      Moves data between the existing shards whenever one is much larger or busier than the mean.
+                      `{}` uses the defaults. If unset, only the annotation `ringkv.dev/balance` does that.
+                    nullable: true
+                    properties:
+                      cooldownSeconds:
+                        default: 600
+                        description: The least time between two automatic moves.
+                        format: int32
+                        minimum: 10.0
+                        type: integer
+                      thresholdPercent:
+                        default: 125
+                        description: >-
+                          The size or load of the largest shard at which data moves, as a percentage of
+                          the mean.
+                        format: int32
+                        maximum: 1000.0
+                        minimum: 110.0
+                        type: integer
+                    type: object
+                  autoscalerPauseSeconds:
+                    description: |-
+                      Hides the storage pods from a HorizontalPodAutoscaler while data moves, and for this long
+                      afterwards, so that the work of moving data causes no further scaling. If unset, they are
+                      never hidden.
+                    format: int32
+                    maximum: 3600.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   maxBytesPerSecond:
                     description: |-
                       Limit on the bytes per second that each shard sends in handoffs and snapshot transfers
@@ -3079,7 +3150,10 @@ spec:
                 description: The data volume of each storage pod.
                 properties:
                   class:
-                    description: Name of the StorageClass. If unset, the default class is used. Immutable.
+                    description: |-
+                      Name of the StorageClass. If unset, the default class is used. It can be changed only if
+                      `copies` is 3, and the operator then replaces the volumes one at a time. Removing it
+                      replaces none.
                     maxLength: 253
                     nullable: true
                     type: string
@@ -3088,6 +3162,16 @@ spec:
                         storage.class must be the name of a StorageClass, as listed by kubectl get
                         storageclass
                       rule: self == '' || self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  maxSize:
+                    description: |-
+                      Lets the volumes grow by themselves, up to this size. All grow by half once one is three
+                      quarters full. The operator changes the PVCs, and never `size`.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: storage.maxSize must be a number with a unit suffix, such as 100Gi
+                      rule: isQuantity(self) && self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i)?$')
                   size:
                     default: 10Gi
                     description: |-
@@ -3103,10 +3187,8 @@ spec:
                       rule: "!isQuantity(self) || quantity(self).compareTo(quantity('64Mi')) >= 0"
                 type: object
                 x-kubernetes-validations:
-                - message: "storage.class cannot be changed, added or removed: keep the old value, or create a new KvCluster and copy the data"
-                  rule: >-
-                    has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class ==
-                    oldSelf.class)
+                - message: "storage.maxSize is below storage.size: raise it, or remove it to stop automatic growth"
+                  rule: "!has(self.maxSize) || !isQuantity(self.maxSize) || !isQuantity(self.size) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0"
               tls:
                 description: |-
                   Encrypts every connection. With `{}`, the operator issues and renews all certificates. TLS
@@ -3218,6 +3300,11 @@ spec:
                 items:
                   type: string
                 type: array
+              autoscalerResumeTime:
+                description: When that pause ends, once the data has stopped moving.
+                format: date-time
+                nullable: true
+                type: string
               backup:
                 description: The outcome of the most recent backups, if `spec.backup` is set.
                 nullable: true
@@ -3285,6 +3372,25 @@ spec:
                 required:
                 - enabledTime
                 type: object
+              balance:
+                description: The outcome of balancing the shards by their size and load.
+                nullable: true
+                properties:
+                  completedRequest:
+                    description: |-
+                      The last value of the annotation `ringkv.dev/balance` whose balance has finished, up to 256
+                      characters of it.
+                    nullable: true
+                    type: string
+                  oversizedSlots:
+                    default: []
+                    description: >-
+                      The slots that are too large or too busy for any placement to balance the
+                      shards.
+                    items:
+                      type: string
+                    type: array
+                type: object
               clusterId:
                 description: "The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes."
                 nullable: true
@@ -3310,7 +3416,8 @@ spec:
                 description: |-
                   The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
                   `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
-                  `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling, Stalled and
+                  `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
+                  and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled and
                   StartedEmpty are present only while they are true.
                 items:
                   description: >-
@@ -3375,6 +3482,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              pendingStorageClass:
+                description: The storage class that the volumes are moving to, until all of them have it.
+                nullable: true
+                type: string
               phase:
                 description: A short summary of what the cluster is doing.
                 nullable: true
@@ -3481,7 +3592,9 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               selector:
-                description: Label selector for the storage pods, used by autoscalers.
+                description: |-
+                  Label selector for the storage pods, used by autoscalers. It matches no pod during the pause
+                  that `rebalance.autoscalerPauseSeconds` asks for.
                 nullable: true
                 type: string
               servers:
@@ -3568,7 +3681,7 @@ spec:
                     reason:
                       description: |-
                         Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-                        `VolumeLost` or `SharedMachine`.
+                        `VolumeLost`, `SharedMachine`, `ClassChanged` or `NeverBound`.
                       type: string
                     time:
                       description: The earliest time at which the PVC will be deleted.
@@ -3616,6 +3729,10 @@ spec:
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
         - message: "storage.size cannot shrink below status.volumeSize, the current size of the volumes: keep that size, or create a new KvCluster and copy the data"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
+        - message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
+          rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
+        - message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"
+          rule: "!has(self.spec.rebalance.auto) || self.spec.placement != 'Classic'"
         - message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || self.spec.replicas >= 3"
         - message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"

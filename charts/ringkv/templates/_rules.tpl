@@ -16,6 +16,10 @@ objects, so delete is granted only for resources that the operator deletes itsel
 - apiGroups: [apps]
   resources: [statefulsets, deployments]
   verbs: [get, list, watch, create, patch]
+# The PVC template is immutable, so a new class or size takes a new StatefulSet. The pods stay.
+- apiGroups: [apps]
+  resources: [statefulsets]
+  verbs: [delete]
 # delete: to remove the CronJob with spec.backup, and to replace or clean up the restore Job.
 - apiGroups: [batch]
   resources: [cronjobs, jobs]
@@ -39,10 +43,10 @@ objects, so delete is granted only for resources that the operator deletes itsel
   verbs: [get, list, watch, create, patch]
 # For each cluster's own Secrets, and to check those that its spec names. The operator lists only
 # Secrets with its own label, but RBAC cannot express that. Use watchNamespaces to narrow this
-# access.
+# access. delete: to remove the Secret of a user that no longer exists.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, watch, create, patch]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch]
@@ -79,6 +83,10 @@ objects, so delete is granted only for resources that the operator deletes itsel
   verbs: [list, watch]
 - apiGroups: [storage.k8s.io]
   resources: [volumeattachments]
+  verbs: [list, watch]
+# To check that a new storage class exists before any volume is replaced.
+- apiGroups: [storage.k8s.io]
+  resources: [storageclasses]
   verbs: [list, watch]
 # To check whether a node has capacity for a replacement pod.
 - apiGroups: [""]

@@ -2,6 +2,8 @@
 //! descriptions, which `kubectl explain` shows.
 #![allow(unreachable_pub, reason = "KubeSchema copies each type into a function")]
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -40,6 +42,8 @@ use crate::{rules, schemas};
     validation = rules::TLS_REMOVED,
     validation = rules::CLIENT_CA_REMOVED,
     validation = rules::SIZE_GROWS,
+    validation = rules::CLASS_NEEDS_REPLICATION,
+    validation = rules::BALANCING_NEEDS_PLACEMENT,
     validation = rules::REPLICATION_NEEDS_PODS,
     validation = rules::REPLICATION_NEEDS_SPACE,
     validation = rules::KEPT_REPLICATION_NEEDS_PODS,
@@ -163,7 +167,7 @@ pub struct KvClusterSpec {
     /// can be switched on and off without restarting a pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
-    /// Limits on moving data between shards.
+    /// When and how fast data moves between shards.
     #[serde(default)]
     pub rebalance: Rebalance,
     /// Backs the cluster up on a schedule. Removing this field stops the schedule and keeps the
@@ -181,6 +185,10 @@ pub struct KvClusterSpec {
     /// Suspends reconciliation. Storage pods and routers keep running unchanged.
     #[serde(default)]
     pub paused: bool,
+    /// Stops all pods, and keeps the volumes, passwords and certificates. Remove the field or set
+    /// it to false to start them again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hibernated: Option<bool>,
 }
 
 /// How a shard's tokens are placed on the hash ring.
@@ -215,7 +223,7 @@ pub enum Durability {
 /// The data volume of each storage pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = rules::CLASS_IMMUTABLE)]
+#[x_kube(validation = rules::MAX_SIZE_AT_LEAST)]
 pub struct Storage {
     /// Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
     /// expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to
@@ -225,7 +233,15 @@ pub struct Storage {
     #[x_kube(validation = rules::SIZE_IS_A_QUANTITY)]
     #[x_kube(validation = rules::SIZE_AT_LEAST)]
     pub size: String,
-    /// Name of the StorageClass. If unset, the default class is used. Immutable.
+    /// Lets the volumes grow by themselves, up to this size. All grow by half once one is three
+    /// quarters full. The operator changes the PVCs, and never `size`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = rules::MAX_SIZE_IS_A_QUANTITY)]
+    pub max_size: Option<String>,
+    /// Name of the StorageClass. If unset, the default class is used. It can be changed only if
+    /// `copies` is 3, and the operator then replaces the volumes one at a time. Removing it
+    /// replaces none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::CLASS_IS_A_NAME)]
@@ -234,7 +250,7 @@ pub struct Storage {
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { size: defaults::storage_size(), class: None }
+        Self { size: defaults::storage_size(), max_size: None, class: None }
     }
 }
 
@@ -247,8 +263,9 @@ pub struct PvcRetentionPolicy {
     pub when_scaled: PvcRetention,
     /// Applies to all PVCs when the KvCluster is deleted.
     pub when_deleted: PvcRetention,
-    /// Applies if `copies` is 3 and a volume is lost, is unreachable, or pins two replicas of a
-    /// shard to one node. With Retain, the operator never deletes the PVC and leaves that to you.
+    /// Applies if `copies` is 3 and a volume is lost, is unreachable, pins two replicas of a shard
+    /// to one node, or has an earlier storage class. With Retain, the operator never deletes the
+    /// PVC and leaves that to you.
     pub when_replaced: PvcRetention,
 }
 
@@ -291,9 +308,31 @@ pub struct Auth {
     /// password is still required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_removal: Option<bool>,
+    /// Labels and annotations for the Secrets `<cluster>-user-<name>`, which the operator writes
+    /// for every user, for example to have a tool copy one into an application's namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["user"]))]
+    pub connection_secrets: Vec<ConnectionSecret>,
 }
 
-/// Limits on moving data between shards.
+/// The metadata of the Secret with one user's connection details.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConnectionSecret {
+    /// The name of the user, or `default` for the cluster's password.
+    #[schemars(length(max = 128))]
+    pub user: String,
+    /// Additional labels for the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schemas::labels")]
+    pub labels: BTreeMap<String, String>,
+    /// Additional annotations for the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schemas::annotations")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// When and how fast data moves between shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rebalance {
@@ -305,11 +344,44 @@ pub struct Rebalance {
     /// Maximum number of concurrent handoffs in the cluster.
     #[schemars(range(min = 1, max = 64))]
     pub parallel_handoffs: i32,
+    /// Moves data between the existing shards whenever one is much larger or busier than the mean.
+    /// `{}` uses the defaults. If unset, only the annotation `ringkv.dev/balance` does that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto: Option<AutoBalance>,
+    /// Hides the storage pods from a HorizontalPodAutoscaler while data moves, and for this long
+    /// afterwards, so that the work of moving data causes no further scaling. If unset, they are
+    /// never hidden.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 3600))]
+    pub autoscaler_pause_seconds: Option<i32>,
 }
 
 impl Default for Rebalance {
     fn default() -> Self {
-        Self { max_bytes_per_second: None, parallel_handoffs: 8 }
+        Self {
+            max_bytes_per_second: None,
+            parallel_handoffs: 8,
+            auto: None,
+            autoscaler_pause_seconds: None,
+        }
+    }
+}
+
+/// When the shards are balanced automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AutoBalance {
+    /// The size or load of the largest shard at which data moves, as a percentage of the mean.
+    #[schemars(range(min = 110, max = 1000))]
+    pub threshold_percent: i32,
+    /// The least time between two automatic moves.
+    #[schemars(range(min = 10))]
+    pub cooldown_seconds: i32,
+}
+
+impl Default for AutoBalance {
+    fn default() -> Self {
+        Self { threshold_percent: 125, cooldown_seconds: 600 }
     }
 }
 

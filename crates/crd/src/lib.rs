@@ -21,15 +21,15 @@ pub use backup::{
     Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase, SucceededJob,
 };
 pub use cluster::{
-    Auth, Durability, ImagePullPolicy, KvCluster, KvClusterSpec, Placement, PvcRetention,
-    PvcRetentionPolicy, Rebalance, Storage,
+    Auth, AutoBalance, ConnectionSecret, Durability, ImagePullPolicy, KvCluster, KvClusterSpec,
+    Placement, PvcRetention, PvcRetentionPolicy, Rebalance, Storage,
 };
 pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
 pub use pods::{PodSettings, RouterSettings, ServiceSettings, ServiceType, StoragePodSettings};
 pub use status::{
-    ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus, ShardSummary,
-    VolumeReplacement, condition_reasons,
+    BalanceStatus, ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus,
+    ShardSummary, VolumeReplacement, condition_reasons,
 };
 pub use tls::{
     ACTIVATE_CLIENT_CA, ClientTls, InternalTls, PREPARE_CLIENT_CA, RENEW_CERTIFICATES,
@@ -40,5 +40,7 @@ pub use tls::{
 pub const GROUP: &str = "ringkv.dev";
 /// The annotation that accepts data losses, as a comma-separated list of `<pod>/<incarnation>`.
 pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";
+/// The annotation that balances the shards once whenever its value changes.
+pub const BALANCE: &str = "ringkv.dev/balance";
 /// The annotation that replaces the cluster token whenever its value changes.
 pub const ROTATE_TOKEN: &str = "ringkv.dev/rotate-token";

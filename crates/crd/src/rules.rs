@@ -112,6 +112,12 @@ pub(crate) const REPLICATION_NEEDS_SPACE: Rule = (
      replicas: set storage.size to 1Gi or more",
 );
 
+pub(crate) const BALANCING_NEEDS_PLACEMENT: Rule = (
+    "!has(self.spec.rebalance.auto) || self.spec.placement != 'Classic'",
+    "the placement Classic derives every token from a shard's name, so it cannot be balanced: \
+     remove rebalance.auto",
+);
+
 pub(crate) const VIRTUAL_NODES_IMMUTABLE: Rule = (
     "self == oldSelf",
     "virtualNodes is immutable because it determines which shard owns each key: keep the old \
@@ -143,14 +149,24 @@ pub(crate) const SIZE_AT_LEAST: Rule = (
     "storage.size must be at least 64Mi, because a shard reserves space to compact and delete when \
      its volume is full: use a larger size, such as 1Gi",
 );
+pub(crate) const MAX_SIZE_IS_A_QUANTITY: Rule =
+    (SIZE_IS_A_QUANTITY.0, "storage.maxSize must be a number with a unit suffix, such as 100Gi");
+pub(crate) const MAX_SIZE_AT_LEAST: Rule = (
+    "!has(self.maxSize) || !isQuantity(self.maxSize) || !isQuantity(self.size) || \
+     quantity(self.maxSize).compareTo(quantity(self.size)) >= 0",
+    "storage.maxSize is below storage.size: raise it, or remove it to stop automatic growth",
+);
 pub(crate) const CLASS_IS_A_NAME: Rule = (
     "self == '' || self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",
     "storage.class must be the name of a StorageClass, as listed by kubectl get storageclass",
 );
-pub(crate) const CLASS_IMMUTABLE: Rule = (
-    "has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == oldSelf.class)",
-    "storage.class cannot be changed, added or removed: keep the old value, or create a new \
-     KvCluster and copy the data",
+pub(crate) const CLASS_NEEDS_REPLICATION: Rule = (
+    "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && \
+     (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || \
+     (has(self.spec.copies) ? self.spec.copies == 3 : \
+     has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))",
+    "storage.class cannot be changed, added or removed without replication, because each volume \
+     is rebuilt from other replicas: set copies to 3, or keep the old value",
 );
 
 pub(crate) const IMAGE: Rule = (

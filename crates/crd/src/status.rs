@@ -44,9 +44,16 @@ pub struct KvClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
-    /// Label selector for the storage pods, used by autoscalers.
+    /// The storage class that the volumes are moving to, until all of them have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_storage_class: Option<String>,
+    /// Label selector for the storage pods, used by autoscalers. It matches no pod during the pause
+    /// that `rebalance.autoscalerPauseSeconds` asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
+    /// When that pause ends, once the data has stopped moving.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscaler_resume_time: Option<Time>,
     /// The committed ring document. Only the operator writes it, using compare-and-swap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::ring")]
@@ -54,6 +61,9 @@ pub struct KvClusterStatus {
     /// The rebalance in progress, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceStatus>,
+    /// The outcome of balancing the shards by their size and load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balance: Option<BalanceStatus>,
     /// The last observed state of each shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ShardSummary>,
@@ -78,7 +88,8 @@ pub struct KvClusterStatus {
     pub tls: Option<TlsStatus>,
     /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
     /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
-    /// `auth.usersSecret`, and Colocated with `colocatedDatabases`. Reconciling, Stalled and
+    /// `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
+    /// and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled and
     /// StartedEmpty are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
@@ -120,10 +131,24 @@ pub struct VolumeReplacement {
     /// The name of the PVC.
     pub claim: String,
     /// Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-    /// `VolumeLost` or `SharedMachine`.
+    /// `VolumeLost`, `SharedMachine`, `ClassChanged` or `NeverBound`.
     pub reason: String,
     /// The earliest time at which the PVC will be deleted.
     pub time: Time,
+}
+
+/// The outcome of balancing the shards by their size and load.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BalanceStatus {
+    /// The last value of the annotation `ringkv.dev/balance` whose balance has finished, up to 256
+    /// characters of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub completed_request: Option<String>,
+    /// The slots that are too large or too busy for any placement to balance the shards.
+    // It is written even if it is empty, because a merge patch keeps a field that it omits.
+    #[serde(default)]
+    pub oversized_slots: Vec<String>,
 }
 
 /// The progress of a rebalance.
@@ -199,6 +224,10 @@ pub enum ConditionType {
     Users,
     /// Exactly the databases in `colocatedDatabases` are colocated.
     Colocated,
+    /// The volumes will grow by themselves before they are full.
+    AutoGrowth,
+    /// All pods have stopped, because `spec.hibernated` is set.
+    Hibernated,
     /// The cluster took over PVCs that turned out to be empty.
     StartedEmpty,
     /// The cluster is serving and is in its desired state.
@@ -224,6 +253,8 @@ impl ConditionType {
             Self::Tls => "Tls",
             Self::Users => "Users",
             Self::Colocated => "Colocated",
+            Self::AutoGrowth => "AutoGrowth",
+            Self::Hibernated => "Hibernated",
             Self::StartedEmpty => "StartedEmpty",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
@@ -250,6 +281,8 @@ pub mod condition_reasons {
     pub const AS_SPECIFIED: &str = "AsSpecified";
     /// Progressing: shards are joining or leaving.
     pub const SCALING: &str = "Scaling";
+    /// Progressing: data is moving between the existing shards.
+    pub const BALANCING: &str = "Balancing";
     /// Progressing: a rolling update is replacing the pods one at a time.
     pub const ROLLING: &str = "Rolling";
     /// Progressing: a storage pod is restarting.
@@ -258,6 +291,22 @@ pub mod condition_reasons {
     pub const GROWING_VOLUMES: &str = "GrowingVolumes";
     /// Degraded: volumes cannot be expanded to the requested size. The message has the cause.
     pub const VOLUMES_CANNOT_GROW: &str = "VolumesCannotGrow";
+    /// AutoGrowth: the volumes are smaller than `storage.maxSize`.
+    pub const BELOW_MAXIMUM: &str = "BelowMaximum";
+    /// Not AutoGrowth: the volumes have reached `storage.maxSize`.
+    pub const MAXIMUM_REACHED: &str = "MaximumReached";
+    /// Not AutoGrowth: the storage class does not allow expansion.
+    pub const NOT_EXPANDABLE: &str = "NotExpandable";
+    /// Not AutoGrowth: a volume is part of a larger file system, so expanding it adds no space.
+    pub const SHARED_FILE_SYSTEM: &str = "SharedFileSystem";
+    /// Progressing: the volumes are being replaced with those of another storage class.
+    pub const CHANGING_CLASS: &str = "ChangingStorageClass";
+    /// Progressing and not Hibernated: the pods are stopping, or the message says why not yet.
+    pub const HIBERNATING: &str = "Hibernating";
+    /// Hibernated and not Available: all pods have stopped.
+    pub const HIBERNATED: &str = "Hibernated";
+    /// Progressing and not Hibernated: the pods are starting after hibernation.
+    pub const WAKING: &str = "Waking";
     /// Degraded and not Progressing: the operator is waiting for what the message describes.
     pub const BLOCKED: &str = "Blocked";
     /// Not Progressing: `spec.paused` is set.

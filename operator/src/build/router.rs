@@ -11,7 +11,7 @@ use crate::validate::ValidCluster;
 /// How long a terminating router keeps accepting connections while its endpoint is being removed.
 const DRAIN_DELAY_MS: u32 = 5_000;
 
-pub(super) fn build(cluster: &ValidCluster) -> Manifest {
+pub(super) fn build(cluster: &ValidCluster, n_pods: i32) -> Manifest {
     let router = &cluster.spec.router;
     let options = [
         ("--resp", wildcard_address(ROUTER_RESP_PORT)),
@@ -30,7 +30,7 @@ pub(super) fn build(cluster: &ValidCluster) -> Manifest {
         "livenessProbe": probe("/healthz", 10, 3),
     });
     let spec = json!({
-        "replicas": router.replicas,
+        "replicas": n_pods,
         "revisionHistoryLimit": 3,
         "selector": selector(cluster, Component::Router),
         // A new router must be ready before an old one is terminated.

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use crd::ConnectionSecret;
 use crd::names::Component;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use serde_json::json;
 
-use super::metadata;
+use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
 /// The Secret key and file name of the token that the cluster's components authenticate with.
@@ -33,4 +35,17 @@ pub(crate) fn managed_secret(
     let data = data.iter().map(|(key, value)| (key.clone(), ByteString(value.clone())));
     let metadata = metadata(cluster, component, name);
     Secret { metadata, data: Some(data.collect()), ..Secret::default() }
+}
+
+/// Builds a Secret for applications. The cluster's own labels override the `extra` ones.
+pub(crate) fn connection_secret(
+    cluster: &ValidCluster,
+    name: String,
+    data: &BTreeMap<String, Vec<u8>>,
+    extra: ConnectionSecret,
+) -> Manifest {
+    let Secret { mut metadata, data, .. } = managed_secret(cluster, name, data);
+    metadata.labels = metadata.labels.map(|own| extra.labels.into_iter().chain(own).collect());
+    metadata.annotations = Some(extra.annotations);
+    manifest::<Secret>(metadata, json!({ "data": data }))
 }

@@ -11,24 +11,30 @@ use serde_json::{Value, json};
 
 use super::pod::{self, HTTP, METRICS, PEER, RESP, port, probe, wildcard_address};
 use super::{Manifest, manifest, metadata, selector};
-use crate::observed::ObservedStatefulSet;
+use crate::observed::{ObservedState, RESTARTED_AT};
+use crate::quantity::from_bytes;
 use crate::validate::ValidCluster;
 
 const DATA_DIRECTORY: &str = "/data";
 /// Allows 30 minutes, at one probe every two seconds, to recover the data on a volume.
 const STARTUP_FAILURE_THRESHOLD: u32 = 900;
 
-pub(super) fn build(
-    cluster: &ValidCluster,
-    found: Option<&ObservedStatefulSet>,
-    pods: i32,
-) -> Manifest {
+pub(super) fn build(cluster: &ValidCluster, observed: &ObservedState, pods: i32) -> Manifest {
+    let found = observed.stateful_set.as_ref();
     let mut metadata = metadata(cluster, Component::Storage, cluster.name.clone());
     // The desired pod count is derived from the observed one. Applying it to a newer StatefulSet
     // could bring back pods that were removed.
     metadata.resource_version = found.and_then(|set| set.resource_version.clone());
-    let size = found.and_then(|set| set.pvc_size.as_ref()).unwrap_or(&cluster.spec.storage.size);
     let node = &cluster.spec.node;
+    let mut template = pod::template(cluster, Component::Storage, &node.pod, container(cluster));
+    // Without this annotation, the pods that a recreated StatefulSet adopts would be outdated.
+    let restarted_at = match found {
+        Some(set) => set.restarted_at.as_ref(),
+        None => observed.pods.values().filter_map(|pod| pod.restarted_at.as_ref()).max(),
+    };
+    if let Some(time) = restarted_at.filter(|_| !node.pod.annotations.contains_key(RESTARTED_AT)) {
+        template["metadata"]["annotations"][RESTARTED_AT] = json!(time);
+    }
     let spec = json!({
         "replicas": pods,
         "serviceName": cluster.names().storage(),
@@ -37,12 +43,12 @@ pub(super) fn build(
         "minReadySeconds": 0,
         "revisionHistoryLimit": 3,
         "selector": selector(cluster, Component::Storage),
-        "template": pod::template(cluster, Component::Storage, &node.pod, container(cluster)),
+        "template": template,
         // Neither scaling down nor deleting the StatefulSet may delete a PVC. The operator applies
         // the retention policy itself: it deletes a PVC by UID once its shard has handed off all
         // data, and makes the KvCluster the owner of PVCs that should go with it.
         "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Retain", "whenDeleted": "Retain" },
-        "volumeClaimTemplates": [pvc_template(cluster, size)],
+        "volumeClaimTemplates": [pvc_template(cluster, observed)],
     });
     manifest::<StatefulSet>(metadata, json!({ "spec": spec }))
 }
@@ -102,9 +108,15 @@ fn eviction_arguments(eviction: &Eviction) -> impl Iterator<Item = String> {
 }
 
 /// Builds the PVC template. It is immutable, so it has only the labels that identify the PVCs, and
-/// the initial size; PVCs are expanded individually. Not every storage class supports
-/// ReadWriteOncePod, so a lock on the volume keeps two processes from using it.
-fn pvc_template(cluster: &ValidCluster, size: &str) -> Value {
+/// the class and size with which the StatefulSet was created; PVCs are expanded individually. Not
+/// every storage class supports ReadWriteOncePod, so a lock on the volume keeps two processes from
+/// using it.
+fn pvc_template(cluster: &ValidCluster, observed: &ObservedState) -> Value {
+    let found = observed.stateful_set.as_ref();
+    let class = found.map_or(&cluster.spec.storage.class, |set| &set.pvc_class);
+    let size = found.and_then(|set| set.pvc_size.clone()).unwrap_or_else(|| {
+        from_bytes(cluster.storage_bytes.max(observed.largest_volume(&cluster.shards())))
+    });
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
@@ -114,7 +126,7 @@ fn pvc_template(cluster: &ValidCluster, size: &str) -> Value {
         },
         "spec": {
             "accessModes": ["ReadWriteOnce"],
-            "storageClassName": cluster.spec.storage.class,
+            "storageClassName": class,
             "resources": { "requests": { "storage": size } },
         },
     })

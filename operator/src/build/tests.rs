@@ -157,6 +157,24 @@ fn an_existing_stateful_set_keeps_its_pvc_template_and_resource_version() {
 }
 
 #[test]
+fn a_recreated_stateful_set_has_the_size_of_the_volumes_and_restarts_no_pod() {
+    let mut case = crate::tests::stable_cluster(2);
+    case.cluster.spec.storage.class = Some("fast".to_owned());
+    case.pvc("demo-1").size = "5Gi".to_owned();
+    case.pvc("demo-1").capacity = "3Gi".to_owned();
+    case.pod("demo-0").restarted_at = Some("noon".to_owned());
+    case.observed.stateful_set.as_mut().unwrap().is_terminating = true;
+    assert_eq!(workloads(&case.cluster, &case.observed, 2, 1).len(), 1);
+
+    case.observed.stateful_set = None;
+    let spec = &workloads(&case.cluster, &case.observed, 2, 1)[0].object.data["spec"];
+    let pvc = &spec["volumeClaimTemplates"][0]["spec"];
+    assert_eq!(pvc["resources"]["requests"]["storage"], "3Gi");
+    assert_eq!(pvc["storageClassName"], "fast");
+    assert_eq!(spec["template"]["metadata"]["annotations"][crate::observed::RESTARTED_AT], "noon");
+}
+
+#[test]
 fn a_generated_password_is_mounted_from_its_secret() {
     for (kind, name) in [("StatefulSet", "demo"), ("Deployment", "demo-router")] {
         let object = yaml(&build(&json!({ "auth": {} }), kind, name));

@@ -1,11 +1,13 @@
-//! Shell. Executes the steps of a plan on pods and PVCs. Deletions are conditional on the UID that
-//! the plan observed; deleting a PVC also requires the same version and an uncached check.
+//! Shell. Executes the steps of a plan. Deletions are conditional on the UID that the plan
+//! observed; deleting a PVC also requires the same version and an uncached check.
 
 use crd::names::DATA_VOLUME;
 use crd::{KvCluster, KvClusterStatus, PvcRetention};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{
+    Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
+};
 use kube::{Client, Error};
 use planted::Bug;
 use serde_json::{Value, json};
@@ -17,6 +19,7 @@ use crate::observed::{
     NodeHealth, ObservedNode, ObservedPod, ObservedPvc, RETIRED, ReplacementCause,
 };
 use crate::plan::{PodReplacement, Step};
+use crate::quantity::from_bytes;
 use crate::validate::ValidCluster;
 
 /// Executes one step. Returns false if it was skipped because the observed state was outdated or an
@@ -37,8 +40,8 @@ pub(crate) async fn execute(
             Ok(true) => patch(&pvcs, pvc, annotate(Value::Null)).await,
             outdated => outdated,
         },
-        Step::ExpandPvc { pvc, .. } => {
-            let requests = json!({ "storage": cluster.spec.storage.size });
+        Step::ExpandPvc { pvc, size, .. } => {
+            let requests = json!({ "storage": from_bytes(*size) });
             let spec = json!({ "resources": { "requests": requests } });
             patch(&pvcs, pvc, json!({ "spec": spec })).await
         }
@@ -47,6 +50,12 @@ pub(crate) async fn execute(
         Step::DiscardPvc { pvc, cause, .. } => discard(client, cluster, pvc, cause).await,
         Step::ReplacePod { pod_name, pod, why } => {
             replace(client, cluster, pod_name, pod, why).await
+        }
+        Step::RecreateSet { set } => {
+            let mut options = preconditions_for(&set.uid, None);
+            options.propagation_policy = Some(PropagationPolicy::Orphan);
+            let sets = api::<StatefulSet>(client, namespace);
+            sets.delete(&cluster.name, &options).await.map(|_| true)
         }
     };
     match result {

@@ -145,6 +145,11 @@ impl Watched {
         of_cluster(&self.pods, namespace, cluster).iter().filter_map(|pod| Peer::of(pod)).collect()
     }
 
+    /// The Secrets that have a cluster's label.
+    pub(crate) fn secrets_of(&self, namespace: &str, cluster: &str) -> Vec<Arc<Secret>> {
+        of_cluster(&self.secrets, namespace, cluster)
+    }
+
     /// The backup and restore Jobs of one cluster. The caches must be [synced](Self::synced).
     pub(crate) fn jobs(&self, namespace: &str, cluster: &str) -> ObservedJobs {
         let (names, pods) = (Names(cluster), of_cluster(&self.pods, namespace, cluster));

@@ -137,6 +137,7 @@ fn a_pvc_is_summarized() {
     });
     let pvc = ObservedPvc::of(&serde_json::from_value(pvc).expect("a PVC"));
     let expected = ObservedPvc {
+        class: None,
         volume: Some("v".to_owned()),
         is_lost: false,
         finalizers: vec!["example.com/backup".to_owned()],

@@ -43,6 +43,10 @@ pub(crate) enum ReplacementCause {
     AttachFailed(String),
     /// It ties its pod to a node that has another replica, while these nodes are free.
     SharedNode(Vec<String>),
+    /// The spec now asks for this storage class.
+    ClassChanged(String),
+    /// Its PVC waits for a volume of a storage class that the spec no longer asks for.
+    NeverBound,
 }
 
 impl ReplacementCause {
@@ -54,12 +58,14 @@ impl ReplacementCause {
             Self::NodeUnreachable(_) => "NodeUnreachable",
             Self::AttachFailed(_) => "AttachFailed",
             Self::SharedNode(_) => SHARED_MACHINE,
+            Self::ClassChanged(_) => "ClassChanged",
+            Self::NeverBound => "NeverBound",
         }
     }
 
-    /// Whether the volume itself is healthy, and only in the wrong place.
-    pub(crate) const fn is_separation(&self) -> bool {
-        matches!(self, Self::SharedNode(_))
+    /// Whether the volume itself is healthy, and only in the wrong place or of the wrong class.
+    pub(crate) const fn is_healthy(&self) -> bool {
+        matches!(self, Self::SharedNode(_) | Self::ClassChanged(_))
     }
 }
 
@@ -71,6 +77,8 @@ impl fmt::Display for ReplacementCause {
             Self::NodeUnreachable(node) => write!(f, "its node {node} is unreachable"),
             Self::AttachFailed(error) => write!(f, "its volume cannot be attached ({error})"),
             Self::SharedNode(_) => write!(f, "its volume ties two replicas to one node"),
+            Self::ClassChanged(class) => write!(f, "the storage class has changed to {class}"),
+            Self::NeverBound => write!(f, "it waits for a volume of an earlier storage class"),
         }
     }
 }

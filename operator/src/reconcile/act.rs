@@ -14,7 +14,7 @@ use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
-use crate::observed::ObservedJobs;
+use crate::observed::{ObservedJobs, ReplacementCause};
 use crate::plan::{Plan, Step};
 use crate::replicas::healing::Healer;
 use crate::replicas::hosting::Hosting;
@@ -113,7 +113,7 @@ impl Reconcile<'_> {
                 return Ok(false);
             }
             // Without a record of this move, the next operator would delete another healthy volume.
-            if cause.is_separation() {
+            if matches!(cause, ReplacementCause::SharedNode(_)) {
                 healer.attempt(pvc, step.moves());
                 if !self.store_moves(healer.attempted_moves()).await? {
                     return Ok(false);
@@ -140,7 +140,6 @@ mod tests {
     use crate::config::Config;
     use crate::kubernetes::watches::Watched;
     use crate::metrics::Metrics;
-    use crate::observed::ReplacementCause;
     use crate::reconcile::context::ClusterMemory;
     use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};

@@ -11,11 +11,13 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource as _, ResourceExt};
 use net::Tls;
 use ring::RingDocument;
+use shard_api::Secret;
 use tls::{Scope, Settings};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
 use crate::coordinator::RunningCoordinator;
+use crate::error::ReconcileError;
 use crate::kubernetes::apply::WrittenObjects;
 use crate::kubernetes::watches::{Cluster, Watched};
 use crate::metrics::Metrics;
@@ -25,7 +27,7 @@ use crate::replicas::hosting::Hosting;
 use crate::replicas::infrastructure::Infrastructure;
 use crate::security::generated::Credentials;
 use crate::security::prober::{Prober, Refresher};
-use crate::security::{Data, Summary};
+use crate::security::{Data, Secrets, Summary};
 use crate::validate::ValidCluster;
 
 /// The clients, caches and metrics that all reconciles of one controller share.
@@ -50,7 +52,7 @@ pub(crate) struct ClusterMemory {
     /// The epoch and duration of the last rebalance whose completion was published as an event.
     pub(crate) last_rebalance_end: Option<(u64, u64)>,
     pub(crate) written: WrittenObjects,
-    /// `None` while the cluster is paused.
+    /// `None` while the cluster is paused or hibernated.
     pub(crate) coordinator: Option<RunningCoordinator>,
     pub(crate) hosting: Option<Hosting>,
     /// The last valid spec that the coordinator was given.
@@ -74,6 +76,12 @@ pub(crate) struct SecurityMemory {
     pub(crate) credentials: Option<Credentials>,
     /// The record as it was last read from or written to the API server, or its absence.
     pub(crate) record: Option<Option<Data>>,
+    /// The password in `auth.existingSecret`, as it was last read.
+    pub(crate) supplied_password: Option<Secret>,
+    /// The users and the CAs for clients, as they were last written.
+    pub(crate) for_clients: Secrets,
+    /// Why a user's Secret could not be written in the last reconcile.
+    pub(crate) connection_error: Option<ReconcileError>,
     pub(crate) prober: Prober,
     pub(crate) refresher: Refresher,
     /// What the current reconcile has to report, and when it wants the next one.
@@ -87,6 +95,9 @@ impl Default for SecurityMemory {
             tls: Tls::new(Settings::off(Scope::Internal)),
             is_tls_known: false,
             credentials: None,
+            supplied_password: None,
+            for_clients: Secrets::new(),
+            connection_error: None,
             record,
             prober,
             refresher,
@@ -157,7 +168,6 @@ pub(crate) fn revision_of(cluster: &Cluster) -> Revision {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use shard_api::Secret;
 
     use super::*;
     use crate::tests::{api_with_ring, replicated_cluster};

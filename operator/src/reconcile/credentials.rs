@@ -145,7 +145,13 @@ impl Reconcile<'_> {
         let secrets = api(&self.context.client, Some(&cluster.namespace));
         let secret = credentials::require(&secrets, FIELD, name, Some(PASSWORD)).await?;
         let password = credentials::value(&secret, PASSWORD).unwrap_or_default();
-        let Err(error) = Secret::decode(password) else { return Ok(()) };
+        let error = match Secret::decode(password) {
+            Ok(password) => {
+                memory.supplied_password = Some(password);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
         let why = format!(
             "nobody can log in with the `{PASSWORD}` in Secret {name} (spec.{FIELD}), because \
              {error}; correct it"

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use crd::FailedJob;
+use crd::{Backup, ConditionType, FailedJob};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::Resource;
@@ -97,7 +97,7 @@ impl Reconcile<'_> {
         result
     }
 
-    async fn schedule_backups(
+    pub(super) async fn schedule_backups(
         &mut self,
         view: View<'_>,
         jobs: &ObservedJobs,
@@ -110,7 +110,12 @@ impl Reconcile<'_> {
         require_listed(jobs)?;
         check_backup(backup).map_err(ReconcileError::InvalidSpec)?;
         if let Some(routers) = jobs.routers.filter(|_| view.may_back_up()) {
-            self.apply_job(jobs::backup(cluster, backup, routers)).await?;
+            // A resumed CronJob makes up for its last run at once, so the pods must be back.
+            let suspend = backup.suspend
+                || cluster.is_hibernated()
+                || self.stored_status().condition(ConditionType::Hibernated).is_some();
+            let backup = Backup { suspend, ..backup.clone() };
+            self.apply_job(jobs::backup(cluster, &backup, routers)).await?;
         }
         credentials::require_for_job(&self.context.client, cluster, "backup", &backup.job).await
     }
@@ -152,8 +157,13 @@ impl Reconcile<'_> {
             .map_or(Ok(()), Err)
     }
 
-    /// Deletes a Job or CronJob with its dependents. By default, a Job's pods would keep running.
-    async fn delete<K>(&self, namespace: &str, name: &str, uid: &str) -> Result<(), ReconcileError>
+    /// Deletes an object with its dependents. By default, a Job's pods would keep running.
+    pub(super) async fn delete<K>(
+        &self,
+        namespace: &str,
+        name: &str,
+        uid: &str,
+    ) -> Result<(), ReconcileError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
             + Clone

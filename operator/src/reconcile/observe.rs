@@ -5,9 +5,10 @@ use std::mem::take;
 use std::sync::Arc;
 
 use crd::api::ClusterName;
-use crd::{AcceptedLoss, KvCluster};
+use crd::{AcceptedLoss, BALANCE, KvCluster};
 use handoff::{ClusterId, Shard};
-use rebalance::Coordinator;
+use kube::ResourceExt as _;
+use rebalance::{ChangeError, Coordinator};
 use ring::RingDocument;
 use shard_api::Secret;
 
@@ -20,8 +21,19 @@ use crate::kubernetes::cluster_id;
 use crate::kubernetes::watches::api;
 use crate::observed::ObservedState;
 use crate::replicas::hosting::Hosting;
+use crate::status::balance_request;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
+
+/// What is known without contacting a pod.
+pub(super) struct Objects<'a> {
+    pub(super) resource: &'a KvCluster,
+    pub(super) cluster: ValidCluster,
+    pub(super) observed: ObservedState,
+    token: Secret,
+    /// Why the Secrets that pods mount may be unusable.
+    pub(super) blocker: Option<ReconcileError>,
+}
 
 /// Everything that the decisions are based on.
 pub(super) struct Observation {
@@ -30,8 +42,6 @@ pub(super) struct Observation {
     document: Option<RingDocument>,
     ring: Arc<rebalance::Status>,
     pub(super) accepted_losses: Vec<AcceptedLoss>,
-    /// Why the Secrets that pods mount may be unusable.
-    pub(super) blocker: Option<ReconcileError>,
 }
 
 impl Observation {
@@ -42,27 +52,33 @@ impl Observation {
 }
 
 impl<'a> Reconcile<'a> {
-    /// Observes the cluster. Also returns the handles through which the later phases reach the ring
-    /// and the hosts (storage pods).
-    pub(super) async fn observe(
-        &mut self,
-    ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
+    /// Observes the Kubernetes objects, and maintains the Secrets.
+    pub(super) async fn observe_objects(&mut self) -> Result<Objects<'a>, ReconcileError> {
         let resource = self.active_resource()?;
         let (id, observed) = self.observe_kubernetes(resource).await?;
         let cluster = self.validate(resource, id, &observed)?;
 
         // The Secrets are written this early because no pod can be contacted without them.
         let (token, blocker) = self.maintain_secrets(resource, &cluster).await?;
+        Ok(Objects { resource, cluster, observed, token, blocker })
+    }
 
+    /// Observes the hosts (storage pods) and the ring. Also returns the handles through which the
+    /// later phases reach them.
+    pub(super) async fn observe_processes(
+        &mut self,
+        objects: Objects<'_>,
+    ) -> Result<(Observation, Coordinator, Hosting), ReconcileError> {
+        let Objects { resource, cluster, observed, token, .. } = objects;
         let hosting = self.observe_hosts(resource, &cluster, &observed, &token).await;
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
         let coordinator =
             self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
         let accepted_losses = self.accept_losses(resource, &coordinator).await;
+        self.request_balance(resource, &coordinator).await;
         let ring = coordinator.status();
         let document = self.memory.document();
-        let observation =
-            Observation { cluster, observed, document, ring, accepted_losses, blocker };
+        let observation = Observation { cluster, observed, document, ring, accepted_losses };
         Ok((observation, coordinator, hosting))
     }
 
@@ -96,10 +112,16 @@ impl<'a> Reconcile<'a> {
                 "cannot parse the KvCluster: {invalid}; correct it with kubectl edit"
             )),
         };
+        self.stop_background_tasks();
+        Err(error)
+    }
+
+    /// Stops the coordinator, the watches of the pods and the timers, and removes the metrics that
+    /// would keep alerts firing.
+    pub(super) fn stop_background_tasks(&mut self) {
         (self.memory.coordinator, self.memory.hosting) = (None, None);
         self.context.metrics.status.forget(&name_of(self.object));
         self.context.metrics.replication.forget(&name_of(self.object));
-        Err(error)
     }
 
     /// Returns the cluster's ID, which is assigned on first use, and its objects from the caches.
@@ -111,7 +133,8 @@ impl<'a> Reconcile<'a> {
         self.context.infrastructure.wait_until_loaded().await;
         let id = cluster_id::assign(&self.context.client, resource).await?;
         let ClusterName { namespace, name } = name_of(self.object);
-        let observed = self.context.watched.observed(&namespace, &name);
+        let mut observed = self.context.watched.observed(&namespace, &name);
+        observed.is_changing_class = self.stored_status().pending_storage_class.is_some();
         Ok((id, self.context.infrastructure.add_to_observed(observed)))
     }
 
@@ -211,6 +234,20 @@ impl<'a> Reconcile<'a> {
         };
         self.memory.last_valid = Some(cluster.clone());
         Ok(self.memory.coordinator.insert(running).coordinator.clone())
+    }
+
+    /// Passes on the balance that an annotation asks for, until the status shows it as completed.
+    async fn request_balance(&self, resource: &KvCluster, coordinator: &Coordinator) {
+        let Some(id) = balance_request(resource.annotations(), &self.stored_status()) else {
+            return;
+        };
+        match coordinator.request_balance(id) {
+            Ok(()) | Err(ChangeError::Starting) => {}
+            Err(error) => {
+                let note = format!("{error}; remove the annotation {BALANCE}");
+                self.publish([events::warning("BalanceRefused", "Balance", &note)]).await;
+            }
+        }
     }
 
     /// Passes the data losses that a user has accepted to the coordinator, and returns them. An

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crd::KvClusterStatus;
 use crd::api::ClusterName;
+use crd::{ConditionType, KvCluster, KvClusterStatus};
 use futures_util::FutureExt as _;
 use kube::Resource as _;
 use kube::api::{Patch, PatchParams};
@@ -21,6 +21,7 @@ use super::{BLOCKED_INTERVAL, POLL_INTERVAL, RETRY_DELAY, Reconcile, Report, now
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::events;
+use crate::hibernation::{is_stopped, with_transition};
 use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
@@ -28,6 +29,9 @@ use crate::status::{rebalance_status, without_announcements};
 
 /// The delay before the next reconcile if it depends on events or quotas, which are not watched.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The delay before the next check of the volumes' usage, which triggers no reconcile.
+const USAGE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The status fields except the ring document, which is written only by compare-and-swap.
 static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -38,24 +42,34 @@ const FIELDS_ON_FAILURE: [&str; 6] =
     ["observedGeneration", "phase", "conditions", "volumeReplacements", "backup", "tls"];
 
 impl Reconcile<'_> {
-    /// Derives the status, and updates the replication metrics.
+    /// Derives the status, and updates the replication metrics. `obstacle` says why a hibernated
+    /// cluster still runs.
     pub(super) fn report(
         &self,
         decisions: &Decisions<'_>,
         outcome: Outcome,
         hosting: &Hosting,
+        obstacle: Option<&str>,
     ) -> Report {
         let Decisions { view, plan, .. } = decisions;
         let Outcome { has_commands, is_workload_stale, needs_retry, error } = outcome;
         let replicas = &hosting.replicas;
         let status = replicas.status(*view, plan, is_workload_stale, self.stored_status(), &now());
+        let status = with_transition(status, obstacle, &self.stored_status(), &now());
+        let has_deadline = status.autoscaler_resume_time.is_some()
+            || status.condition(ConditionType::Hibernated).is_some();
         self.context.metrics.replication.set(&name_of(self.object), view);
         let requeue = if needs_retry {
             Some(RETRY_DELAY)
         } else if has_commands || replicas.is_waiting(*view) {
             Some(POLL_INTERVAL)
-        } else if view.observed.rollout.restart_refusal.is_some() || view.is_pod_missing() {
+        } else if view.observed.rollout.restart_refusal.is_some()
+            || view.is_pod_missing()
+            || has_deadline
+        {
             Some(REFUSAL_INTERVAL)
+        } else if view.cluster.max_storage_bytes.is_some() {
+            Some(USAGE_INTERVAL)
         } else {
             // No event tells when this warning expires.
             (!view.observed.revoked_tokens.is_empty()).then_some(BLOCKED_INTERVAL)
@@ -96,7 +110,8 @@ impl Reconcile<'_> {
         };
         let (next, due_in) = self.report_backups(next, &before);
         let (next, check_in) = self.report_security(next, &before);
-        if let Some(resource) = self.object.0.as_ref().ok().filter(|it| !it.spec.paused) {
+        let resource = self.object.0.as_ref().ok();
+        if let Some(resource) = resource.filter(|it| !it.spec.paused && !is_asleep(it, &next)) {
             self.context.metrics.status.set(&name_of(self.object), resource.spec.replicas, &next);
         }
         let requeue = [requeue, due_in, check_in].into_iter().flatten().min();
@@ -129,6 +144,11 @@ impl Reconcile<'_> {
     ) -> (KvClusterStatus, Option<Duration>) {
         let Ok(resource) = &self.object.0 else { return (status, None) };
         let (cluster, spec) = (name_of(self.object), resource.spec.backup.as_ref());
+        // No backup is due while nothing can be written.
+        if is_asleep(resource, &status) && is_stopped(before) {
+            self.context.metrics.backup.forget(&cluster);
+            return (status, None);
+        }
         let watched = &self.context.watched;
         let jobs = match spec {
             Some(_) if watched.synced.clone().now_or_never().is_none() => {
@@ -196,6 +216,11 @@ impl Reconcile<'_> {
         self.publish(events::between(before, next, ended.as_ref())).await;
         self.memory.last_rebalance_end = end.or(self.memory.last_rebalance_end);
     }
+}
+
+/// Whether the cluster is down on purpose. One that fails to wake up must set off the alerts.
+fn is_asleep(resource: &KvCluster, status: &KvClusterStatus) -> bool {
+    resource.spec.hibernated == Some(true) && is_stopped(status)
 }
 
 #[cfg(test)]

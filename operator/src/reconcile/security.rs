@@ -159,7 +159,7 @@ impl Reconcile<'_> {
         decision: Decision,
         written: &[Kind],
     ) -> Result<(), ReconcileError> {
-        let Decision { settings, blocker, started, progress, summary, .. } = decision;
+        let Decision { mut secrets, settings, blocker, started, progress, summary } = decision;
         let digest = summary.status.as_ref().map_or("", |it| &it.digest);
         let action = format!("Secure/{digest}/{}", now().0.as_second());
         self.publish(started.map(|note| events::normal("TlsChanged", action, &note))).await;
@@ -167,6 +167,8 @@ impl Reconcile<'_> {
         if let Some(settings) = settings {
             memory.use_settings(settings);
         }
+        secrets.retain(|kind, _| matches!(kind, Kind::Users | Kind::PublishedCas));
+        memory.for_clients = secrets;
 
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         for peer in &progress.to_ask {

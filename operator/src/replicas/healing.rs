@@ -10,6 +10,7 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crd::condition_reasons::SHARED_MACHINE;
 use crd::{KvClusterStatus, PvcRetention, VolumeReplacement};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::ClusterState;
@@ -75,8 +76,8 @@ struct Countdown {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CountdownSubject {
     pvc_uid: String,
-    /// Whether the volume is healthy, and is replaced only to move its pod off a shared node.
-    is_separation: bool,
+    /// If the volume is healthy, the reason for which it is replaced all the same.
+    purpose: Option<&'static str>,
     delay: Duration,
 }
 
@@ -124,18 +125,21 @@ impl Healer {
         };
         self.settle_attempt(view);
         self.forget_moves(view);
-        let pvcs = view.observed.pvcs.iter().filter(|(pod_name, pvc)| {
-            view.is_desired(pod_name) && pvc.is_bound && !pvc.is_terminating
+        let pvcs = observed.pvcs.iter();
+        let pvcs = pvcs.filter(|(pod_name, pvc)| view.is_desired(pod_name) && !pvc.is_terminating);
+        // At most one healthy volume is replaced at a time.
+        let healthy = view.class_change().or_else(|| {
+            let (pod_name, nodes) = view.separation(self.pod_to_separate())?;
+            Some((pod_name, ReplacementCause::SharedNode(nodes)))
         });
-        let separation = view.separation(self.pod_to_separate());
         let (mut decisions, mut countdowns) = (BTreeMap::new(), BTreeMap::new());
         for (pod_name, pvc) in pvcs.filter(|_| !view.observed.replication.groups.is_empty()) {
-            let to_separate = separation.clone().filter(|(pod, _)| pod == pod_name);
-            let cause = view.volume_loss(pod_name);
-            let Some(cause) = cause.or(to_separate.map(|(_, to)| ReplacementCause::SharedNode(to)))
-            else {
-                continue;
+            let planned = healthy.clone().filter(|(pod, _)| pod == pod_name).map(|(_, it)| it);
+            let cause = match pvc.is_bound {
+                true => view.volume_loss(pod_name).or(planned),
+                false => view.awaits_earlier_class(pvc).then_some(ReplacementCause::NeverBound),
             };
+            let Some(cause) = cause else { continue };
             let countdown = self.countdown(view, pod_name, pvc, &cause, wall);
             let is_announced =
                 announced.iter().any(|it| it.claim == pvc.name && it.time == countdown.announced);
@@ -179,7 +183,8 @@ impl Healer {
         }
         let needs_destination = match cause {
             // No data is left to keep, and no autoscaler would add a node for the old PVC.
-            ReplacementCause::VolumeLost => false,
+            ReplacementCause::VolumeLost | ReplacementCause::NeverBound => false,
+            ReplacementCause::ClassChanged(_) => !view.may_return_to_node(pod_name),
             ReplacementCause::NodeGone => {
                 !view.observed.volumes.get(pod_name).is_some_and(ObservedVolume::is_node_bound)
             }
@@ -194,8 +199,7 @@ impl Healer {
         // A healthy volume is replaced only while the whole cluster is stable.
         let is_safe = self.quorum == Quorum::Present
             && view.has_quorum_without(pod_name)
-            && (!cause.is_separation()
-                || view.observed.replication.is_settled() && view.is_stable());
+            && (!cause.is_healthy() || view.observed.replication.is_settled() && view.is_stable());
         match is_due && is_safe {
             true => VolumeDecision::Delete(cause, countdown.announced.clone()),
             false => VolumeDecision::Schedule(cause, countdown.announced.clone()),
@@ -203,9 +207,15 @@ impl Healer {
     }
 
     /// The pod whose healthy volume is about to be replaced. Its replicas move elsewhere meanwhile.
-    pub(crate) fn pod_to_separate(&self) -> Option<&str> {
+    pub(crate) fn pod_to_vacate(&self) -> Option<&str> {
         let mut countdowns = self.countdowns.iter();
-        countdowns.find(|(_, it)| it.subject.is_separation).map(|(pod_name, _)| pod_name.as_str())
+        countdowns.find(|(_, it)| it.subject.purpose.is_some()).map(|(pod, _)| pod.as_str())
+    }
+
+    /// That pod, if its volume is replaced to move it off a shared node.
+    fn pod_to_separate(&self) -> Option<&str> {
+        let purpose = |pod: &str| self.countdowns.get(pod)?.subject.purpose;
+        self.pod_to_vacate().filter(|pod| purpose(pod) == Some(SHARED_MACHINE))
     }
 
     /// Whether the shards are in a transient state that is not worth reporting.
@@ -222,8 +232,9 @@ impl Healer {
         cause: &ReplacementCause,
         wall: &Time,
     ) -> Countdown {
-        let (delay, is_separation) = (view.cluster.replace_after(), cause.is_separation());
-        let subject = CountdownSubject { pvc_uid: pvc.uid.clone(), is_separation, delay };
+        let delay = view.cluster.replace_after();
+        let purpose = cause.is_healthy().then(|| cause.reason());
+        let subject = CountdownSubject { pvc_uid: pvc.uid.clone(), purpose, delay };
         let running = self.countdowns.get(pod_name).filter(|it| it.subject == subject).cloned();
         let announced = Time(wall.0.checked_add(delay).unwrap_or(wall.0));
         running.unwrap_or(Countdown { subject, started: self.now, announced })

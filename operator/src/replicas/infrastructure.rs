@@ -1,6 +1,6 @@
-//! Shell. Watches Nodes, PersistentVolumes and VolumeAttachments, which provide the evidence for
-//! replacing a volume. If the operator may not read them, it runs without them and never deletes a
-//! PVC because of a failed node.
+//! Shell. Watches Nodes, PersistentVolumes, VolumeAttachments and StorageClasses, which provide the
+//! evidence for replacing a volume. If the operator may not read them, it runs without them and
+//! never deletes a PVC because of a failed node or a new class.
 
 mod cache;
 
@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, Pod};
-use k8s_openapi::api::storage::v1::VolumeAttachment;
+use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttachment};
 use kube::Client;
 use kube::api::{Api, ListParams};
 use shell::clock::since_boot;
@@ -36,6 +36,8 @@ pub(crate) struct Infrastructure {
     /// The node affinity of each PersistentVolume.
     volumes: watch::Receiver<Cache<Option<NodeSelector>>>,
     attachments: watch::Receiver<Cache<FailedAttachment>>,
+    /// Whether each StorageClass allows expansion.
+    classes: watch::Receiver<Cache<bool>>,
     turn: Arc<Mutex<Turn>>,
 }
 
@@ -54,8 +56,11 @@ impl Infrastructure {
             cache::new(Api::all(client.clone()), |node| Some(ObservedNode::of(node)));
         let (volumes, of_volumes) = cache::new(Api::all(client.clone()), |it| Some(affinity(it)));
         let (attachments, of_attachments) = cache::new(Api::all(client.clone()), failure);
-        let infrastructure = Self { nodes, volumes, attachments, turn: Arc::default() };
-        (infrastructure, join3(of_nodes, of_volumes, of_attachments).map(drop))
+        let (classes, of_classes) = cache::new(Api::all(client.clone()), |it: &StorageClass| {
+            Some(it.allow_volume_expansion == Some(true))
+        });
+        let infrastructure = Self { nodes, volumes, attachments, classes, turn: Arc::default() };
+        (infrastructure, join4(of_nodes, of_volumes, of_attachments, of_classes).map(drop))
     }
 
     /// Locks the [`Turn`]: the right to replace a volume, which one cluster holds at a time.
@@ -71,9 +76,10 @@ impl Infrastructure {
         loaded(self.nodes.clone()).await;
         loaded(self.volumes.clone()).await;
         loaded(self.attachments.clone()).await;
+        loaded(self.classes.clone()).await;
     }
 
-    /// Adds the nodes, and the volumes of the cluster's PVCs, to its observed state.
+    /// Adds the nodes, the classes, and the volumes of the cluster's PVCs to its observed state.
     pub(crate) fn add_to_observed(&self, observed: ObservedState) -> ObservedState {
         let (nodes, volumes) = (self.nodes.borrow(), self.volumes.borrow());
         let attachments = self.attachments.borrow();
@@ -87,7 +93,10 @@ impl Infrastructure {
             Some((pod_name.clone(), ObservedVolume { affinity, attach_error }))
         });
         let states = [nodes.state, volumes.state, attachments.state];
+        let classes = self.classes.borrow();
         ObservedState {
+            storage_classes: (classes.state == State::Current)
+                .then(|| Arc::clone(&classes.objects)),
             nodes: Arc::clone(&nodes.objects),
             volumes: of_pvcs.collect(),
             is_infrastructure_stale: states.contains(&State::Stale),

@@ -15,12 +15,14 @@ use crate::observed::{ObservedReplication, ObservedState};
 use crate::plan::{Plan, Step};
 use crate::status::Pending;
 use crate::view::View;
+use crate::volumes::GrowthTimer;
 
 /// The replica groups and replacement timers of one cluster. `now` is always monotonic time, and
 /// `wall` wall-clock time.
 pub(crate) struct ReplicaState {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
+    growth: GrowthTimer,
     /// Why hosts rejected the commands of the previous reconcile.
     pub(crate) rejections: Vec<String>,
 }
@@ -28,7 +30,12 @@ pub(crate) struct ReplicaState {
 impl ReplicaState {
     /// Starts from the stored status.
     pub(crate) fn new(status: &KvClusterStatus) -> Self {
-        Self { groups: Groups::default(), healer: Healer::new(status), rejections: Vec::new() }
+        Self {
+            groups: Groups::default(),
+            healer: Healer::new(status),
+            growth: GrowthTimer::default(),
+            rejections: Vec::new(),
+        }
     }
 
     /// Updates the replica groups from the reports of the hosts.
@@ -40,7 +47,7 @@ impl ReplicaState {
         now: Duration,
     ) {
         self.groups.observe(hosts, observed, document, now);
-        self.groups.vacating = self.healer.pod_to_separate().map(str::to_owned);
+        self.groups.vacating = self.healer.pod_to_vacate().map(str::to_owned);
     }
 
     /// Decides where replicas belong. Returns the observed state with that placement added, and the
@@ -63,8 +70,8 @@ impl ReplicaState {
         (ObservedState { replication, ..base.observed.clone() }, commands)
     }
 
-    /// Advances the replacement timers. Returns the observed state with a decision added for each
-    /// volume that is unreachable or on the wrong node.
+    /// Advances the timers. Returns the observed state with any growth added, and a decision for
+    /// each volume that is unreachable, on the wrong node or of the wrong class.
     pub(crate) fn review_volumes(
         &mut self,
         placed: View<'_>,
@@ -73,7 +80,8 @@ impl ReplicaState {
         now: Duration,
         wall: &Time,
     ) -> ObservedState {
-        let observed = ObservedState { nodes_with_room, ..placed.observed.clone() };
+        let growth = self.growth.observe(placed.next_volume_bytes(), now);
+        let observed = ObservedState { nodes_with_room, growth, ..placed.observed.clone() };
         let announced = &stored.volume_replacements;
         let volume_decisions = self.healer.observe(&placed.with(&observed), announced, now, wall);
         ObservedState {
@@ -104,6 +112,8 @@ impl ReplicaState {
 
     /// Whether a decision may change without any event that would trigger a reconcile.
     pub(crate) fn is_waiting(&self, view: View<'_>) -> bool {
-        self.healer.is_unsettled() || view.observed.is_placement_pending()
+        self.healer.is_unsettled()
+            || view.observed.is_placement_pending()
+            || view.pending_class().is_some()
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Credentials {
     pub(crate) tokens: Tokens,
     pub(crate) rotation: Rotation,
     /// `None` unless the spec asks for a generated password.
-    password: Option<Secret>,
+    pub(crate) password: Option<Secret>,
 }
 
 /// The places that credentials can come from.

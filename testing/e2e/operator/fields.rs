@@ -21,11 +21,12 @@ pub(crate) enum Trial {
     Scenario(Scenario),
 }
 
-/// Fields that cannot be changed and reverted, each with the test that covers it instead.
-const FIXED: [(&str, &str); 4] = [
+/// Fields that cannot be changed and reverted here, each with the test that covers it instead.
+const FIXED: [(&str, &str); 5] = [
     ("virtualNodes", "the CRD forbids it: crates/crd/tests/bad"),
     ("placement", "the CRD forbids it: crates/crd/tests/bad"),
-    ("storage.class", "the CRD forbids it: crates/crd/tests/bad"),
+    ("storage.class", "it deletes PVCs: see the Kubernetes scenario replication::storage"),
+    ("hibernated", "it stops serving pods: see the Kubernetes scenario replication::hibernation"),
     ("storage.size", "it cannot shrink: see the workflow storage-grows"),
 ];
 
@@ -67,6 +68,9 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("imagePullSecrets", json!([{ "name": "registry" }]), null()),
         ("rebalance.maxBytesPerSecond", json!(1_000_000), null()),
         ("rebalance.parallelHandoffs", json!(2), json!(8)),
+        ("rebalance.auto", json!({}), null()),
+        ("rebalance.autoscalerPauseSeconds", json!(60), null()),
+        ("storage.maxSize", json!("1Pi"), null()),
         ("paused", json!(true), json!(false)),
         ("auth", auth, null()),
         ("tls", json!({ "clients": { "allowPlaintext": true } }), null()),

@@ -44,8 +44,11 @@ impl<'a> View<'a> {
         let mut nodes = BTreeMap::new();
         let colocated = observed.colocated_pods();
         let shares_node = colocated.values().any(|shares_node| *shares_node);
+        let changing = self.class_change().map(|(pod_name, _)| pod_name);
         for pod_name in observed.pvcs.keys().filter(|_| !observed.replication.groups.is_empty()) {
-            if shares_node || self.volume_loss(pod_name).is_some() {
+            let must_move =
+                changing == Some(pod_name.as_str()) && !self.may_return_to_node(pod_name);
+            if shares_node || must_move || self.volume_loss(pod_name).is_some() {
                 nodes.extend(self.nodes_without_peers(pod_name));
             } else if colocated.contains_key(pod_name.as_str()) {
                 let candidates = self.nodes_without_peers(pod_name).into_iter();
@@ -53,6 +56,13 @@ impl<'a> View<'a> {
             }
         }
         nodes
+    }
+
+    /// Whether the node that runs a pod would accept it again.
+    pub(super) fn may_return_to_node(&self, pod_name: &str) -> bool {
+        let own = self.observed.pods.get(pod_name).and_then(|pod| pod.node_name.as_ref());
+        let nodes = feasible_nodes(self.observed, &self.cluster.spec.node.pod, pod_name);
+        !self.observed.is_infrastructure_stale && nodes.iter().any(|(name, _)| Some(*name) == own)
     }
 
     /// The zone of a node, if no storage pod is in that zone.

@@ -1,3 +1,4 @@
+mod classes;
 mod outages;
 mod world;
 
@@ -72,13 +73,10 @@ impl Fixture {
 #[test]
 fn an_unscheduled_pod_is_replaced_once_its_pvc_is_gone() {
     let mut case = unreachable_pod().case;
-    let steps = |case: &Case| -> Vec<String> {
-        case.view(|view| view.plan().steps.iter().map(ToString::to_string).collect())
-    };
     case.pod("demo-1").node_name = None;
-    assert!(steps(&case).is_empty());
+    assert!(case.steps().is_empty());
     case.observed.pvcs.remove("demo-1");
-    assert_eq!(steps(&case), ["replace unschedulable pod demo-1"]);
+    assert_eq!(case.steps(), ["replace unschedulable pod demo-1"]);
 }
 
 #[test]

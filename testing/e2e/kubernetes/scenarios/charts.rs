@@ -147,6 +147,7 @@ fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::
         (status(2, &[unready, unavailable, ["Progressing", "True", "Rolling"]]), "Progressing"),
         (status(2, &[unready, ["Stalled", "True", "InvalidSpec"]]), "Degraded"),
         (status(2, &[["Ready", "False", "Paused"]]), "Suspended"),
+        (status(2, &[["Ready", "False", "Hibernated"]]), "Suspended"),
     ];
     let cases = cases.map(|(status, health)| {
         (command(&json!({ "metadata": { "generation": 2 }, "status": status })), health)

@@ -1,0 +1,27 @@
+//! Pure. Decides the size and the storage class that a cluster's volumes should have (ADR 52).
+
+mod class;
+mod growth;
+
+pub(crate) use self::growth::GrowthTimer;
+use crate::quantity::bytes;
+use crate::view::View;
+
+impl View<'_> {
+    /// Whether the StatefulSet must be recreated, because its immutable PVC template would give a
+    /// new pod a volume of an earlier class, or one that is smaller than the others have grown.
+    pub(crate) fn is_pvc_template_outdated(&self) -> bool {
+        let Some(set) = &self.observed.stateful_set else { return false };
+        // A new StatefulSet gets the class in the spec.
+        if self.class_refusal().is_some() {
+            return false;
+        }
+        // Afterwards, nothing but the status tells that the class has changed.
+        if self.pending_class().is_some_and(|class| set.pvc_class.as_ref() != Some(class)) {
+            return self.observed.is_changing_class;
+        }
+        let largest = self.observed.largest_volume(&self.cluster.shards());
+        (self.cluster.max_storage_bytes.is_some() || self.pending_class().is_some())
+            && set.pvc_size.as_deref().and_then(bytes).is_some_and(|size| size < largest)
+    }
+}
