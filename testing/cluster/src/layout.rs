@@ -8,6 +8,8 @@ pub(crate) const MAX_NODES: u8 = 9;
 pub(crate) const MEMORY_CLASS: &str = "memory";
 /// Storage class whose volumes are bound to their node, as on kind. Also backed by tmpfs.
 pub(crate) const LOCAL_CLASS: &str = "local";
+/// Storage class whose volumes have their requested size, because each is a tmpfs of its own.
+pub(crate) const SIZED_CLASS: &str = "sized";
 /// The bridge between the nodes and this machine.
 pub(crate) const BRIDGE: &str = "ringkv0";
 /// The host's address on the bridge, where the API server listens.

@@ -12,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 
-use crate::layout::{LOCAL_CLASS, Layout, MEMORY_CLASS, Node};
+use crate::command::run;
+use crate::layout::{LOCAL_CLASS, Layout, MEMORY_CLASS, Node, SIZED_CLASS};
 use crate::up::{apply, kubectl};
 
 /// The default storage class. Must match `templates/storage-class.yaml`.
@@ -81,7 +82,7 @@ fn watch(
 fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
     let (metadata, spec, current) = (&pvc["metadata"], &pvc["spec"], &pvc["status"]["capacity"]);
     let class = spec["storageClassName"].as_str().unwrap_or_default();
-    if ![CLASS, MEMORY_CLASS, LOCAL_CLASS].contains(&class)
+    if ![CLASS, MEMORY_CLASS, LOCAL_CLASS, SIZED_CLASS].contains(&class)
         || metadata["deletionTimestamp"].is_string()
     {
         return Ok(());
@@ -91,14 +92,10 @@ fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
         if pvc["status"]["phase"] != "Bound" || current["storage"] == *requested {
             return Ok(());
         }
-        let capacity = json!({ "capacity": { "storage": requested } });
-        let spec = json!({ "spec": capacity }).to_string();
-        kubectl(layout, &["patch", "persistentvolume", volume, "--patch", &spec])?;
-        let status = json!({ "status": capacity }).to_string();
-        let (namespace, name) = (text(&metadata["namespace"])?, text(&metadata["name"])?);
-        let pvc = ["--namespace", namespace, "patch", "persistentvolumeclaim", name];
-        let patch = ["--subresource", "status", "--patch", &status];
-        return kubectl(layout, &[&pvc[..], &patch].concat()).map(drop);
+        if class == SIZED_CLASS {
+            mount(&layout.volumes(class, None).join(volume), "remount", requested)?;
+        }
+        return report_capacity(layout, metadata, volume, requested);
     }
     let Some(node) = pvc.pointer(NODE) else { return Ok(()) };
     let bound_to = node.as_str().filter(|_| class == LOCAL_CLASS);
@@ -109,6 +106,9 @@ fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
     });
     let name = format!("pvc-{}", text(&metadata["uid"])?);
     let directory = layout.volumes(class, bound_to).join(&name);
+    if class == SIZED_CLASS && !directory.exists() {
+        mount(&directory, "rw", requested)?;
+    }
     fs::create_dir_all(&directory)?;
     // Pods may run as non-root, and the kubelet does not apply `fsGroup` to hostPath volumes.
     fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
@@ -138,6 +138,30 @@ fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
     apply(layout, &manifest)
 }
 
+/// Sets the capacity of a volume, and of the PVC with this metadata.
+fn report_capacity(
+    layout: &Layout,
+    metadata: &Value,
+    volume: &str,
+    size: &Value,
+) -> anyhow::Result<()> {
+    let capacity = json!({ "capacity": { "storage": size } });
+    let spec = json!({ "spec": capacity }).to_string();
+    kubectl(layout, &["patch", "persistentvolume", volume, "--patch", &spec])?;
+    let status = json!({ "status": capacity }).to_string();
+    let (namespace, name) = (text(&metadata["namespace"])?, text(&metadata["name"])?);
+    let pvc = ["--namespace", namespace, "patch", "persistentvolumeclaim", name];
+    let patch = ["--subresource", "status", "--patch", &status];
+    kubectl(layout, &[&pvc[..], &patch].concat()).map(drop)
+}
+
+/// Mounts or resizes a tmpfs. Its unit `G` is the `Gi` of Kubernetes.
+fn mount(directory: &Path, option: &str, size: &Value) -> anyhow::Result<()> {
+    let options = format!("{option},size={}", text(size)?.trim_end_matches('i'));
+    let directory = directory.display().to_string();
+    run("mount", &["--mkdir", "-t", "tmpfs", "-o", &options, "tmpfs", &directory]).map(drop)
+}
+
 /// Deletes a volume whose PVC is gone.
 fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
     let metadata = &volume["metadata"];
@@ -151,7 +175,11 @@ fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
     let name = text(&metadata["name"])?;
     let class = text(&volume["spec"]["storageClassName"])?;
     let bound_to = volume.pointer(BOUND_TO).and_then(Value::as_str);
-    remove(&layout.volumes(class, bound_to).join(name))?;
+    let directory = layout.volumes(class, bound_to).join(name);
+    if class == SIZED_CLASS && directory.exists() {
+        run("umount", &[directory.to_string_lossy()])?;
+    }
+    remove(&directory)?;
     let delete = ["delete", "persistentvolume", name, "--ignore-not-found", "--wait=false"];
     kubectl(layout, &delete).map(drop)
 }

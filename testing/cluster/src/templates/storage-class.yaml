@@ -20,3 +20,11 @@ metadata:
   name: local
 provisioner: ringkv.test/host-path
 volumeBindingMode: WaitForFirstConsumer
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: sized
+provisioner: ringkv.test/host-path
+volumeBindingMode: WaitForFirstConsumer
+allowVolumeExpansion: true

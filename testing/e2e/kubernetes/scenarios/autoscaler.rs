@@ -5,14 +5,18 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::small;
-use crate::harness::cluster::Cluster;
-use crate::harness::namespace::scenario;
+use super::{slow, small};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
+use crate::harness::load::{self, Load};
+use crate::harness::namespace::{exclusive_scenario, scenario};
 use crate::harness::pod::has_condition;
-use crate::harness::wait;
+use crate::harness::watch::{Event, Watch};
+use crate::harness::{metrics_api, operator, wait};
 
 /// The autoscaler syncs every 15 s.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+const LIGHT_LOAD: load::Settings = load::Settings { keys: 2_000, value_bytes: 1_000, rate: 10 };
+const HEAVY_LOAD: load::Settings = load::Settings { keys: 200, value_bytes: 100, rate: 1_500 };
 
 #[test]
 fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
@@ -44,7 +48,126 @@ fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
     })
 }
 
-/// An autoscaler that requires at least two pods. The test cluster provides no load metrics.
+#[test]
+fn a_rising_and_falling_load_scales_the_cluster_but_a_rebalance_does_not() -> anyhow::Result<()> {
+    exclusive_scenario("elastic", |namespace| {
+        if !namespace.settings.can_break_nodes("the test provides the metrics API") {
+            return Ok(());
+        }
+        let mut spec = slow(1, 1_024);
+        spec["rebalance"]["autoscalerPauseSeconds"] = json!(15);
+        spec["durability"] = json!("EverySec");
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        cluster.wait_routers()?;
+        let light = Load::start_round(&cluster, LIGHT_LOAD, 1, None)?;
+        let watch = Watch::resource(&cluster)?;
+        metrics_api::with_metrics(&cluster, || {
+            namespace.kubectl.apply(&on_cpu(3 * steady_cpu(&cluster)?))?;
+            wait_autoscaler(&cluster, "True")?;
+            let heavy = Load::start_round(&cluster, HEAVY_LOAD, 2, None)?;
+            cluster.wait_rebalancing()?;
+            wait_autoscaler(&cluster, "False")?;
+            operator::kill(namespace.settings)?;
+            // The load calls for a third shard, and the autoscaler's policy would allow it.
+            wait::throughout("the autoscaler holds", SYNC_TIMEOUT / 2, || {
+                let replicas = &cluster.get()?["spec"]["replicas"];
+                ensure!(*replicas == 2, "{replicas} shards");
+                Ok(())
+            })?;
+            cluster.patch_spec(&json!({ "rebalance": { "maxBytesPerSecond": null } }))?;
+            cluster.wait_settled(3)?;
+            heavy.finish()?;
+            cluster.wait_settled(1)?;
+            namespace.kubectl.run(&["delete", "horizontalpodautoscaler", "demo"]).map(drop)
+        })?;
+        require_no_scaling_while_paused(&watch.stop()?)?;
+        light.finish().map(drop)
+    })
+}
+
+#[test]
+fn a_scale_down_whose_data_does_not_fit_is_held_back() -> anyhow::Result<()> {
+    scenario("no-fit", |namespace| {
+        if !namespace.settings.can_break_nodes("volumes with a size limit") {
+            return Ok(());
+        }
+        let mut spec = small(2);
+        spec["storage"] = json!({ "size": "512Mi", "class": "sized" });
+        spec["rebalance"] = json!({ "autoscalerPauseSeconds": 0 });
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        cluster.wait_routers()?;
+        let mut n_keys = 0;
+        while cluster.disk_used_share()? < 0.85 {
+            cluster.fill("filler:", n_keys..n_keys + 32)?;
+            n_keys += 32;
+        }
+        let selector = cluster.get()?["status"]["selector"].clone();
+        cluster.scale(1)?;
+        cluster.wait("the autoscaler may take the change back", SETTLE_TIMEOUT, |it| {
+            let says_why = |found: &Value| found["message"].to_string().contains("free space");
+            has_reason(it, "Degraded", "Blocked")
+                && condition(it, "Degraded").is_some_and(says_why)
+                && it["status"]["selector"] == selector
+        })?;
+        cluster.require_replies(&[("SET a 1", "OK"), ("DBSIZE", &(n_keys + 1).to_string())])?;
+        cluster.scale(2)?;
+        cluster.wait_settled(2).map(drop)
+    })
+}
+
+/// The CPU use of the only storage pod in nanocores, once the initial writes have no part in it.
+fn steady_cpu(cluster: &Cluster) -> anyhow::Result<u64> {
+    let pod = cluster.pod("demo-0")?;
+    let mut samples = Vec::new();
+    wait::until("the kubelet has measured three times", SETTLE_TIMEOUT, || {
+        samples.extend(metrics_api::cpu(cluster, &pod)?["usageNanoCores"].as_u64());
+        samples.dedup();
+        ensure!(samples.len() >= 3, "{samples:?}");
+        Ok(())
+    })?;
+    println!("    nanocores under the light load: {samples:?}");
+    samples.pop().context("no sample")
+}
+
+/// Waits until the autoscaler has metrics, or until it has none.
+fn wait_autoscaler(cluster: &Cluster, status: &str) -> anyhow::Result<()> {
+    wait::until(&format!("ScalingActive is {status}"), SYNC_TIMEOUT, || {
+        let found = cluster.kubectl.get(&["horizontalpodautoscaler", "demo"])?;
+        ensure!(has_condition(&found, "ScalingActive", status), "{}", found["status"]);
+        Ok(())
+    })
+}
+
+fn require_no_scaling_while_paused(events: &[Event]) -> anyhow::Result<()> {
+    let mut sizes = vec![1];
+    for (before, after) in events.iter().zip(events.iter().skip(1)) {
+        let (status, size) = (&before.object["status"], &after.object["spec"]["replicas"]);
+        if *size != before.object["spec"]["replicas"] {
+            let is_idle = status["rebalance"].is_null() && status["autoscalerResumeTime"].is_null();
+            ensure!(is_idle, "scaled to {size} shards in this state: {status}");
+            sizes.extend(size.as_u64());
+        }
+    }
+    println!("    the autoscaler asked for {sizes:?} shards");
+    Ok(())
+}
+
+/// An autoscaler that aims at this CPU use, and adds one pod at each sync without hesitation.
+fn on_cpu(nanocores: u64) -> Value {
+    let mut autoscaler = autoscaler();
+    let spec = &mut autoscaler["spec"];
+    spec["minReplicas"] = json!(1);
+    let target = format!("{}m", nanocores.div_ceil(1_000_000));
+    spec["metrics"][0]["resource"]["target"] =
+        json!({ "type": "AverageValue", "averageValue": target });
+    spec["behavior"] = json!({
+        "scaleUp": { "policies": [{ "type": "Pods", "value": 1, "periodSeconds": 10 }] },
+        "scaleDown": { "stabilizationWindowSeconds": 0 },
+    });
+    autoscaler
+}
+
+/// An autoscaler that requires at least two pods, which it enforces even without metrics.
 fn autoscaler() -> Value {
     json!({
         "apiVersion": "autoscaling/v2",

@@ -3,10 +3,12 @@
 
 mod colocation;
 mod healing;
+mod hibernation;
 mod maintenance;
 mod node_failures;
 mod pods;
 mod pvcs;
+mod storage;
 mod volumes;
 
 use std::time::Duration;

@@ -1,0 +1,65 @@
+//! Shell. A cluster hibernates in the middle of a rebalance, and wakes up with every write.
+
+use anyhow::ensure;
+use e2e::history::unix_ms;
+use e2e::outage::Victim;
+use serde_json::json;
+
+use super::pvcs::{self, Audit};
+use super::{Volumes, healing_spec};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use crate::harness::load::{self, Load};
+use crate::harness::namespace::exclusive_scenario;
+use crate::harness::{operator, wait};
+
+/// The rate keeps the errors during hibernation within what the load's report can hold.
+const LOAD: load::Settings = load::Settings { keys: 2_000, value_bytes: 500, rate: 30 };
+
+#[test]
+fn a_cluster_hibernates_during_a_rebalance_and_wakes_with_its_data() -> anyhow::Result<()> {
+    exclusive_scenario("hibernation", |namespace| {
+        let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
+        spec["tls"] = json!({});
+        spec["rebalance"] = json!({ "maxBytesPerSecond": 4_096 });
+        // The schedule is not due during the test, so the volume need not exist.
+        spec["backup"] = json!({ "location": "/", "volumeClaim": "none", "schedule": "@yearly" });
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        cluster.wait_routers()?;
+        let before = cluster.wait_tls("Required")?;
+        let mut load = Load::start_round(&cluster, LOAD, 1, Some(&cluster.client_ca()?))?;
+        let audit = Audit::start(&cluster)?;
+        cluster.scale(4)?;
+        cluster.wait_rebalancing()?;
+
+        let since_ms = unix_ms();
+        cluster.patch_spec(&json!({ "hibernated": true }))?;
+        operator::kill(namespace.settings)?;
+        let asleep = cluster.wait_condition("Hibernated", "True", SETTLE_TIMEOUT)?;
+        ensure!(asleep["status"]["rebalance"].is_object(), "the rebalance had finished");
+        let pods = cluster.kubectl.list(&["pods", &cluster.selector()])?;
+        ensure!(pods.is_empty(), "{} pods are left", pods.len());
+        wait_suspended(&cluster, true)?;
+        cluster.kubectl.run(&["annotate", "kvc", "demo", "ringkv.dev/renew-certificates=1"])?;
+        pvcs::require_kept(&cluster)?;
+        ensure!(cluster.mounted()? != before, "no certificate is renewed during hibernation");
+
+        cluster.patch_spec(&json!({ "hibernated": null, "rebalance": null }))?;
+        cluster.wait_condition("Hibernated", "False", SETTLE_TIMEOUT)?;
+        operator::kill(namespace.settings)?;
+        cluster.wait_condition("Available", "True", SETTLE_TIMEOUT)?;
+        load.record_outage(Victim::Everything, since_ms);
+        cluster.wait_settled(4)?;
+        wait_suspended(&cluster, false)?;
+        audit.require_none()?;
+        // The clients still trust only the CA from before.
+        load.finish().map(drop)
+    })
+}
+
+fn wait_suspended(cluster: &Cluster, expected: bool) -> anyhow::Result<()> {
+    wait::until(&format!("suspend is {expected} in the CronJob"), SETTLE_TIMEOUT, || {
+        let spec = &cluster.kubectl.get(&["cronjob", "demo-backup"])?["spec"];
+        ensure!(spec["suspend"] == expected, "{}", spec["suspend"]);
+        Ok(())
+    })
+}
