@@ -135,7 +135,8 @@ function describeShards({ shards, oversized_slots }) {
   });
   return [
     shards.some((shard) => shard.bytes_before > 0) && table(header, rows),
-    shards.length > rows.length && note(`And ${plural(shards.length - rows.length, "smaller shard")}.`),
+    shards.length > rows.length &&
+      note(`And ${plural(shards.length - rows.length, "smaller shard")}.`),
     ...warnings,
   ];
 }
@@ -145,7 +146,11 @@ function describePlan(plan) {
   const { from, to, moves } = plan;
   if (from === to && moves.length === 0) {
     return [
-      h("p", {}, `The cluster already has ${plural(to, "shard")}, and a balance would move nothing.`),
+      h(
+        "p",
+        {},
+        `The cluster already has ${plural(to, "shard")}, and a balance would move nothing.`,
+      ),
       ...describeShards(plan),
       ...plan.refused.map((reason) => h("p", {}, icon("warning"), ...prose(reason))),
     ];
@@ -194,7 +199,8 @@ async function plan() {
   const request = resetPlan(note("Estimating…"));
   try {
     const shards = field("count").valueAsNumber;
-    const isBalance = cluster?.status?.state === "converged" && shards === cluster.status.servers.length;
+    const isBalance =
+      cluster?.status?.state === "converged" && shards === cluster.status.servers.length;
     const result = await (isBalance ? api.planBalance() : api.plan(shards));
     if (request !== plans) return;
     preview = result;
