@@ -44,7 +44,7 @@ pub(super) async fn run(args: &PlanArgs, options: KubectlOptions) -> Result<(), 
     let name = cluster.name();
     let change = match args.replicas {
         Some(replicas) => format!("scale kvcluster/{name} --replicas={replicas}"),
-        None => format!("annotate --overwrite kvcluster/{name} ringkv.dev/balance=$(date +%s)"),
+        None => format!("annotate --overwrite kvcluster/{name} {}=$(date +%s)", crd::BALANCE),
     };
     plan.command = Some(cluster.kubectl.command_line(&change));
     args.output.print(&plan, crate::commands::plan::text(&plan))

@@ -1,66 +1,14 @@
 //! Shell. Measures the shards, and commits the tokens that [`crate::balance`] chooses.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
 use ring::RingDocument;
-use shard_api::ShardClient;
 use shell::clock::Clock as _;
 
-use crate::balance::{self, Measurement, Room, Schedule};
-use crate::change::FREE_SPACE_PERCENT;
-use crate::driver::{Driver, assignment_of};
-use crate::observe::Observation;
+use crate::balance::{self, Measurement, Schedule};
+use crate::driver::Driver;
+use crate::profiles::room;
 use crate::store::RingStore;
-use crate::view::{Observed, View};
-
-/// Fetches the profile of every shard that owns a range. Returns `None` if the shards are too old
-/// to have one, or if some range has no reachable owner.
-///
-/// # Errors
-/// Returns a message if a shard does not respond.
-pub(crate) async fn measure(
-    client: &ShardClient,
-    observation: &Arc<Observation>,
-    min_bytes: u64,
-    is_fresh: bool,
-) -> Result<Option<Measurement>, String> {
-    let Observation { document: Some(document), addresses, observed } = &**observation else {
-        return Ok(None);
-    };
-    let view = View::new(document, observed);
-    if !document.supports_chosen_tokens() || !view.unowned().is_empty() {
-        return Ok(None);
-    }
-    let owners = view.shards.iter().filter(|state| !state.owned.is_empty());
-    let profiles = owners.map(|state| async {
-        let name = &state.shard.name;
-        let address = addresses.get(name).map_or("", |addresses| &addresses.http);
-        let profile = client.profile(address, is_fresh).await;
-        profile
-            .map(|it| (name.clone(), it))
-            .map_err(|error| format!("cannot measure {name}: {error}"))
-    });
-    let profiles: BTreeMap<_, _> = try_join_all(profiles).await?.into_iter().collect();
-    let mut ownership = view.ownership();
-    // A range whose handoff was decided between the polls of its two shards has no claim.
-    let unclaimed = ownership.ranges().complement();
-    if !unclaimed.is_empty() {
-        for (range, owner) in assignment_of(Some(document)).restrict(&unclaimed).iter() {
-            ownership.insert(range, owner.clone());
-        }
-    }
-    Ok(Some(Measurement::new(ownership, profiles, min_bytes)))
-}
-
-/// The bytes that each shard has the disk space to receive.
-pub(crate) fn room(observed: &Observed) -> Room {
-    let free_bytes = observed.states.iter().map(|(name, state)| (name, state.disk_free_bytes));
-    free_bytes
-        .map(|(name, free)| (name.clone(), (free / FREE_SPACE_PERCENT * 100) as f64))
-        .collect()
-}
 
 impl<S: RingStore> Driver<S> {
     async fn measure(&self, is_fresh: bool) -> Result<Option<Measurement>, String> {

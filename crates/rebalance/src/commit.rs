@@ -12,9 +12,10 @@ use crate::action::Plan;
 use crate::balance::Measurement;
 use crate::change::{moves_to, next_document, propose, targets_without_space};
 use crate::count::{Precision, count_moves};
-use crate::driver::{Driver, assignment_of};
+use crate::driver::Driver;
 use crate::observe::Observation;
 use crate::store::{RingStore, RingStoreError};
+use crate::view::assignment_of;
 
 /// How long the result of a failed free-space check is reused.
 const RECOUNT_AFTER: Duration = Duration::from_secs(5);

@@ -11,11 +11,11 @@ use shell::clock::{Clock, SystemClock};
 use tokio::sync::{Mutex, Semaphore, watch};
 
 use crate::balance::{self, Measurement};
-use crate::balancer;
 use crate::change::{moves_to, targets_without_space, with_members};
-use crate::driver::assignment_of;
 use crate::observe::Observation;
+use crate::profiles;
 use crate::status::{ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status};
+use crate::view::assignment_of;
 
 /// How many moves are counted at once. A large change has thousands, and each needs a connection.
 const MAX_PARALLEL_COUNTS: usize = 64;
@@ -46,7 +46,7 @@ pub(crate) enum Precision<'a> {
     /// Scans every record.
     Exact,
     /// Extrapolates from a sample, so the time taken does not depend on the amount of data.
-    /// That fails for the bytes of uneven data, so those come from the measurement, if there is one.
+    /// That fails for the bytes of uneven data, so those come from any measurement.
     Estimate(Option<&'a Measurement>),
 }
 
@@ -94,7 +94,7 @@ impl Counter {
     }
 
     /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
-    pub(crate) async fn recount(&self, observation: &Arc<Observation>, max_age: Duration) {
+    pub(crate) async fn recount(&self, observation: &Observation, max_age: Duration) {
         // Read the clock first, so that requests that queue up behind a slow count share the next.
         let requested_at = self.clock.monotonic();
         let mut counted_at = self.counted_at.lock().await;
@@ -124,14 +124,14 @@ impl Counter {
         }
     }
 
-    /// Measures the shards as [`balancer::measure`] does, and notes the oversized slots.
+    /// Measures the shards as [`profiles::measure`] does, and notes the oversized slots.
     pub(crate) async fn measure(
         &self,
-        observation: &Arc<Observation>,
+        observation: &Observation,
         is_fresh: bool,
     ) -> Result<Option<Measurement>, String> {
         let measured =
-            balancer::measure(&self.client, observation, self.min_bytes, is_fresh).await?;
+            profiles::measure(&self.client, observation, self.min_bytes, is_fresh).await?;
         let complete = measured.as_ref().filter(|it| it.is_complete());
         if let Some((measured, document)) = complete.zip(observation.document.as_ref()) {
             self.oversized_slots.send_replace(measured.oversized_slots(document));
@@ -154,7 +154,7 @@ impl Counter {
             let _guard = guard;
             let document = observation.document.clone().ok_or(ChangeError::Starting)?;
             let measured = measured.filter(|_| balance::check_supported(&document).is_ok());
-            let room = balancer::room(&observation.observed);
+            let room = profiles::room(&observation.observed);
             let Some(members) = members else {
                 let next = measured.and_then(|it| balance::improve(&document, &it, &room));
                 return Ok(next.unwrap_or(document));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::HandoffId;
-use ring::{RangeMap, Ring, RingDocument};
+use ring::{RangeMap, RingDocument};
 use shard_api::{Change, Peers, RingMembership, ShardAddresses};
 use shell::clock::Clock;
 use shell::rng::{OsRng, Rng};
@@ -26,6 +26,7 @@ use crate::shared::{Directory, Shared, send_if_changed};
 use crate::status::{BalanceStatus, ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
+use crate::view::assignment_of;
 
 /// When the next round starts.
 enum NextRound {
@@ -389,11 +390,6 @@ impl<S: RingStore> Driver<S> {
         send_if_changed(&self.shared.removable, input.removable());
         self.shared.publish_status(status, &self.desired);
     }
-}
-
-pub(crate) fn assignment_of(document: Option<&RingDocument>) -> RangeMap<String> {
-    let ring = document.and_then(|document| Ring::from_document(document).ok());
-    ring.map(|ring| ring.assignment()).unwrap_or_default()
 }
 
 /// Forwards address changes to routers immediately, even if a round is stuck on an old address.

@@ -20,6 +20,7 @@ mod observe;
 mod observer;
 mod plan;
 mod probe;
+mod profiles;
 mod progress;
 mod report;
 mod request;

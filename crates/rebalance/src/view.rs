@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use handoff::{Epoch, HandoffId, Shard};
-use ring::{RangeMap, RangeSet, RingDocument};
+use ring::{RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{Phase, Role, ShardState};
 
 use crate::action::Handoff;
@@ -159,6 +159,12 @@ pub(crate) fn rollback_error(document: &RingDocument, state: &ShardState) -> Opt
             state.shard.name, document.epoch, state.shard.name, state.shard.incarnation
         )
     })
+}
+
+/// The owner that the document gives each range. It is empty without a valid document.
+pub(crate) fn assignment_of(document: Option<&RingDocument>) -> RangeMap<String> {
+    let ring = document.and_then(|document| Ring::from_document(document).ok());
+    ring.map(|ring| ring.assignment()).unwrap_or_default()
 }
 
 fn open_handoffs(shards: &[&ShardState]) -> BTreeMap<HandoffId, OpenHandoff> {

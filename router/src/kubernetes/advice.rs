@@ -81,9 +81,8 @@ pub(super) fn scale_command(cluster: &ClusterName, replicas: &dyn Display) -> St
 /// The command that requests a balance. Each request needs a new value.
 pub(super) fn balance_command(cluster: &ClusterName) -> String {
     let ClusterName { namespace, name } = cluster;
-    format!(
-        "kubectl annotate --overwrite kvcluster/{name} -n {namespace} ringkv.dev/balance=$(date +%s)"
-    )
+    let annotation = crd::BALANCE;
+    format!("kubectl annotate --overwrite kvcluster/{name} -n {namespace} {annotation}=$(date +%s)")
 }
 
 /// The command that accepts a shard's loss with this ID.
@@ -124,6 +123,7 @@ mod tests {
             ("/add-shard", "", format!("{scale}4")),
             ("/add-shard", r#"{"count":2}"#, format!("{scale}5")),
             ("/remove-shard", r#"{"count":7}"#, format!("{scale}1")),
+            ("/balance", "{}", "ringkv.dev/balance=$(date +%s)".to_owned()),
             ("/hash-tags", "{}", r#"--type=merge -p '{"spec":{"hashTags":true}}'"#.to_owned()),
             ("/accept-data-loss", "{}", format!("{accept}<shard>/<incarnation>")),
             ("/accept-data-loss", r#"{"name":"kv-1","incarnation":"0a"}"#, {

@@ -11,7 +11,7 @@ use crd::names::STORAGE_HTTP_PORT;
 use net::Tls;
 use ring::{Ring, RingDocument};
 use serde_json::json;
-use shard_api::{Count, CountRequest, ShardState};
+use shard_api::{Count, CountRequest, Profile, ShardState};
 use tokio::runtime::Handle;
 
 use crate::proxy::Proxy;
@@ -50,6 +50,7 @@ impl AdminApi {
         let routes = axum::Router::new()
             .route("/admin/v1/state", get(report))
             .route("/admin/v1/count", post(count))
+            .route("/admin/v1/profile", get(async || Json(Profile::default())))
             .with_state(api.clone());
         let address = SocketAddr::new(proxy.address.ip(), STORAGE_HTTP_PORT);
         serve_at(background, address, routes, Tls::default());

@@ -9,9 +9,8 @@ use shell::rng::SplitMix64;
 use super::*;
 use crate::change::with_members;
 use crate::config::DEFAULT_MIN_BALANCED_BYTES;
-use crate::driver::assignment_of;
 use crate::status::Excess;
-use crate::view::Observed;
+use crate::view::{Observed, assignment_of};
 
 const GB: f64 = 1e9;
 

@@ -8,12 +8,12 @@ use ring::{Member, RangeMap};
 use shard_api::Peers;
 
 use crate::desired::DesiredState;
-use crate::driver::assignment_of;
 use crate::observe::Observation;
 use crate::plan::{PlanInput, plan};
 use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::status::{ClusterState, Status};
+use crate::view::assignment_of;
 
 /// What an observer remembers between polls.
 #[derive(Default)]
