@@ -4,7 +4,6 @@ use std::thread;
 use std::time::Duration;
 
 use resp::Value;
-use resp::commands::Id;
 use router::Router;
 use testkit::{Client, until};
 
@@ -180,7 +179,7 @@ fn only_one_of_several_racing_loads_claims_a_name() {
 #[test]
 fn a_change_does_not_wait_indefinitely_for_earlier_ones() {
     let world = World::start_with(1, |config| config.retry_timeout = Duration::from_millis(200));
-    world.shards[0].hold_only(|spec| spec.id == Id::RingkvPut);
+    world.shards[0].hold(true);
     let source = |version: u8| library("l", "f", &format!("return {version}"));
     thread::scope(|scope| {
         let loads = [1, 2].map(|version| {

@@ -22,10 +22,12 @@ fn with_damaged_value(key: &RecordKey) -> (TempDir, Store) {
     let record = Record { version: 7, expiry_ms: Some(9), kind: Kind::String, value };
     store.commit(&[Op::Put(key.clone(), record.encode())]).unwrap();
     drop(store);
-    // Recovery flushes the WAL.
-    drop(open());
-    let mut tables = fs::read_dir(dir.path().join("engine/blobs/tables")).unwrap();
-    let table = tables.next().unwrap().unwrap().path();
+    let first_table = || fs::read_dir(dir.path().join("engine/blobs/tables")).unwrap().next();
+    // Recovery flushes the WAL in the background. Closing waits for a flush that has begun.
+    let recovered = open();
+    testkit::until("the flush has begun", || first_table().is_some());
+    drop(recovered);
+    let table = first_table().unwrap().unwrap().path();
     let mut bytes = fs::read(&table).unwrap();
     bytes[VALUE_BYTES / 2] ^= 1;
     fs::write(table, bytes).unwrap();

@@ -205,10 +205,12 @@ fn a_damaged_block_is_skipped_only_if_it_holds_nothing_but_unused_pages() {
         });
         let string = put(key(0, "k"), Kind::String, b"a string", None);
         open().commit(&Vec::from_iter(pages.chain([string]))).unwrap();
-        // Recovery flushes the WAL.
-        drop(open());
-        let mut tables = std::fs::read_dir(dir.path().join("engine/1/tables")).unwrap();
-        let table = tables.next().unwrap().unwrap().path();
+        let first_table = || std::fs::read_dir(dir.path().join("engine/1/tables")).unwrap().next();
+        // Recovery flushes the WAL in the background. Closing waits for a flush that has begun.
+        let recovered = open();
+        testkit::until("the flush has begun", || first_table().is_some());
+        drop(recovered);
+        let table = first_table().unwrap().unwrap().path();
         let mut bytes = std::fs::read(&table).unwrap();
         let offset = bytes.windows(damaged.len()).position(|it| it == damaged.as_bytes()).unwrap();
         bytes[offset] ^= 1;
