@@ -32,8 +32,9 @@ const REPLICATED_WORKLOADS: [&str; 7] =
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even the seeds of CI must reach.
-const COMMON_SITUATIONS: [&str; 5] = [
+const COMMON_SITUATIONS: [&str; 6] = [
     "FailoverDuringHandoff",
+    "GaveAndReceived",
     "ReplicasCompared",
     "SnapshotAmongTransactions",
     "UndeclaredKeys",

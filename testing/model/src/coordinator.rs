@@ -75,6 +75,7 @@ impl World {
             return;
         }
         let next = next_document(&document, &planned, &desired, &observed).unwrap_or(None);
+        let next = next.or_else(|| scenario.balance(self.membership, &document));
         let term = document.term;
         let proposal = next.and_then(|next| propose(Some(&document), next, term, &observed).ok());
         if let Some((next, recorders)) = &proposal {

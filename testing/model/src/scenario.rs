@@ -70,6 +70,9 @@ pub(crate) struct Scenario {
     pub(crate) memberships: Vec<Vec<usize>>,
     /// Replaces consistent hashing: the possible owners of each range, in order of preference.
     pub(crate) preferred: Vec<(RangeSet, Vec<usize>)>,
+    /// Replaces `preferred` while the ring has chosen tokens. If it is not empty, every other
+    /// membership, from the second on, asks for those.
+    pub(crate) balanced: Vec<(RangeSet, Vec<usize>)>,
     /// The ranges that an arbitrary handoff may move.
     pub(crate) movable: Vec<RangeSet>,
     /// The handoffs to start, in order, as (source, target, ranges). If it is not empty, no others
@@ -116,6 +119,7 @@ impl Scenario {
             owned: Vec::new(),
             memberships: Vec::new(),
             preferred: Vec::new(),
+            balanced: Vec::new(),
             movable: Vec::new(),
             script: Vec::new(),
             keys: Vec::new(),
@@ -154,9 +158,25 @@ impl Scenario {
         self.owned.iter().flat_map(|(ranges, _)| ranges.iter()).collect()
     }
 
+    /// Returns the next document, if this one lacks or has chosen tokens against the wish of the
+    /// membership with that index.
+    pub(crate) fn balance(
+        &self,
+        membership: usize,
+        document: &RingDocument,
+    ) -> Option<RingDocument> {
+        let is_desired = !self.balanced.is_empty() && membership % 2 == 1;
+        let mut next = document.clone();
+        for (token, member) in (0..).zip(&mut next.members) {
+            member.tokens = Vec::from_iter(is_desired.then_some(token));
+        }
+        (next != *document).then_some(next)
+    }
+
     /// The desired owner of each range under `document`.
     pub(crate) fn assignment(&self, document: &RingDocument) -> RangeMap<String> {
-        let owned = self.preferred.iter().flat_map(|(ranges, preferred)| {
+        let preferred = if document.has_chosen_tokens() { &self.balanced } else { &self.preferred };
+        let owned = preferred.iter().flat_map(|(ranges, preferred)| {
             let mut names = preferred.iter().map(|shard| shard_id(*shard, 0).name);
             let owner = names.find(|name| document.member(name).is_some());
             ranges.iter().filter_map(move |range| Some((range, owner.clone()?)))

@@ -19,6 +19,8 @@ pub(crate) fn small() -> Vec<Scenario> {
         anywhere(),
         histories(),
         growth(),
+        exchange(),
+        balance_undone(),
         loss(),
         late_receive(),
     ]
@@ -164,6 +166,29 @@ fn growth() -> Scenario {
         memberships: vec![vec![0, 1], vec![0, 1, 2], vec![0, 1]],
         limits: Limits { rounds: 3, takeovers: 1, ..Limits::default() },
         ..planned("growth", "a shard joins and is removed again before the rebalance ends")
+    }
+}
+
+fn exchange() -> Scenario {
+    Scenario {
+        balanced: vec![(ranges(0, 9), vec![1]), (ranges(10, u128::MAX), vec![0])],
+        keys: vec![FIRST],
+        memberships: vec![vec![0, 1]; 2],
+        limits: Limits { rounds: 2, ..Limits::default() },
+        ..planned("exchange", "a balance in which both shards give and receive at once")
+    }
+}
+
+fn balance_undone() -> Scenario {
+    Scenario {
+        balanced: vec![(ranges(0, u128::MAX), vec![1])],
+        keys: vec![FIRST],
+        n_clients: 1,
+        n_operations: 1,
+        operations: vec![Operation::Write],
+        memberships: vec![vec![0, 1]; 3],
+        limits: Limits { rounds: 4, ..Limits::default() },
+        ..planned("balance-undone", "a move between two members is cancelled at any moment")
     }
 }
 

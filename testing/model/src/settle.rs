@@ -132,6 +132,7 @@ impl World {
                 let members = self.document.members.iter().map(|member| member.name.clone());
                 if members.collect::<BTreeSet<_>>() != desired_names
                     || !self.document.leaving.is_empty()
+                    || scenario.balance(self.membership, &self.document).is_some()
                 {
                     let (plan, _) = self.plan(scenario, &self.document);
                     return Err(not_done(format!("{:?}; next: {plan:?}", self.document)));

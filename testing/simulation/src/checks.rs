@@ -141,7 +141,7 @@ pub(crate) fn converged(
         status.reasons
     );
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
-    ensure!(document.supports_redis_7_4(), "the ring has format {}", document.format);
+    ensure!(document.supports_chosen_tokens(), "the ring has format {}", document.format);
     let left: Vec<&String> = stores.keys().filter(|name| !desired.contains(name)).collect();
     ensure!(left.is_empty(), "{left:?} have not been removed");
 

@@ -5,6 +5,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
+use handoff::{Decisions, Handoff, Side, SourceState};
+use ring::RingDocument;
 
 /// A situation that a campaign must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -15,6 +17,10 @@ pub(crate) enum Situation {
     FailoverDuringHandoff,
     /// The same, while the shard had frozen a range.
     FailoverWhileFrozen,
+    /// With chosen tokens, a shard was the source of one open handoff and the target of another.
+    GaveAndReceived,
+    /// With chosen tokens, a handoff between two members was cancelled.
+    MoveBetweenMembersCancelled,
     /// The followers learned of their leader's exit from its host.
     ExitNotice,
     TransferFromSlowDisk,
@@ -67,6 +73,30 @@ pub(crate) struct Coverage(RefCell<BTreeMap<Situation, u64>>);
 impl Coverage {
     pub(crate) fn count(&self, situation: Situation) {
         *self.0.borrow_mut().entry(situation).or_default() += 1;
+    }
+
+    /// Counts the situations of balancing that a change of a shard's decisions shows.
+    pub(crate) fn count_balancing(&self, before: &Decisions, after: &Decisions) {
+        let Some(ring) = after.ring().filter(|ring| RingDocument::has_chosen_tokens(ring)) else {
+            return;
+        };
+        let open = || after.handoffs().values().map(|it| it.side).filter(|side| side.is_open());
+        let is_source = |side| matches!(side, Side::Source(_));
+        if open().any(is_source) && !open().all(is_source) {
+            self.count(Situation::GaveAndReceived);
+        }
+        let is_dropped = |it: &Handoff| {
+            matches!(it.side, Side::Source(SourceState::Dropped | SourceState::DroppedSettled))
+        };
+        for (id, handoff) in after.handoffs() {
+            if is_dropped(handoff)
+                && before.handoffs().get(id).is_some_and(|earlier| !is_dropped(earlier))
+                && handoff.peer.is_member_of(ring)
+                && after.shard().is_member_of(ring)
+            {
+                self.count(Situation::MoveBetweenMembersCancelled);
+            }
+        }
     }
 
     /// The count of every situation by name, including those that were never reached.

@@ -104,6 +104,7 @@ impl Controller<'_> {
                 Err(error) => tracing::debug!(%error, "cannot set the desired shards yet"),
             }
         }
+        coordinator::request_balance(self.shared, &self.coordinator);
         let removable = self.coordinator.watch_removable().borrow().clone();
         for shard in removable.iter().filter(|shard| self.coordinator.claim_removal(shard)) {
             self.shared.log(&format!("{shard} has retired"));

@@ -15,6 +15,7 @@ use crate::shared::{CLUSTER, Request, Shared};
 
 /// Interval between attempts to start, and between updates of the desired shards.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const BALANCE_INTERVAL_MS: u128 = 3_000;
 
 /// A task that is aborted when its coordinator stops.
 struct Task(JoinHandle<()>);
@@ -43,7 +44,26 @@ pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
     config.virtual_nodes = shared.plan.virtual_nodes;
     config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
     config.colocated = (shared.workload == Workload::Types).then(types::colocated_databases);
+    if is_balanced(shared) {
+        config.min_balanced_bytes = 1;
+    }
     config
+}
+
+/// Whether this run chooses tokens by size, although its shards hold little data. Half of them do.
+fn is_balanced(shared: &Shared) -> bool {
+    shared.plan.virtual_nodes.is_multiple_of(2)
+}
+
+/// Requests a new balance at regular times during the fault phase.
+pub(super) fn request_balance(shared: &Shared, coordinator: &Coordinator) {
+    let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
+    if is_balanced(shared)
+        && now_ms < shared.plan.faults_end_ms.into()
+        && let Err(error) = coordinator.request_balance((now_ms / BALANCE_INTERVAL_MS).to_string())
+    {
+        tracing::debug!(%error, "cannot balance yet");
+    }
 }
 
 /// Starts a coordinator as soon as the directory responds.
@@ -83,6 +103,7 @@ async fn lead(shared: &Rc<Shared>, number: usize, config: &CoordinatorConfig) {
         if shared.plan.hash_tags_at_ms.is_some_and(|at_ms| now_ms >= at_ms.into()) {
             coordinator.add_hash_tags();
         }
+        request_balance(shared, &coordinator);
         sleep(RETRY_INTERVAL).await;
     }
 }

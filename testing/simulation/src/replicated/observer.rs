@@ -261,13 +261,13 @@ impl Group {
             && let Some(state) = replica.volume.applied_state()
         {
             self.index = index;
-            self.check_decisions(state)?;
+            self.check_decisions(shared, state)?;
         }
         Ok(())
     }
 
     /// Checks that the committed decisions are consistent, and that none has been taken back.
-    fn check_decisions(&mut self, state: Arc<dyn Engine>) -> anyhow::Result<()> {
+    fn check_decisions(&mut self, shared: &Shared, state: Arc<dyn Engine>) -> anyhow::Result<()> {
         let encoded = state.get(ColumnFamily::Meta, MetaKey::Decisions.key())?;
         if encoded == self.encoded_decisions {
             return Ok(());
@@ -277,6 +277,7 @@ impl Group {
         if let Some(before) = &self.decisions {
             invariants::epoch_monotone(before, &after)?;
             invariants::term_monotone(before, &after)?;
+            shared.coverage.count_balancing(before, &after);
         }
         self.encoded_decisions = encoded;
         self.decisions = Some(after);
