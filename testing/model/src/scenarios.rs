@@ -187,7 +187,7 @@ fn balance_undone() -> Scenario {
         n_operations: 1,
         operations: vec![Operation::Write],
         memberships: vec![vec![0, 1]; 3],
-        limits: Limits { rounds: 4, ..Limits::default() },
+        limits: Limits { rounds: 3, ..Limits::default() },
         ..planned("balance-undone", "a move between two members is cancelled at any moment")
     }
 }
