@@ -52,11 +52,11 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         Terminal::print_document(args.json, &response, |_| "requested a balance\n".to_owned());
         return Ok(());
     }
-    // A later request may complete before the data of this one has moved.
-    let mut is_completed = false;
+    // Another client's request may replace this one, or follow it between two polls. Either does
+    // the same work, and the cluster does not settle while a request is waiting.
     let is_done = |status: &Status| {
-        is_completed |= status.balance.completed_request.as_ref() == Some(&response.request);
-        is_completed
+        let completed = &status.balance.completed_request;
+        completed.is_some() && *completed != before.balance.completed_request
     };
     let again = "the cluster was restarted before the balance began; run this command again";
     follow(&client, is_done, |_| Some(again.to_owned())).await?;
