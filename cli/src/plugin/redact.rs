@@ -54,6 +54,7 @@ fn field(name: &str, value: &mut Value) {
         "hot_keys" | "large_keys" | "contended_keys" => {
             objects(value).for_each(|entry| hide(entry, "key"));
         }
+        "oversized_slots" => objects(value).for_each(|slot| hide(slot, "example")),
         "containers" | "initContainers" | "ephemeralContainers" => {
             let is_own = |name: &Value| OWN_CONTAINERS.iter().any(|own| name == own);
             let foreign = objects(value).filter(|it| !it.get("name").is_some_and(is_own));

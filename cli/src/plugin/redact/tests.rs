@@ -1,6 +1,6 @@
 //! Pure. Whatever is named `hush` here must not survive.
 
-use rebalance::{ListedKey, Status};
+use rebalance::{Excess, ListedKey, OversizedSlot, Status};
 use serde_json::json;
 use shard_api::{HotKey, KeyName, LargeKey};
 use store::RecordKey;
@@ -75,6 +75,19 @@ fn contended_keys_keep_only_their_figures() {
     let key = router::ContendedKey { name: KeyName::new(0, b"hush"), conflicts_per_second: 8.0 };
     let activity = router::TransactionActivity { contended_keys: vec![key], ..Default::default() };
     assert_eq!(redacted(json!(activity))["contended_keys"][0]["conflicts_per_second"], 8.0);
+}
+
+#[test]
+fn an_oversized_slot_loses_its_example_key() {
+    let mut status = Status::default();
+    status.balance.oversized_slots.push(OversizedSlot {
+        slot: "00002a".to_owned(),
+        shard: "demo-0".to_owned(),
+        excess: Excess::Size,
+        colocated_database: None,
+        example: Some(KeyName::new(0, b"hush")),
+    });
+    assert_eq!(redacted(json!(status))["balance"]["oversized_slots"][0]["slot"], "00002a");
 }
 
 /// Uses the real formats, so that a change to one of them fails here.
