@@ -21,6 +21,7 @@ use super::{adoption, owner};
 use crate::build::Manifest;
 use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
+use crate::plan::Step;
 
 /// The field manager of every object that the operator owns.
 pub(crate) const FIELD_MANAGER: &str = "ringkv-operator";
@@ -42,6 +43,8 @@ pub(crate) struct Written {
 pub(crate) struct Applied {
     /// Whether the StatefulSet was written.
     pub(crate) is_stateful_set_written: bool,
+    /// Whether applying the StatefulSet failed or conflicted.
+    is_stateful_set_refused: bool,
     /// Whether the cache still has an older StatefulSet or Deployment than the API server.
     pub(crate) is_workload_stale: bool,
     /// Whether an object has changed since it was observed, which calls for another reconcile.
@@ -50,6 +53,14 @@ pub(crate) struct Applied {
     pub(crate) lacks_access: bool,
     /// The first error.
     pub(crate) error: Option<ReconcileError>,
+}
+
+impl Applied {
+    /// Whether a step may follow. A StatefulSet that cannot be updated may not be creatable either,
+    /// and without one, nothing would replace a pod.
+    pub(crate) const fn allows(&self, step: &Step<'_>) -> bool {
+        !(self.is_stateful_set_refused && matches!(step, Step::RecreateSet { .. }))
+    }
 }
 
 enum ApplyOutcome {
@@ -74,7 +85,10 @@ pub(crate) async fn apply(
         let cached =
             watched.metadata(&kind, &manifest.object.namespace().unwrap_or_default(), &name);
         let gives_access = matches!(&*manifest.kind.kind, "Role" | "RoleBinding" | "NetworkPolicy");
-        match apply_one(client, watched, written, manifest).await {
+        let outcome = apply_one(client, watched, written, manifest).await;
+        applied.is_stateful_set_refused |=
+            is_set && matches!(outcome, Ok(ApplyOutcome::Conflict) | Err(_));
+        match outcome {
             Ok(ApplyOutcome::Unchanged) => {}
             Ok(ApplyOutcome::Written) => applied.is_stateful_set_written |= is_set,
             Ok(ApplyOutcome::Conflict) => applied.has_conflict = true,
@@ -179,6 +193,27 @@ fn hash(object: &DynamicObject) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::build::workloads;
+    use crate::tests::{client, error_response, stable_cluster};
+
+    #[tokio::test]
+    async fn a_stateful_set_that_cannot_be_applied_is_not_recreated() {
+        let case = stable_cluster(1);
+        let recreate = Step::RecreateSet { set: case.observed.stateful_set.as_ref().unwrap() };
+        for (refused, is_allowed) in [("/statefulsets/", false), ("/deployments/", true)] {
+            let client = client(move |method, path, sent| match method {
+                "GET" => error_response(404),
+                _ if path.contains(refused) => error_response(403),
+                _ => (200, sent),
+            });
+            let watched = Watched::new(&client, None).0;
+            let manifests = workloads(&case.cluster, &case.observed, 1, 1);
+            let applied = apply(&client, &watched, &mut WrittenObjects::new(), manifests).await;
+            assert!(applied.error.is_some());
+            assert_eq!(applied.allows(&recreate), is_allowed, "{applied:?}");
+            assert!(applied.allows(&Step::Unmark { pvc: &case.observed.pvcs["demo-0"] }));
+        }
+    }
 
     #[test]
     fn the_cache_may_be_older_than_the_last_write() {

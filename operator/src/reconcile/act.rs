@@ -65,6 +65,7 @@ impl Reconcile<'_> {
         let scaled = events::of_scaling(view.observed, plan, applied.is_stateful_set_written);
         self.publish(scaled).await;
 
+        let allowed: Vec<_> = plan.steps.iter().filter(|step| applied.allows(step)).collect();
         let mut outcome = Outcome {
             has_commands,
             is_workload_stale: applied.is_workload_stale || applied.has_conflict,
@@ -72,7 +73,7 @@ impl Reconcile<'_> {
             error: applied.error,
         };
         let healer = &mut hosting.replicas.healer;
-        for step in &plan.steps {
+        for step in allowed {
             match self.execute_step(view.cluster, step, healer, *valid_since).await {
                 Ok(is_executed) => outcome.needs_retry |= !is_executed,
                 Err(error) => outcome.error = outcome.error.or(Some(error)),
