@@ -98,3 +98,21 @@ fn a_volume_that_cannot_expand_gets_its_new_size_with_its_new_class() {
     case.cluster.storage_bytes *= 2;
     assert_eq!(case.steps(), ["expand PVC data-demo-0", "expand PVC data-demo-2"]);
 }
+
+#[test]
+fn a_size_that_is_raised_or_taken_back_during_a_change_reaches_the_template_first() {
+    for (spec_gib, in_template, is_bound, is_outdated) in [
+        (1_u128, "1Gi", true, false),
+        (2, "1Gi", true, true),
+        (2, "2Gi", true, false),
+        (1, "2Ti", true, true),
+        (1, "2Gi", false, false),
+    ] {
+        let mut case = changing().case;
+        case.cluster.storage_bytes = spec_gib << 30;
+        case.observed.stateful_set.as_mut().unwrap().pvc_size = Some(in_template.to_owned());
+        case.pvc("demo-0").is_bound = is_bound;
+        let found = case.view(|view| view.is_pvc_template_outdated());
+        assert_eq!(found, is_outdated, "{spec_gib}Gi, and {in_template} in the template");
+    }
+}
