@@ -53,6 +53,13 @@ pub(crate) const fn check_supported(document: &RingDocument) -> Result<(), Chang
     }
 }
 
+/// Whether scaling must wait until every shard has counted its data, because there are signs that
+/// it is uneven. A large slot looks empty until all of it has been counted.
+pub(crate) fn needs_counts(next: &RingDocument, measured: &Measurement) -> bool {
+    check_supported(next).is_ok()
+        && (next.has_chosen_tokens() || !next.colocated_databases.is_empty() || !measured.is_even())
+}
+
 /// Takes a document in which shards have joined or left, and returns the one to commit instead. It
 /// is unchanged if its hashed tokens do as well as chosen ones, or if none can be chosen.
 pub(crate) fn for_new_members(

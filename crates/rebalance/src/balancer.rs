@@ -24,9 +24,11 @@ impl<S: RingStore> Driver<S> {
         let Some(measured) = self.measure(true).await?.map(Arc::new) else {
             return Ok((next, None));
         };
-        // Hashed tokens would undo the balance of a ring that is known to be uneven.
-        if let Some(name) = measured.uncounted_shard().filter(|_| next.has_chosen_tokens()) {
-            return Err(format!("waiting for {name} to count its data"));
+        if let Some(name) = measured.uncounted_shard() {
+            return match balance::needs_counts(&next, &measured) {
+                true => Err(format!("waiting for {name} to count its data")),
+                false => Ok((next, None)),
+            };
         }
         if balance::check_supported(&next).is_err() {
             return Ok((next, Some(measured)));

@@ -224,6 +224,20 @@ fn even_or_negligible_data_keeps_the_hashed_tokens() {
 }
 
 #[test]
+fn scaling_waits_for_the_counts_if_the_data_may_be_uneven() {
+    let mut cluster = Cluster::new(3, [GB, 0.0], 1);
+    let (mut next, even) = (cluster.hashed(5), cluster.measure());
+    cluster.slots = colocated(2..3, GB);
+    let uneven = cluster.measure();
+    assert!(!needs_counts(&next, &even) && needs_counts(&next, &uneven));
+    assert!(needs_counts(&for_new_members(next.clone(), &uneven, &cluster.room), &even));
+    next.colocated_databases = [2].into_iter().collect();
+    assert!(needs_counts(&next, &even));
+    next.placement = Placement::Classic;
+    assert!(!needs_counts(&next, &uneven));
+}
+
+#[test]
 fn load_that_has_stopped_or_predates_a_move_is_not_balanced() {
     let cluster = Cluster::new(1, [0.0; 2], 1);
     let load = Weights::new(5_000.0, vec![(7, 5_000.0)]);
