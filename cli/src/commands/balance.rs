@@ -58,7 +58,7 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         let completed = &status.balance.completed_request;
         completed.is_some() && *completed != before.balance.completed_request
     };
-    let again = "the cluster was restarted before the balance began; run this command again";
+    let again = "the cluster was restarted; run this command again to make sure it is balanced";
     follow(&client, is_done, |_| Some(again.to_owned())).await?;
 
     let after = client.status(STATUS_PATH).await?.status;
