@@ -139,6 +139,22 @@ impl Packing<'_> {
             placed[bin] = add(placed[bin], item.weight);
             self.put(index, bin);
         }
+        self.undo_futile_moves(large, &mut placed);
+    }
+
+    /// Returns a large item home if later ones have made its new bin just as full. `placed` has the
+    /// weight of the large items in each bin.
+    fn undo_futile_moves(&mut self, large: &[usize], placed: &mut [Weight]) {
+        for &index in large.iter().rev() {
+            let item = &self.items[index];
+            let Some((home, bin)) = item.home.zip(self.places[index]) else { continue };
+            let others = add(placed[bin], item.weight.map(|it| -it));
+            if home != bin && item.fill_with(placed[home]) <= item.fill_with(others) + GRAIN {
+                placed[bin] = others;
+                placed[home] = add(placed[home], item.weight);
+                self.put(index, home);
+            }
+        }
     }
 
     fn overload(&self, weight: Weight) -> Weight {

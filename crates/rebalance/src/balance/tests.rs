@@ -181,6 +181,15 @@ fn colocated_databases_get_a_shard_each_and_little_else_moves() {
 }
 
 #[test]
+fn a_large_slot_stays_if_it_would_crowd_another_shard_just_as_much() {
+    for homes in [[1, 1, 0, 2], [0, 1, 1, 2], [0, 2, 1, 1]] {
+        let items = homes.map(|home| Item { weight: [0.6, 0.0], bytes: GB, home: Some(home) });
+        let room = [f64::INFINITY; 3];
+        assert_eq!(packing::pack(&items, &room, TARGET, packing::Strategy::MoveLittle), homes);
+    }
+}
+
+#[test]
 fn tenants_of_zipf_sizes_are_balanced_by_moving_little() {
     // For 16 shards, the two largest tenants would each exceed the mean.
     for (from, to, first_rank) in [(3, 5, 1), (5, 3, 1), (4, 8, 2), (10, 16, 3)] {
