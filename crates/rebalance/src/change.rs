@@ -19,6 +19,8 @@ use crate::view::{Observed, View, rollback_error};
 
 /// The free space that a target needs, as a percentage of the bytes it will receive.
 pub(crate) const FREE_SPACE_PERCENT: u64 = 120;
+/// The number of followers of a replicated shard.
+const FOLLOWERS: u64 = 2;
 
 /// Returns the next document to commit, if any. The plan's document takes precedence over one
 /// derived from the desired state. Accepted losses are marked dead in either, or the commit would
@@ -160,11 +162,27 @@ pub(crate) fn moves_to(
     Ok(ring::diff(&View::new(next, observed).ownership(), &ring.assignment()))
 }
 
-/// Returns a message for each target that lacks the disk space for its incoming data.
-pub(crate) fn targets_without_space(counted: &[(Move, Count)], observed: &Observed) -> Vec<String> {
+/// Returns a message for each member of `next` that lacks the disk space for its incoming data.
+/// With replication, that includes an equal share of the followers' copies of the leaving shards.
+pub(crate) fn targets_without_space(
+    next: &RingDocument,
+    counted: &[(Move, Count)],
+    observed: &Observed,
+) -> Vec<String> {
     let mut incoming: BTreeMap<&str, u64> = BTreeMap::new();
     for (one, count) in counted {
         *incoming.entry(&one.target).or_default() += count.bytes;
+    }
+    let leaving = counted.iter().filter(|(one, _)| {
+        next.members.iter().all(|member| member.name != one.source)
+            && observed.states.get(&one.source).is_some_and(|state| state.is_replicated)
+    });
+    let follower_bytes = FOLLOWERS * leaving.map(|(_, count)| count.bytes).sum::<u64>();
+    if follower_bytes > 0 {
+        for member in &next.members {
+            *incoming.entry(&member.name).or_default() +=
+                follower_bytes / next.members.len() as u64;
+        }
     }
     incoming
         .into_iter()

@@ -87,7 +87,7 @@ impl<S: RingStore> Driver<S> {
         let moves = moves_to(next, observed).map_err(|error| error.to_string())?;
         let precision = Precision::Estimate(measured);
         let counted = count_moves(&self.shared.client, addresses, moves, precision).await?;
-        Ok(targets_without_space(&counted, observed))
+        Ok(targets_without_space(next, &counted, observed))
     }
 
     /// Has every live member record the document, then replaces the stored one.

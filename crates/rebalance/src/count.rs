@@ -202,7 +202,7 @@ impl Counter {
             if estimate { Precision::Estimate(measured.as_deref()) } else { Precision::Exact };
         match count_moves(&self.client, addresses, moves_to(&next, observed)?, precision).await {
             Ok(counted) => {
-                preview.refused.extend(targets_without_space(&counted, observed));
+                preview.refused.extend(targets_without_space(&next, &counted, observed));
                 preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
                 preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
                 let moves = counted.into_iter().map(|(one, count)| PreviewMove {

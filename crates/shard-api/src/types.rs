@@ -86,6 +86,9 @@ pub struct ShardState {
     pub handoffs: Vec<HandoffStatus>,
     /// Free bytes on the volume, excluding the reserve.
     pub disk_free_bytes: u64,
+    /// Whether it is replicated, and so shares its volume with followers of other shards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replicated: bool,
     /// Its host's disk and memory usage, which older releases do not report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
@@ -137,6 +140,7 @@ impl ShardState {
             highest_epoch: decisions.highest_epoch(),
             handoffs: handoffs.into_iter().map(|(id, one)| HandoffStatus::of(*id, one)).collect(),
             disk_free_bytes: 0,
+            is_replicated: false,
             usage: None,
             peers: BTreeMap::new(),
             max_bytes_per_second: None,

@@ -327,6 +327,7 @@ impl Actor {
         let peers = self.env.peers.borrow();
         ShardState {
             disk_free_bytes: self.env.store.free_bytes().unwrap_or(0),
+            is_replicated: self.env.store.lease().is_some(),
             usage: self.env.usage.usage(),
             has_open_snapshot: self.env.open_snapshots.get() > 0,
             read_error: self.env.store.read_failures().last(),

@@ -233,6 +233,24 @@ async fn a_change_waits_until_its_targets_have_free_space() {
 }
 
 #[tokio::test]
+async fn a_replicated_scale_down_needs_space_for_the_followers_too() {
+    let (shards, coordinator) = cluster(4).await;
+    let request = PreviewRequest { shards: Some(3), estimate: false };
+    let leaving_bytes = coordinator.preview(request).await.unwrap().bytes;
+    // Each remaining shard receives a third of that, but each volume all of it.
+    shards.world().disk_free_bytes = leaving_bytes;
+    shards.world().is_replicated = true;
+    shards.scale(&coordinator, 3).await.unwrap();
+    let is_refused =
+        |status: &Status| status.reasons.iter().any(|reason| reason.contains("would receive"));
+    status_with(&coordinator, is_refused).await;
+    assert_eq!(shards.world().document.members.len(), 4);
+    shards.world().is_replicated = false;
+    settled(&coordinator).await;
+    assert_eq!(shards.world().document.members.len(), 3);
+}
+
+#[tokio::test]
 async fn a_full_disk_blocks_even_an_empty_handoff() {
     let (shards, coordinator) = cluster(2).await;
     shards.world().n_keys = 0.0;

@@ -44,6 +44,7 @@ pub(crate) struct World {
     last_id: u128,
     rng_state: u64,
     pub(crate) disk_free_bytes: u64,
+    pub(crate) is_replicated: bool,
     /// The number of keys in the whole ring.
     pub(crate) n_keys: f64,
     /// The number of upcoming count requests that get no response.
@@ -76,6 +77,7 @@ impl World {
             last_id: 0,
             rng_state: seed | 1,
             disk_free_bytes: 1 << 40,
+            is_replicated: false,
             n_keys: 100_000.0,
             n_count_requests_to_drop: 0,
         }
@@ -205,6 +207,7 @@ impl World {
         ShardState {
             admission_error: admission.err().map(|error| error.to_string()),
             disk_free_bytes: self.disk_free_bytes,
+            is_replicated: self.is_replicated,
             peers: self.known_peers.get(name).cloned().unwrap_or_default(),
             ..state
         }
