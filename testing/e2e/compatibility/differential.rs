@@ -10,7 +10,7 @@ use e2e::redis_server::{Flavor, RedisServer};
 use crate::Target;
 
 /// Default number of commands through the router. A single shard receives half as many.
-const COMMANDS: usize = 20_000;
+pub(crate) const COMMANDS: usize = 20_000;
 const SEED: u64 = 1;
 
 pub(crate) fn number(name: &str, fallback: u64) -> anyhow::Result<u64> {

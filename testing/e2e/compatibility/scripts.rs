@@ -8,10 +8,11 @@ use e2e::random::Random;
 use e2e::resp::{Client, Reply, frame};
 
 use crate::Target;
-use crate::differential::{Redis, number};
+use crate::differential::{COMMANDS, Redis, number};
 
-/// Number of scripts per protocol version, unless `--commands` overrides it.
-const SCRIPTS: u64 = 1_000;
+/// A script counts as this many of `--commands`. It runs between two other scripts, and across
+/// shards, each of them waits for several fsyncs.
+const COMMANDS_PER_SCRIPT: u64 = 10;
 /// A string, a hash, and two keys that are missing at first. A random script does not declare the
 /// last one.
 const KEYS: [&str; 4] = ["string", "hash", "missing", "missing2"];
@@ -58,7 +59,7 @@ async fn compare(ours: &str, key_prefix: &str) -> anyhow::Result<()> {
         for client in [&mut ours, &mut theirs] {
             client.words(&format!("HELLO {protocol}")).await?;
         }
-        for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", SCRIPTS)? {
+        for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)? / COMMANDS_PER_SCRIPT {
             let script = generate::script(&mut random);
             let mut commands = vec![eval(&script, &keys[..3])];
             if random.once_in(4) {
