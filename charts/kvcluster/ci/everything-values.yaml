@@ -24,7 +24,7 @@ pvcRetentionPolicy:
   whenScaled: Retain
   whenDeleted: Delete
   whenReplaced: Retain
-image: registry.example.com/ringkv:0.2.0
+image: registry.example.com/ringkv:0.3.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:
   - name: registry
@@ -193,5 +193,5 @@ restore:
 paused: true
 hibernated: true
 tests:
-  image: registry.example.com/ringkv:0.2.0
+  image: registry.example.com/ringkv:0.3.0
   url: http://everything.example.com:5000

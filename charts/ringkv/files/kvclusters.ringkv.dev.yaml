@@ -414,7 +414,7 @@ spec:
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    image must be a reference such as registry.example.com/ringkv:0.2.0, without
+                    image must be a reference such as registry.example.com/ringkv:0.3.0, without
                     spaces or https://; omit it to use the operator's own image
                   rule: self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')
               imagePullPolicy:

@@ -171,7 +171,7 @@ pub(crate) const CLASS_NEEDS_REPLICATION: Rule = (
 
 pub(crate) const IMAGE: Rule = (
     "self.matches('^[a-zA-Z0-9][-a-zA-Z0-9_.:/@]*$') && !self.contains('://')",
-    "image must be a reference such as registry.example.com/ringkv:0.2.0, without spaces or \
+    "image must be a reference such as registry.example.com/ringkv:0.3.0, without spaces or \
      https://; omit it to use the operator's own image",
 );
 pub(crate) const PULL_SECRETS: Rule = (
