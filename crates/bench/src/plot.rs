@@ -4,6 +4,7 @@ mod axis;
 mod distribution;
 mod font;
 mod frame;
+mod ratios;
 mod render;
 mod scene;
 mod sheet;
@@ -22,6 +23,7 @@ use crate::row::Row;
 use crate::timeline::IntervalRow;
 
 use distribution::{DistributionRow, MAX_SERIES};
+use ratios::{MAX_RATIOS, RatioRow};
 use sheet::Sheet;
 
 /// The type of a chart.
@@ -33,6 +35,9 @@ pub enum Kind {
     Distribution,
     /// Latency and throughput over time.
     Timeline,
+    /// Ratios to other systems, with intervals. Only `cargo xtask bench release` writes such a CSV.
+    #[value(skip)]
+    Ratios,
 }
 
 /// The file format of a chart.
@@ -103,6 +108,12 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
             rows.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
             Ok(timeline::draw(&rows, &sheet.caption, title))
         }
+        Kind::Ratios => {
+            let rows: Vec<RatioRow> = sheet.read()?;
+            validate_numbers(rows.iter().flat_map(RatioRow::numbers))?;
+            ensure!(rows.len() <= MAX_RATIOS, "a chart can show {MAX_RATIOS} ratios: remove some");
+            Ok(ratios::draw(&rows, &sheet.caption, title))
+        }
     }
 }
 
@@ -112,6 +123,7 @@ fn infer_kind(columns: &[String]) -> Option<Kind> {
         (Kind::Distribution, &["series", "server", "keys"][..]),
         (Kind::Sweep, &["sweep", "point"]),
         (Kind::Timeline, &["seconds", "handoffs"]),
+        (Kind::Ratios, &["work", "peer", "ratio"]),
     ];
     let has = |name: &&str| columns.iter().any(|column| column == name);
     kinds.into_iter().find(|(_, names)| names.iter().all(has)).map(|(kind, _)| kind)

@@ -11,6 +11,7 @@ mod encryption;
 pub(crate) mod etcd;
 mod eviction;
 mod features;
+pub(crate) mod headline;
 mod larger_than_memory;
 mod measurement;
 mod path;
@@ -113,6 +114,18 @@ impl Setup<'_> {
         let found = (cluster.routers().len(), cluster.shards().len());
         ensure!(found == expected, "ringkv local runs {found:?} processes, not {expected:?}");
         Ok(cluster)
+    }
+
+    /// Starts a cluster of separate processes, with `copies` replicas of each shard.
+    fn replicated_cluster(
+        &self,
+        name: &str,
+        shards: usize,
+        durability: Durability,
+        copies: u32,
+    ) -> anyhow::Result<LocalCluster> {
+        let flags = format!("--apart --durability {} --copies {copies}", durability.name());
+        LocalCluster::start(self.program, self.directory, name, shards, &flags)
     }
 }
 

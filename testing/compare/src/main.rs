@@ -26,8 +26,8 @@ use clap::{Args, Parser, Subcommand};
 /// measured in turn. Missed goals are listed at the end, but do not fail the command.
 ///
 /// The comparisons require the Debian packages nutcracker, redis-server, redis-tools and
-/// util-linux; `copies` also requires etcd-server. Valkey and Kvrocks come from conda-forge.
-/// Nothing is installed without --install.
+/// util-linux; `copies` and `release` also require etcd-server. Valkey and Kvrocks come from
+/// conda-forge. Nothing is installed without --install.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct Cli {
@@ -39,6 +39,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Benchmark {
+    /// The headline comparisons of a release, as a page of the manual and a chart; takes about 12
+    /// minutes
+    Release(alternatives::headline::Options),
     #[command(flatten)]
     Comparison(alternatives::Comparison),
     /// How long clients pause when a leader is killed, frozen or cut off: ringkv against etcd and
@@ -53,7 +56,7 @@ enum Benchmark {
 #[derive(Debug, Args)]
 struct GlobalOptions {
     /// Number of keys to preload and access [default: 1000000; for copies, features and tls
-    /// 100000; for cached 1500000; for cost 5000000]
+    /// 100000; for cached 1500000; for cost 5000000; for release, it depends on the part]
     #[arg(long, value_name = "N", global = true)]
     keys: Option<NonZeroU64>,
     /// Throttle the disk to N writes per second for all processes of a comparison, like a cloud
@@ -87,6 +90,7 @@ fn run(Cli { benchmark, options: global }: &Cli) -> anyhow::Result<()> {
         "--disk-writes does not apply to this benchmark; omit it"
     );
     match benchmark {
+        Benchmark::Release(options) => alternatives::headline::run(options, global),
         Benchmark::Comparison(comparison) => alternatives::run(comparison, global),
         Benchmark::Failover(options) => failover::run(options, global),
         Benchmark::Figures(options) => figures::run(options, global),

@@ -177,13 +177,15 @@ pub(crate) fn disk_bytes(directory: &Path) -> anyhow::Result<f64> {
     Ok(output.split_whitespace().next().context("du printed nothing")?.parse()?)
 }
 
-/// Waits until a server has finished its background work, and uses less than a tenth of a core.
-pub(crate) fn wait_until_idle(pid: u32) -> anyhow::Result<()> {
+/// Waits until servers have finished their background work, and each uses less than a tenth of a
+/// core.
+pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     const INTERVAL: Duration = Duration::from_millis(700);
-    try_until(&format!("process {pid} is idle"), Duration::from_secs(3_600), || {
-        let before = cpu_seconds(&[pid])?;
+    let used = || pids.iter().map(|pid| cpu_seconds(&[*pid])).collect::<anyhow::Result<Vec<_>>>();
+    try_until(&format!("processes {pids:?} are idle"), Duration::from_secs(3_600), || {
+        let before = used()?;
         sleep(INTERVAL);
-        Ok(cpu_seconds(&[pid])? - before < INTERVAL.as_secs_f64() / 10.0)
+        Ok(used()?.iter().zip(before).all(|(now, then)| now - then < INTERVAL.as_secs_f64() / 10.0))
     })
 }
 

@@ -8,9 +8,9 @@ const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 560.0;
 /// The width reserved for a vertical axis with its ticks and title.
 const Y_AXIS_WIDTH: f64 = 92.0;
-const MARGIN: f64 = 16.0;
+pub(crate) const MARGIN: f64 = 16.0;
 const TITLE_SIZE: f64 = 18.0;
-const TEXT_SIZE: f64 = 13.0;
+pub(crate) const TEXT_SIZE: f64 = 13.0;
 pub(crate) const SMALL_SIZE: f64 = 11.0;
 const LEGEND_LINE: f64 = 22.0;
 const CAPTION_LINE: f64 = 16.0;
@@ -207,7 +207,7 @@ fn two_lines(name: &str, available: f64) -> Vec<String> {
 }
 
 /// Truncates `text` with an ellipsis if it is wider than the available space.
-fn fit(text: &str, size: f64, available: f64) -> String {
+pub(crate) fn fit(text: &str, size: f64, available: f64) -> String {
     if font::width(text, size) <= available {
         return text.to_owned();
     }

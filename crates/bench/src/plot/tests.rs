@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use super::ratios::MAX_RATIOS;
 use super::scene::{Anchor, Scene, Shape};
 use super::{Format, draw, font, scene};
 use crate::row::Row;
@@ -71,6 +72,12 @@ fn text_boxes(scene: &Scene) -> Vec<(&str, [f64; 4])> {
     texts.map(|text| (text.text.as_str(), place(text))).collect()
 }
 
+/// Returns a CSV of ratios whose labels are too long to fit.
+fn ratios(count: usize) -> String {
+    let row = format!("{0},{0},12.5,0.1,40\n", "long ".repeat(20));
+    format!("work,peer,ratio,low,high\n{}", row.repeat(count))
+}
+
 #[test]
 fn labels_do_not_overlap_or_overflow() {
     let mut tables: Vec<(String, String)> =
@@ -83,6 +90,7 @@ fn labels_do_not_overlap_or_overflow() {
         let rows: Vec<Row> = (1..=count).map(row).collect();
         tables.push((format!("{count} points"), table::write(&rows).expect("csv")));
     }
+    tables.push(("ratios".into(), ratios(MAX_RATIOS)));
     for (name, csv) in tables {
         let scene = scene(&csv, None, None).expect(&name);
         let boxes = text_boxes(&scene);
@@ -113,6 +121,8 @@ fn invalid_input_is_rejected() {
         ("series,server,keys\na,b,-1\n", "negative"),
         ("series,server,keys\na,b,NaN\n", "invalid number"),
         (&format!("series,server,keys\n{many}"), "7 series"),
+        (&ratios(MAX_RATIOS + 1), "ratios: remove some"),
+        (&ratios(1).replace("40", "inf"), "invalid number"),
     ] {
         let error = draw(csv, None, None, Format::Svg).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");

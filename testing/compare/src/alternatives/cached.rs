@@ -36,7 +36,8 @@ impl CachedBenchmark {
             let directory = tempfile::tempdir_in(setup.directory)?;
             self.measure_space(&Setup { directory: directory.path(), ..*setup }, report)?;
         }
-        let (ringkv, kvrocks) = start_servers(setup, self.cache_mib, "")?;
+        let ringkv = start_shard(setup, self.cache_mib)?;
+        let kvrocks = start_kvrocks(setup, self.cache_mib, "")?;
         let valkey = valkey(setup.directory, Durability::Everysec, "")?;
         let sides = [
             Side::of("ringkv", &ringkv),
@@ -58,7 +59,8 @@ impl CachedBenchmark {
     fn measure_space(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         let settings = "--rocksdb.compression lz4 --rocksdb.write_buffer_size 16 \
                         --rocksdb.wal_ttl_seconds 0 --rocksdb.wal_size_limit_mb 0";
-        let (ringkv, kvrocks) = start_servers(setup, self.cache_mib, settings)?;
+        let ringkv = start_shard(setup, self.cache_mib)?;
+        let kvrocks = start_kvrocks(setup, self.cache_mib, settings)?;
         let dataset = Dataset::new(self.json_values);
         for (name, port, pid) in [
             ("ringkv", ringkv.port, ringkv.supervisor()),
@@ -67,7 +69,7 @@ impl CachedBenchmark {
             let directory = setup.directory.join(name);
             let empty = disk_bytes(&directory)?;
             pipe(&dataset, port)?;
-            wait_until_idle(pid)?;
+            wait_until_idle(&[pid])?;
             let share = (disk_bytes(&directory)? - empty) / dataset.bytes() as f64;
             let label = format!("JSON, bytes on disk ÷ stored, {name}");
             report.figures.push(Figure::new(label, share, Goal::Informational));
@@ -76,17 +78,20 @@ impl CachedBenchmark {
     }
 }
 
-/// Starts one shard of ringkv, and Kvrocks with a worker for each core and a cache of equal size.
-pub(super) fn start_servers(
-    setup: &Setup<'_>,
-    cache_mib: u32,
-    kvrocks_settings: &str,
-) -> anyhow::Result<(LocalCluster, Server)> {
+/// Starts one shard of ringkv.
+pub(super) fn start_shard(setup: &Setup<'_>, cache_mib: u32) -> anyhow::Result<LocalCluster> {
     let flags = format!("--durability everysec --cache-bytes {}", u64::from(cache_mib) << 20);
     println!("ringkv local --nodes 1 {flags}");
-    let ringkv = LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)?;
+    LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)
+}
+
+/// Starts Kvrocks with a worker for each core.
+pub(super) fn start_kvrocks(
+    setup: &Setup<'_>,
+    cache_mib: u32,
+    settings: &str,
+) -> anyhow::Result<Server> {
     let workers = std::thread::available_parallelism()?;
-    let settings =
-        format!("--workers {workers} --rocksdb.block_cache_size {cache_mib} {kvrocks_settings}");
-    Ok((ringkv, kvrocks(&kvrocks_environment().program("kvrocks"), setup.directory, &settings)?))
+    let settings = format!("--workers {workers} --rocksdb.block_cache_size {cache_mib} {settings}");
+    kvrocks(&kvrocks_environment().program("kvrocks"), setup.directory, &settings)
 }

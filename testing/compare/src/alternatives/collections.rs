@@ -1,8 +1,8 @@
 //! Shell. The collections benchmark: one shard of ringkv against Kvrocks, which also keeps lists,
 //! sets, sorted sets and hashes on disk.
 
-mod client;
-mod workload;
+pub(super) mod client;
+pub(super) mod workload;
 
 use std::num::{NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::time::Duration;
@@ -10,7 +10,9 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 
-use super::cached::start_servers;
+use super::cached::{start_kvrocks, start_shard};
+use super::measurement::Side;
+use super::workload::KVROCKS;
 use super::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::rounds::Rounds;
@@ -48,18 +50,43 @@ pub(crate) struct CollectionsBenchmark {
     wake_ups: usize,
 }
 
-/// A running server.
-struct Side {
-    name: &'static str,
-    port: u16,
+/// The clients of one measurement.
+pub(super) struct Load {
+    pub(super) workload: Workload,
+    /// The number of elements in the collection.
+    pub(super) size: u64,
+    pub(super) connections: u32,
+    pub(super) pipeline: usize,
+    pub(super) duration: Duration,
+}
+
+impl Load {
+    /// Measures commands per second on sides that hold the collection. Each run advances `seed`.
+    pub(super) fn measure(
+        &self,
+        rounds: NonZeroU32,
+        sides: &[Side],
+        seed: &mut u64,
+    ) -> anyhow::Result<Rounds<f64>> {
+        Rounds::measure(rounds, sides, |side| {
+            *seed += 1;
+            let sequences = (0..self.connections)
+                .map(|connection| Commands::new(self.workload, self.size, connection, *seed));
+            let rate = client::throughput(side.port, sequences, self.pipeline, self.duration)
+                .context(side.name)?;
+            client::check_size(side.port, self.workload.data_type(), self.size)
+                .context(side.name)?;
+            Ok(rate)
+        })
+    }
 }
 
 impl CollectionsBenchmark {
     /// Measures wake-ups while both servers are empty, and then every workload at both sizes.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
-        let (ringkv, kvrocks) = start_servers(setup, self.cache_mib, "")?;
-        let sides = [("ringkv", ringkv.port), ("Kvrocks", kvrocks.port)];
-        let sides = sides.map(|(name, port)| Side { name, port });
+        let ringkv = start_shard(setup, self.cache_mib)?;
+        let kvrocks = start_kvrocks(setup, self.cache_mib, "")?;
+        let sides = [Side::of("ringkv", &ringkv), Side::direct(KVROCKS, &kvrocks)];
         if self.wake_ups > 0 {
             for (side, goal) in
                 sides.iter().zip([Goal::AtMost(MAX_WAKE_UP_MS), Goal::Informational])
@@ -104,16 +131,9 @@ impl CollectionsBenchmark {
         for workload in workloads {
             for pipeline in &self.pipeline {
                 let case = format!("{}, {size} elements, pipeline {pipeline}", workload.name());
-                let rounds = Rounds::measure(self.rounds, sides, |side| {
-                    seed += 1;
-                    let sequences = (0..self.connections.get())
-                        .map(|connection| Commands::new(workload, size, connection, seed));
-                    client::throughput(side.port, sequences, pipeline.get(), duration)
-                        .and_then(|rate| {
-                            client::check_size(side.port, data_type, size).map(|()| rate)
-                        })
-                        .with_context(|| format!("{case}, {}", side.name))
-                })?;
+                let connections = self.connections.get();
+                let load = Load { workload, size, connections, pipeline: pipeline.get(), duration };
+                let rounds = load.measure(self.rounds, sides, &mut seed).context(case.clone())?;
                 let [ours, theirs] = [0, 1].map(|side| number(rounds.median(side, |rate| *rate)));
                 let ratio = rounds.ratio(1, |rate| *rate);
                 println!("{case}: ringkv {ours}/s, Kvrocks {theirs}/s, ratio {ratio}");

@@ -190,7 +190,7 @@ impl DiskBenchmark {
         }
         let writes = format!("{options} --mix write-only --clients 10 --seconds {seconds}");
         let rounds = Rounds::measure(NonZeroU32::MIN, &dataset.sides, |side| {
-            dataset.bench(side, &writes).and_then(|run| wait_until_idle(side.pid).map(|()| run))
+            dataset.bench(side, &writes).and_then(|run| wait_until_idle(&[side.pid]).map(|()| run))
         })?;
         dataset.compare(report, "SET/s", &rounds, |run| run.throughput, Goal::AtLeast(MIN_RATIO));
         dataset.compare(
@@ -209,7 +209,7 @@ impl Dataset<'_> {
     fn load(&self, directory: &Path, n_bytes: f64, report: &mut Report) -> anyhow::Result<()> {
         for side in &self.sides {
             self.bench(side, &format!("{} --preload --clients 10 --requests 10", self.options))?;
-            wait_until_idle(side.pid)?;
+            wait_until_idle(&[side.pid])?;
             let used = disk_bytes(&directory.join(side.name))?;
             for (name, bytes) in [("written", written_bytes(side.pid)?), ("on disk", used)] {
                 self.record(

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Args;
 
-use super::programs::Server;
+use super::programs::{Server, pids};
 use super::redis_benchmark::{BenchmarkResult, arguments, parse, requests_for};
 use super::replicated_writes::Protocol;
 use super::results::{Row, Sample};
-use super::workload::{Durability, Kind, NUTCRACKER, Workload};
-use super::{Report, Setup, replicated_writes, transactions};
+use super::workload::{Durability, ETCD, Kind, NUTCRACKER, Workload};
+use super::{Report, Setup, etcd, replicated_writes, transactions};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, command, cpu_seconds, cpu_seconds_of_children, output_of};
 use crate::redis_client::protocol::Owners;
@@ -87,6 +87,53 @@ impl Side {
         }
     }
 
+    /// nutcracker and the servers behind it.
+    pub(crate) fn nutcracker(proxy: &Server, servers: &[Server]) -> Self {
+        Self {
+            proxy_pids: vec![proxy.process.id()],
+            script_ports: servers.iter().map(|server| server.port).collect(),
+            ..Self::group(NUTCRACKER, proxy.port, servers, Protocol::Plain)
+        }
+    }
+
+    /// The members of an etcd cluster, once they have a leader.
+    pub(crate) fn etcd(servers: &[Server]) -> anyhow::Result<Self> {
+        let members: Vec<u16> = servers.iter().map(|member| member.port).collect();
+        Ok(Self::group(ETCD, etcd::leader(&members)?, servers, Protocol::Etcd { members }))
+    }
+
+    /// Several servers without a proxy.
+    pub(crate) fn group(
+        name: &'static str,
+        port: u16,
+        servers: &[Server],
+        protocol: Protocol,
+    ) -> Self {
+        let storage_pids = pids(servers);
+        Self {
+            name,
+            port,
+            protocol,
+            proxy_pids: Vec::new(),
+            storage_pids,
+            script_ports: Vec::new(),
+        }
+    }
+
+    /// Writes all keys, and verifies some of them.
+    pub(crate) fn preload(&self, keys: u64, value_bytes: u32) -> anyhow::Result<()> {
+        let owners = match &self.protocol {
+            Protocol::Plain | Protocol::Tls { .. } => Owners::of(&[self.port]),
+            Protocol::Wait { masters } => Owners::of(masters),
+            // etcd needs no preload: no workload reads from it, and a Put adds a revision whether
+            // or not the key exists.
+            Protocol::Etcd { .. } => return Ok(()),
+        };
+        write_all(&owners, keys, value_bytes).context(self.name)?;
+        let some = (0..keys).step_by(keys.div_ceil(KEYS_READ) as usize);
+        read(&owners, &some, value_bytes).context(self.name)
+    }
+
     fn supports(&self, kind: Kind) -> bool {
         match self.protocol {
             Protocol::Plain => !needs_builtin_client(kind) || self.name != NUTCRACKER,
@@ -101,6 +148,10 @@ impl Side {
 }
 
 impl MeasureOptions {
+    pub(crate) const fn new(rounds: NonZeroU32, seconds: NonZeroU32) -> Self {
+        Self { rounds, seconds, workloads: Vec::new() }
+    }
+
     /// Returns these options with `workloads` as the default selection.
     pub(crate) fn with_default_workloads(&self, workloads: &[Workload]) -> Self {
         let workloads = if self.workloads.is_empty() { workloads } else { &self.workloads };
@@ -124,16 +175,7 @@ impl MeasureOptions {
         for workloads in workloads.chunk_by(|one, other| one.value_bytes == other.value_bytes) {
             let [Workload { value_bytes, .. }, ..] = workloads else { continue };
             for side in sides {
-                let owners = match &side.protocol {
-                    Protocol::Plain | Protocol::Tls { .. } => Owners::of(&[side.port]),
-                    Protocol::Wait { masters } => Owners::of(masters),
-                    // etcd needs no preload: no workload reads from it, and a Put adds a revision
-                    // whether or not the key exists.
-                    Protocol::Etcd { .. } => continue,
-                };
-                write_all(&owners, setup.keys, *value_bytes).context(side.name)?;
-                let some = (0..setup.keys).step_by(setup.keys.div_ceil(KEYS_READ) as usize);
-                read(&owners, &some, *value_bytes).context(side.name)?;
+                side.preload(setup.keys, *value_bytes)?;
             }
             for workload in workloads {
                 match self.measure(workload, sides, durability, setup) {
@@ -152,7 +194,8 @@ impl MeasureOptions {
         Ok(())
     }
 
-    fn measure(
+    /// Measures one workload on sides that already hold the keys.
+    pub(crate) fn measure(
         &self,
         workload: &Workload,
         sides: &[Side],

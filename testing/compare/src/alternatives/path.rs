@@ -7,10 +7,9 @@ use anyhow::Context;
 use clap::Args;
 
 use super::measurement::{MeasureOptions, Side};
-use super::programs::{nutcracker, pids, redis_servers};
-use super::replicated_writes::Protocol;
+use super::programs::{nutcracker, redis_servers};
 use super::results::Row;
-use super::workload::{BEFORE, DIRECT, Durability, NUTCRACKER};
+use super::workload::{BEFORE, DIRECT, Durability};
 use super::{Report, Setup};
 
 const SHARDS: usize = 5;
@@ -53,14 +52,7 @@ impl EndToEndBenchmark {
             let proxy = nutcracker(setup.directory, servers)?;
             let sides = [
                 Side::of("ringkv", &cluster),
-                Side {
-                    name: NUTCRACKER,
-                    protocol: Protocol::Plain,
-                    port: proxy.port,
-                    proxy_pids: vec![proxy.process.id()],
-                    storage_pids: pids(servers),
-                    script_ports: servers.iter().map(|server| server.port).collect(),
-                },
+                Side::nutcracker(&proxy, servers),
                 Side::direct(DIRECT, direct),
             ];
             self.measuring.run(&sides, durability, &setup, report)?;

@@ -51,18 +51,16 @@ pub(crate) struct RebalanceBenchmark {
 impl RebalanceBenchmark {
     /// Measures each value size, idle and under load.
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
-        let sides: [fn(&Task<'_>) -> _; 2] = [|task| task.ringkv(), |task| task.redis()];
         for value_bytes in self.values.iter().copied() {
-            for is_loaded in [false, true] {
-                let rounds = Rounds::measure(self.rounds, &sides, |side| {
-                    let directory = tempfile::tempdir_in(setup.directory)?;
-                    let setup = Setup { directory: directory.path(), ..*setup };
-                    let moved = side(&Task { options: self, setup, value_bytes, is_loaded })?;
-                    let Move { side, keys, seconds, .. } = moved;
-                    println!("{value_bytes} B, {side}: {keys} keys in {seconds:.2} s");
-                    Ok(moved)
-                });
-                report.moves.push(Moves { value_bytes, is_loaded, rounds: rounds? });
+            for baseline in [None, Some(BASELINE_DURATION)] {
+                let task = Task {
+                    setup: *setup,
+                    durability: self.durability,
+                    apart: self.apart,
+                    value_bytes,
+                    baseline,
+                };
+                report.moves.push(task.measure(self.rounds)?);
             }
         }
         Ok(())
@@ -70,17 +68,35 @@ impl RebalanceBenchmark {
 }
 
 /// The parameters of one rebalance.
-struct Task<'a> {
-    options: &'a RebalanceBenchmark,
-    setup: Setup<'a>,
-    value_bytes: u32,
-    is_loaded: bool,
+pub(super) struct Task<'a> {
+    pub(super) setup: Setup<'a>,
+    pub(super) durability: Durability,
+    pub(super) apart: bool,
+    pub(super) value_bytes: u32,
+    /// How long the load runs before the rebalance, or `None` for an idle cluster.
+    pub(super) baseline: Option<Duration>,
 }
 
 impl Task<'_> {
+    /// Rebalances new clusters of ringkv and Redis in each round.
+    pub(super) fn measure(&self, rounds: NonZeroU32) -> anyhow::Result<Moves> {
+        let sides: [fn(&Task<'_>) -> _; 2] = [|task| task.ringkv(), |task| task.redis()];
+        let value_bytes = self.value_bytes;
+        let rounds = Rounds::measure(rounds, &sides, |side| {
+            let directory = tempfile::tempdir_in(self.setup.directory)?;
+            let setup = Setup { directory: directory.path(), ..self.setup };
+            let moved = side(&Task { setup, ..*self })?;
+            println!(
+                "{value_bytes} B, {}: {} keys in {:.2} s",
+                moved.side, moved.keys, moved.seconds
+            );
+            Ok(moved)
+        })?;
+        Ok(Moves { value_bytes, is_loaded: self.baseline.is_some(), rounds })
+    }
+
     fn ringkv(&self) -> anyhow::Result<Move> {
-        let RebalanceBenchmark { durability, apart, .. } = self.options;
-        let cluster = self.setup.cluster(SHARDS, *durability, *apart)?;
+        let cluster = self.setup.cluster(SHARDS, self.durability, self.apart)?;
         let processes =
             || [cluster.routers(), cluster.shards(), vec![cluster.supervisor()]].concat();
         let owners = Owners::of(&[cluster.port]);
@@ -96,8 +112,12 @@ impl Task<'_> {
     }
 
     fn redis(&self) -> anyhow::Result<Move> {
-        let (directory, durability) = (self.setup.directory, self.options.durability);
-        let masters = redis_servers(SHARDS + 1, directory, durability, "--cluster-enabled yes")?;
+        let masters = redis_servers(
+            SHARDS + 1,
+            self.setup.directory,
+            self.durability,
+            "--cluster-enabled yes",
+        )?;
         let ports: Vec<u16> = masters.iter().map(|master| master.port).collect();
         let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let (empty, full) = ports.split_last().context("no master")?;
@@ -137,11 +157,9 @@ impl Task<'_> {
             let cpu_seconds = cpu_seconds(&processes())? - used;
             Ok(Move { side, seconds, cpu_seconds, ..Move::default() })
         };
-        if !self.is_loaded {
-            return timed();
-        }
+        let Some(duration) = self.baseline else { return timed() };
         let baseline = || {
-            sleep(BASELINE_DURATION);
+            sleep(duration);
             Ok(())
         };
         let ((), before) = during(owners, keys, value_bytes, baseline)?;

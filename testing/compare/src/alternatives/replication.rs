@@ -10,11 +10,10 @@ use clap::Args;
 use testkit::try_until;
 
 use super::measurement::{MeasureOptions, Side};
-use super::programs::{Server, pids, redis_servers};
+use super::programs::{Server, redis_servers};
 use super::replicated_writes::Protocol;
-use super::workload::{Durability, ETCD, Kind, REDIS, SHARDED_REDIS, UNREPLICATED, Workload};
+use super::workload::{Durability, Kind, REDIS, SHARDED_REDIS, UNREPLICATED, Workload};
 use super::{COMMAND_TIMEOUT, Report, Setup, etcd};
-use crate::local_cluster::LocalCluster;
 use crate::processes::{command, disk_bytes, output_of, proportional_mib};
 use crate::redis_client::Connection;
 use cost::Cost;
@@ -66,20 +65,13 @@ impl ReplicationBenchmark {
         setup: &Setup<'_>,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let start = |name, replication_factor| {
-            let extra_flags = format!(
-                "--apart --durability {} --copies {replication_factor}",
-                self.durability.name()
-            );
-            LocalCluster::start(setup.program, setup.directory, name, shards, &extra_flags)
-        };
+        let start = |name, copies| setup.replicated_cluster(name, shards, self.durability, copies);
         let clusters = [start("three", 3)?, start("one", 1)?];
         let (three, one) = (Side::of("ringkv", &clusters[0]), Side::of(UNREPLICATED, &clusters[1]));
         let (mut sides, mut running) = (vec![three.clone(), one.clone()], Vec::new());
         if self.has_etcd() {
             running = etcd::members(setup.directory)?;
-            let members: Vec<u16> = running.iter().map(|member| member.port).collect();
-            sides.push(side(ETCD, etcd::leader(&members)?, &running, Protocol::Etcd { members }));
+            sides.push(Side::etcd(&running)?);
         }
         if !self.cost_only {
             for (name, masters) in [(REDIS, 1), (SHARDED_REDIS, shards)] {
@@ -88,7 +80,7 @@ impl ReplicationBenchmark {
                 let redis = redis_servers(3 * masters, &directory, self.durability, extra_flags)?;
                 let masters = redis.chunks(3).map(replicate).collect::<anyhow::Result<Vec<_>>>()?;
                 let port = *masters.first().context("no server")?;
-                sides.push(side(name, port, &redis, Protocol::Wait { masters }));
+                sides.push(Side::group(name, port, &redis, Protocol::Wait { masters }));
                 running.extend(redis);
             }
         }
@@ -119,11 +111,6 @@ impl ReplicationBenchmark {
         }
         Ok(())
     }
-}
-
-fn side(name: &'static str, port: u16, servers: &[Server], protocol: Protocol) -> Side {
-    let storage_pids = pids(servers);
-    Side { name, port, protocol, proxy_pids: Vec::new(), storage_pids, script_ports: Vec::new() }
 }
 
 /// Makes the other servers replicas of the first, waits for them to sync, and returns the master's

@@ -49,11 +49,20 @@ fn expect(connection: &mut Connection, expected: Expected) -> anyhow::Result<()>
 }
 
 /// Creates a collection of `size` elements.
-pub(super) fn fill(port: u16, data_type: Type, size: u64) -> anyhow::Result<()> {
+pub(crate) fn fill(port: u16, data_type: Type, size: u64) -> anyhow::Result<()> {
     let mut connection = Connection::open(port)?;
     data_type.fill(size).try_for_each(|batch| {
         connection.send(&batch)?;
         expect(&mut connection, Expected::NotNull)
+    })
+}
+
+/// Reads each element of the collection that [`fill`] created, to bring it into the server's cache.
+pub(crate) fn warm(port: u16, data_type: Type, size: u64) -> anyhow::Result<()> {
+    let mut connection = Connection::open(port)?;
+    data_type.reads(size).try_for_each(|batch| {
+        connection.send(&batch.concat())?;
+        batch.iter().try_for_each(|_| expect(&mut connection, Expected::NotNull))
     })
 }
 

@@ -11,7 +11,7 @@ const MAX_SCORE: u64 = 1_000_000_000;
 const FILL_BATCH: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Type {
+pub(crate) enum Type {
     List,
     Set,
     SortedSet,
@@ -20,7 +20,7 @@ pub(super) enum Type {
 
 /// Reads are measured first, so that the tombstones of the writes do not slow them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Workload {
+pub(crate) enum Workload {
     /// ZRANGE of the first ten members
     Zrange,
     /// ZRANGE of ten members from a random score
@@ -93,6 +93,20 @@ impl Type {
         })
     }
 
+    /// Batches of commands that read one element each, and together all of them.
+    pub(super) fn reads(self, size: u64) -> impl Iterator<Item = Vec<Vec<u8>>> {
+        let key = self.key(size);
+        let read = move |number| match self {
+            Self::List => format!("LINDEX {key} {number}"),
+            Self::Set => format!("SISMEMBER {key} {}", name(number)),
+            Self::SortedSet => format!("ZSCORE {key} {}", name(number)),
+            Self::Hash => format!("HGET {key} {}", name(number)),
+        };
+        (0..size).step_by(FILL_BATCH as usize).map(move |start| {
+            (start..size.min(start + FILL_BATCH)).map(|number| encode(&read(number))).collect()
+        })
+    }
+
     /// The command that returns the number of elements.
     pub(super) fn length_command(self, size: u64) -> String {
         format!("{} {}", self.commands()[1], self.key(size))
@@ -122,7 +136,7 @@ impl Type {
 }
 
 impl Workload {
-    pub(super) const fn data_type(self) -> Type {
+    pub(crate) const fn data_type(self) -> Type {
         match self {
             Self::LpushRpop => Type::List,
             Self::SaddExisting | Self::SaddSrem => Type::Set,
@@ -132,7 +146,7 @@ impl Workload {
     }
 
     /// The name on the command line.
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
@@ -194,6 +208,12 @@ mod tests {
         assert!(!commands.is_balanced());
         assert_eq!(commands.next().0, add.replace("SADD", "SREM").into_bytes());
         assert!(commands.is_balanced());
+    }
+
+    #[test]
+    fn the_reads_cover_every_element() {
+        let reads: Vec<_> = Type::Hash.reads(FILL_BATCH + 1).flatten().collect();
+        assert_eq!(reads[1_000..], [encode("HGET Hash:1001 name000000001000")]);
     }
 
     #[test]

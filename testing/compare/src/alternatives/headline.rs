@@ -1,0 +1,122 @@
+//! Shell. `cargo xtask bench release`: runs the headline comparisons on one binary, and writes the
+//! manual's page on performance and the README's chart.
+
+mod page;
+mod parts;
+mod results;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::OsStr;
+use std::fs;
+use std::num::{NonZeroU32, NonZeroU64};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::Context;
+use bench::plot::{self, Format};
+use clap::{Args, ValueEnum};
+use stages::{conda, packages, release, root};
+
+use super::programs::kvrocks_environment;
+use super::{COMMAND_TIMEOUT, PROGRAMS, Setup};
+use crate::GlobalOptions;
+use crate::processes::{command, data_directory, output_of};
+use page::{CHART, Conditions, PAGE};
+use parts::{Part, Run};
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Measure only these parts, print their results, and write no files
+    #[arg(long, value_name = "PART", value_delimiter = ',', conflicts_with = "out")]
+    only: Vec<Part>,
+    /// Rounds per workload; a confidence interval needs 6; scaling runs at most 2, and shards 3
+    #[arg(long, value_name = "N", default_value = "9")]
+    rounds: NonZeroU32,
+    /// Approximate duration of a round on one side
+    #[arg(long, value_name = "S", default_value = "1")]
+    seconds: NonZeroU32,
+    /// Directory for reference/performance.md and figures/release.{csv,svg}, relative to the
+    /// repository root
+    #[arg(long, value_name = "DIR", default_value = "docs")]
+    out: PathBuf,
+}
+
+/// Measures the selected parts, and prints the results of each as soon as it is complete.
+///
+/// # Errors
+/// Fails if setup or a measurement fails, in which case no file is written.
+pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<()> {
+    packages::ensure_installed(&PROGRAMS, global.install)?;
+    packages::ensure_installed(&[("etcd", "etcd-server")], global.install)?;
+    kvrocks_environment().install(global.install)?;
+    conda::test_servers().install(global.install)?;
+    let program = release::given_or_built(global.program.as_deref())?;
+    let conditions = conditions(&program, options, global)?;
+    print!("{}", conditions.table());
+    let parts = if options.only.is_empty() { Part::value_variants() } else { &options.only };
+    let mut sections = Vec::new();
+    for part in parts {
+        println!("\n==> {part}");
+        let started = Instant::now();
+        let directory = data_directory("compare")?;
+        let keys = global.keys.map_or(part.default_keys(), NonZeroU64::get);
+        let setup = Setup { program: &program, directory: directory.path(), keys };
+        let run = Run { setup, rounds: options.rounds, seconds: options.seconds };
+        let section = run.part(*part).context(*part)?;
+        println!("\n{section}\n{part} took {} s", started.elapsed().as_secs());
+        sections.push(section);
+    }
+    if !options.only.is_empty() {
+        return Ok(());
+    }
+    let out = root().join(&options.out);
+    let csv = page::csv(&conditions, &sections)?;
+    write(&out.join(PAGE), page::markdown(&conditions, &sections).as_bytes())?;
+    write(&out.join(CHART).with_extension("csv"), csv.as_bytes())?;
+    write(&out.join(CHART), &plot::draw(&csv, None, None, Format::Svg)?)
+}
+
+fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
+    let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let written = created.and_then(|()| fs::write(path, contents));
+    written.with_context(|| format!("cannot write {}", path.display()))?;
+    println!("wrote {}", path.display());
+    Ok(())
+}
+
+fn conditions(
+    program: &Path,
+    options: &Options,
+    global: &GlobalOptions,
+) -> anyhow::Result<Conditions> {
+    let shell = |script| {
+        let output =
+            output_of(command("sh", COMMAND_TIMEOUT).args(["-c", script]).current_dir(root()))?;
+        anyhow::Ok(output.trim().to_owned())
+    };
+    Ok(Conditions {
+        version: version(program)?,
+        commit: shell("git describe --always --dirty --exclude '*' || echo unknown")?,
+        is_dist: global.program.is_none(),
+        date: shell("date -u +%F")?,
+        cpu: shell("LC_ALL=C lscpu | sed -n 's/^ *Model name: *//p' | head -n 1")?,
+        cores: std::thread::available_parallelism()?.get(),
+        peers: vec![
+            ("Valkey", version(conda::test_servers().program("valkey-server"))?),
+            ("Kvrocks", version(kvrocks_environment().program("kvrocks"))?),
+            ("Redis", version("redis-server")?),
+            ("nutcracker", version("nutcracker")?),
+            ("etcd", version("etcd")?),
+            ("redis-benchmark", version("redis-benchmark")?),
+        ],
+        seconds: options.seconds.get(),
+    })
+}
+
+fn version(program: impl AsRef<OsStr>) -> anyhow::Result<String> {
+    // nutcracker prints its version to stderr.
+    let script = ["-c", "\"$0\" --version 2>&1"];
+    let output = output_of(command("sh", COMMAND_TIMEOUT).args(script).arg(program))?;
+    Ok(page::version_in(&output).with_context(|| format!("no version in {output:?}"))?.to_owned())
+}
