@@ -238,6 +238,10 @@ impl Engine for DiskEngine {
             .inspect_err(|error| shared.read_failures.record(error))
     }
 
+    fn preload(&self, cf: ColumnFamily, keys: &[&[u8]]) {
+        self.shared.tables.preload(cf, keys);
+    }
+
     fn read_summary(
         &self,
         cf: ColumnFamily,

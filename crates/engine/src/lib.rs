@@ -184,6 +184,10 @@ pub trait Engine: Send + Sync {
         self.read(cf, key, ReadMode::Blocking)
     }
 
+    /// Announces that these keys are about to be read, so that the engine can bring what it has of
+    /// them in memory into the CPU's cache all at once. This does no I/O.
+    fn preload(&self, _cf: ColumnFamily, _keys: &[&[u8]]) {}
+
     /// Iterates over a key range. `from` must not be greater than `to`.
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
 

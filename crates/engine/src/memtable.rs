@@ -1,6 +1,7 @@
 //! Shell. The memtable, which holds recent changes in sorted order until they are flushed to SSTs.
 
 use std::collections::{BTreeMap, btree_map};
+use std::hint::black_box;
 use std::ops::{Bound, Deref};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -20,6 +21,8 @@ const MIN_SHARED_BYTES: usize = 4 << 10;
 const MAX_ENTRIES_PER_LOCK: usize = 64;
 /// A scan also releases the lock once it has copied this many bytes of values.
 const MAX_SCANNED_BYTES_PER_LOCK: usize = 64 << 10;
+/// The number of entries that [`preloading`] brings into the CPU's cache together.
+const PRELOADED_ENTRIES: usize = 32;
 /// The size of the Bloom filter: 128 KiB, or eight bits per entry in a 16 MiB memtable of tiny
 /// records.
 const FILTER_WORDS: usize = 16 << 10;
@@ -92,8 +95,9 @@ impl Key {
 /// Returns the word index and the bit mask of a key's [`prefix`] in [`Contents::filter`].
 const fn filter_position(prefix: [u64; 2]) -> (usize, u64) {
     // The pages of a collection differ only in the second word.
-    let hash = (prefix[0] ^ prefix[1]).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 44;
-    ((hash / 64) as usize % FILTER_WORDS, 1 << (hash % 64))
+    let hash = (prefix[0] ^ prefix[1]).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    let mask = 1 << (hash % 64) | 1 << ((hash >> 6) % 64) | 1 << ((hash >> 12) % 64);
+    ((hash >> 18) as usize % FILTER_WORDS, mask)
 }
 
 /// Returns the first 16 bytes of a key, padded with zeros, as words that sort like the key. For a
@@ -109,10 +113,29 @@ pub(super) fn prefix(key: &[u8]) -> [u64; 2] {
     [(number >> 64) as u64, number as u64]
 }
 
+/// Yields the same entries, but first touches their keys and values in batches. Those are scattered
+/// over the heap, and this way their CPU cache misses overlap.
+pub(super) fn preloading<'a>(
+    mut entries: impl Iterator<Item = (&'a Key, &'a Value)>,
+) -> impl Iterator<Item = (&'a Key, &'a Value)> {
+    let touch = |bytes: &[u8]| match bytes {
+        [first, .., last] => first ^ bytes[bytes.len() / 2] ^ last,
+        _ => 0,
+    };
+    let batches = std::iter::from_fn(move || {
+        let batch: Vec<_> = entries.by_ref().take(PRELOADED_ENTRIES).collect();
+        for (key, value) in &batch {
+            black_box(touch(&key.bytes) ^ touch(value.as_deref().unwrap_or_default()));
+        }
+        (!batch.is_empty()).then_some(batch)
+    });
+    batches.flatten()
+}
+
 #[derive(Debug)]
 struct Contents {
     tables: [Entries; ColumnFamily::ALL.len()],
-    /// A Bloom filter with one bit per key, chosen by the key's prefix. Most lookups are for keys
+    /// A Bloom filter with three bits per key, all in one word. Most lookups are for keys
     /// that are not in the memtable, and would cause a CPU cache miss at each B-tree level.
     filter: Box<[u64]>,
 }
@@ -120,12 +143,12 @@ struct Contents {
 impl Contents {
     /// Returns the length of the previous value if the key already had an entry.
     fn insert(&mut self, cf: ColumnFamily, key: Key, value: Option<&[u8]>) -> Option<usize> {
-        let (word, bit) = filter_position(key.prefix);
+        let (word, mask) = filter_position(key.prefix);
         let earlier = match self.tables[cf as usize].entry(key) {
             btree_map::Entry::Occupied(entry) => entry.into_mut(),
             btree_map::Entry::Vacant(entry) => {
                 entry.insert(value.map(StoredValue::new));
-                self.filter[word] |= bit;
+                self.filter[word] |= mask;
                 return None;
             }
         };
@@ -142,8 +165,8 @@ impl Contents {
     }
 
     fn get(&self, cf: ColumnFamily, key: &[u8]) -> Option<&Value> {
-        let (word, bit) = filter_position(prefix(key));
-        if self.filter[word] & bit == 0 {
+        let (word, mask) = filter_position(prefix(key));
+        if self.filter[word] & mask != mask {
             None
         } else {
             self.tables[cf as usize].get(&Key::new(key))

@@ -49,6 +49,8 @@ const HAS_SUMMARIES: &[u8] = b"with summaries";
 const L0_TRIGGER: u8 = 8;
 /// The level 0 trigger during parallel flushes, which write two SSTs per memtable.
 const PARALLEL_L0_TRIGGER: u8 = 16;
+/// Level 0 is merged only with itself while it has less than this fraction of one target SST.
+const SMALL_L0_DIVISOR: u64 = 8;
 /// Multiplies the target SST size while reclaiming space. With the default memtable size, the
 /// result stays below the size at which lsm-tree splits an SST.
 const RECLAIMED_TABLE_FACTOR: u8 = 3;
@@ -96,11 +98,23 @@ impl Tables {
         key: &[u8],
         mode: ReadMode,
     ) -> Result<Option<Bytes>, StoreError> {
-        self.trees[cf as usize].tables().get(Lookup::new(cf, key), &self.cache, mode)
+        self.trees[cf as usize].get(Lookup::new(cf, key), mode)
+    }
+
+    /// See [`Engine::preload`](crate::Engine::preload).
+    pub(super) fn preload(&self, cf: ColumnFamily, keys: &[&[u8]]) {
+        let lookups: Vec<_> = keys.iter().map(|key| Lookup::new(cf, key)).collect();
+        self.cache.rows.preload(&lookups);
     }
 
     pub(super) fn get(&self, cf: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.read(cf, key, ReadMode::Blocking)
+    }
+
+    #[cfg(test)]
+    pub(super) fn clear_row_cache(&self) {
+        self.cache.rows.resize(0);
+        self.cache.add_index(0);
     }
 
     pub(super) fn summary(
@@ -109,7 +123,7 @@ impl Tables {
         key: &[u8],
         mode: ReadMode,
     ) -> Result<Option<Summary>, StoreError> {
-        self.list(cf).summary(Lookup::new(cf, key), &self.cache, mode)
+        self.trees[cf as usize].summary(Lookup::new(cf, key), mode)
     }
 
     /// Returns the current SSTs of a tree. Flushes and compactions wait until the list is dropped.
@@ -142,6 +156,17 @@ impl Tables {
     /// Runs one compaction in each tree that needs it. Returns whether any ran.
     pub(super) fn compact(&self, parallel: bool) -> Result<bool, StoreError> {
         let l0_trigger = if parallel { PARALLEL_L0_TRIGGER } else { L0_TRIGGER };
+        // Flushes of large values leave only references in level 0. They overlap all of the next
+        // level, which would be rewritten for a few kilobytes.
+        let is_small = |list: &TableList| {
+            let l0_bytes: u64 = list.l0_tables().map(|it| it.n_bytes()).sum();
+            list.l0_tables().count() >= l0_trigger.into()
+                && l0_bytes < self.target_table_bytes / SMALL_L0_DIVISOR
+                && list.n_bytes > self.target_table_bytes
+        };
+        if self.compact_within_l0(is_small)? {
+            return Ok(true);
+        }
         let strategy = Leveled::default().with_table_target_size(self.target_table_bytes);
         self.compact_with(&strategy.with_l0_threshold(l0_trigger))
     }
@@ -245,25 +270,23 @@ impl Tables {
         Ok(has_changed)
     }
 
-    /// Merges the level 0 runs of each tree that has at least `l0_trigger` of them. This leaves
-    /// deeper levels alone, so it works even if one of their SSTs is unreadable. Returns whether
-    /// any tree changed.
-    pub(super) fn compact_within_l0(&self, l0_trigger: usize) -> Result<bool, StoreError> {
+    /// Merges the level 0 runs of each tree for which `is_due` holds. This leaves deeper levels
+    /// alone, so it works even if one of their SSTs is unreadable. Returns whether any tree
+    /// changed.
+    pub(super) fn compact_within_l0(
+        &self,
+        is_due: impl Fn(&TableList) -> bool,
+    ) -> Result<bool, StoreError> {
         let mut has_changed = false;
-        for tree in &self.trees {
+        for tree in self.trees.iter().filter(|tree| is_due(&tree.tables())) {
             // Exclude flushes, whose output would be ordered as older than the merged run.
-            let is_merged = self.compact_exclusively(tree, || {
-                let has_many = tree.tables().n_l0_runs >= l0_trigger;
-                if has_many {
-                    tree.lsm.compact(Arc::new(PullDown(0, 0)), NEWEST)?;
-                    self.n_compactions.fetch_add(1, Ordering::Relaxed);
-                }
-                Ok(has_many)
+            self.compact_exclusively(tree, || {
+                tree.lsm.compact(Arc::new(PullDown(0, 0)), NEWEST)?;
+                self.n_compactions.fetch_add(1, Ordering::Relaxed);
+                Ok(())
             })?;
-            if is_merged {
-                tree.refresh();
-                has_changed = true;
-            }
+            tree.refresh();
+            has_changed = true;
         }
         Ok(has_changed)
     }
@@ -410,6 +433,7 @@ mod tests {
         };
         assert!(fail(&|| ()).is_no_space());
         assert_eq!(n_files(), 1);
+        tables.clear_row_cache();
         assert!(tables.get(ColumnFamily::Records, b"key").unwrap().is_some());
         // Simulate a new manifest that was installed but whose final sync failed.
         let current = dir.path().join("1/current");

@@ -84,8 +84,13 @@ fn new_tables() -> (TempDir, Tables) {
     (dir, tables)
 }
 
-/// Flushes the changes as one memtable.
+/// Flushes the changes as one memtable, and makes the next reads go to the SSTs.
 fn flush_memtable(tables: &Tables, changes: &[Change]) {
+    flush_and_cache(tables, changes);
+    tables.clear_row_cache();
+}
+
+fn flush_and_cache(tables: &Tables, changes: &[Change]) {
     let memtable = Memtable::new(0);
     memtable.apply(changes);
     tables.flush_memtable(&memtable, false, || Ok(())).unwrap();

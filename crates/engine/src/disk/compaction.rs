@@ -84,7 +84,9 @@ impl Shared {
                     Ok(false) => collector.step(self, &mut pass),
                     compacted => compacted,
                 },
-                CompactionScope::Level0 => self.tables.compact_within_l0(max_l0_runs),
+                CompactionScope::Level0 => {
+                    self.tables.compact_within_l0(|list| list.n_l0_runs >= max_l0_runs)
+                }
                 CompactionScope::Nothing if self.tables.n_l0_runs() < MAX_L0_RUNS_IF_STUCK => {
                     Ok(false)
                 }

@@ -19,7 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use super::cache::ReadCache;
 use super::failures::ReadFailures;
 use super::lazy_value::{Blobs, LazyValue};
-use super::row_cache::{Form, Lookup, Origin};
+use super::row_cache::{Admission, Form, Lookup, Miss};
 use super::run::{Run, newest, resolve, tables_of};
 use super::table_reader::TableReader;
 use crate::memtable::prefix;
@@ -83,6 +83,76 @@ impl Tree {
         Arc::clone(&self.tables.read())
     }
 
+    /// Returns the newest value of a key, or `None` if the key is absent or deleted.
+    #[inline]
+    pub(crate) fn get(
+        &self,
+        lookup: Lookup<'_>,
+        mode: ReadMode,
+    ) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.find(lookup, mode, Form::Value)?.map(|(_, value)| value))
+    }
+
+    /// Like [`Tree::get`], but reads a blob only if the reference to it is bare.
+    pub(crate) fn summary(
+        &self,
+        lookup: Lookup<'_>,
+        mode: ReadMode,
+    ) -> Result<Option<Summary>, StoreError> {
+        Ok(self.find(lookup, mode, Form::Reference)?.and_then(|(form, row)| match form {
+            Form::Reference => stored_summary(&row),
+            Form::Value => Some(row.into()),
+        }))
+    }
+
+    /// Returns the newest row of a key, with at least the detail of the form `needed`.
+    #[inline]
+    fn find(
+        &self,
+        lookup: Lookup<'_>,
+        mode: ReadMode,
+        needed: Form,
+    ) -> Result<Option<(Form, Bytes)>, StoreError> {
+        match self.cache.rows.get(lookup, needed) {
+            Ok(row) => Ok(Some(row)),
+            Err(miss) => self.find_in_tables(miss, lookup, mode, needed),
+        }
+    }
+
+    fn find_in_tables(
+        &self,
+        miss: Miss,
+        lookup: Lookup<'_>,
+        mode: ReadMode,
+        needed: Form,
+    ) -> Result<Option<(Form, Bytes)>, StoreError> {
+        let list = self.tables();
+        for reader in list.runs.iter().filter_map(|run| run.find(lookup.key)) {
+            let Some(entry) = reader.get(lookup, mode)? else { continue };
+            let Some(stored) = entry else { break };
+            let (form, row) = match &list.blobs {
+                None => (Form::Value, stored),
+                Some(_) if needed == Form::Reference && stored_summary(&stored).is_some() => {
+                    (Form::Reference, stored)
+                }
+                Some(blobs) => (Form::Value, resolve(blobs, lookup.key, stored, mode)?),
+            };
+            let admission = match mode {
+                // The read that follows would not try the page cache.
+                ReadMode::Prefetch
+                    if self.cache.files.is_page_cache_distrusted() || !reader.has_index() =>
+                {
+                    Admission::Always
+                }
+                ReadMode::Prefetch | ReadMode::Hint => return Ok(Some((form, row))),
+                ReadMode::Blocking | ReadMode::NonBlocking => Admission::Sampled,
+            };
+            self.cache.rows.offer(miss, lookup, form, &row, admission);
+            return Ok(Some((form, row)));
+        }
+        Ok(None)
+    }
+
     /// Lists the current SSTs, and reuses the readers of `previous`.
     fn snapshot(&self, previous: &TableList, loads_indexes: bool) -> TableList {
         let list = |lsm: &AnyTree, known: &[Run], pins_level_0: bool| {
@@ -120,6 +190,11 @@ impl TableList {
         tables_of(&self.runs)
     }
 
+    /// The SSTs in level 0, newest first.
+    pub(crate) fn l0_tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
+        tables_of(&self.runs[..self.n_l0_runs])
+    }
+
     /// The SSTs of the blob tree, in no particular order.
     pub(crate) fn blob_tables(&self) -> impl Iterator<Item = &Arc<TableReader>> {
         tables_of(self.blob_runs())
@@ -135,74 +210,6 @@ impl TableList {
         let tables = self.tables().chain(self.blob_tables());
         let obsolete = tables.filter(|it| it.table.is_deleted.load(Ordering::Acquire));
         obsolete.map(|it| it.n_bytes()).sum()
-    }
-
-    /// Returns the newest value of a key, or `None` if the key is absent or deleted.
-    pub(crate) fn get(
-        &self,
-        lookup: Lookup<'_>,
-        cache: &ReadCache,
-        mode: ReadMode,
-    ) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.find(lookup, cache, mode, Form::Value)?.map(|(_, value)| value))
-    }
-
-    /// Like [`TableList::get`], but reads a blob only if the reference to it is bare.
-    pub(crate) fn summary(
-        &self,
-        lookup: Lookup<'_>,
-        cache: &ReadCache,
-        mode: ReadMode,
-    ) -> Result<Option<Summary>, StoreError> {
-        Ok(self.find(lookup, cache, mode, Form::Reference)?.and_then(|(form, row)| match form {
-            Form::Reference => stored_summary(&row),
-            Form::Value => Some(row.into()),
-        }))
-    }
-
-    /// Returns the newest row of a key, with at least the detail of the form `needed`.
-    #[inline]
-    fn find(
-        &self,
-        lookup: Lookup<'_>,
-        cache: &ReadCache,
-        mode: ReadMode,
-        needed: Form,
-    ) -> Result<Option<(Form, Bytes)>, StoreError> {
-        let mut cached = cache.rows.get(lookup).filter(|(origin, _)| origin.form >= needed);
-        if let Some((from, value)) = cached.take_if(|(from, _)| from.list == self.number) {
-            return Ok(Some((from.form, value)));
-        }
-        for reader in self.runs.iter().filter_map(|run| run.find(lookup.key)) {
-            let mut origin =
-                Origin { table: reader.table.id(), list: self.number, form: Form::Value };
-            if let Some((from, value)) = cached.take_if(|(from, _)| from.table == origin.table) {
-                cache.rows.confirm(lookup, origin);
-                return Ok(Some((from.form, value)));
-            }
-            let Some(entry) = reader.get(lookup, mode)? else { continue };
-            let Some(mut value) = entry else { break };
-            if let Some(blobs) = &self.blobs {
-                if needed == Form::Reference && stored_summary(&value).is_some() {
-                    origin.form = Form::Reference;
-                } else {
-                    value = resolve(blobs, lookup.key, value, mode)?;
-                }
-            }
-            // A prefetch normally leaves its result in the page cache alone. Rows that many threads
-            // allocate, and that another frees, take much more memory than their size.
-            let value = match mode {
-                ReadMode::Prefetch
-                    if cache.files.is_page_cache_distrusted() || !reader.has_index() =>
-                {
-                    cache.rows.offer(lookup, origin, value, true)
-                }
-                ReadMode::Prefetch | ReadMode::Hint => value,
-                _ => cache.rows.offer(lookup, origin, value, false),
-            };
-            return Ok(Some((origin.form, value)));
-        }
-        Ok(None)
     }
 
     /// Whether any SST may have an entry for a key. This reads no data block.
@@ -259,11 +266,12 @@ mod tests {
         let (tables, _) = tree.lsm.flush_to_tables([Ok(entry)].into_iter()).unwrap().unwrap();
         tree.lsm.register_tables(&tables, None, None, &[], NEWEST).unwrap();
         tree.refresh();
+        tree.cache.rows.apply_flush([(Lookup::new(ColumnFamily::Records, b"key"), None)]);
     }
 
     fn found(tree: &Tree) -> Option<Vec<u8>> {
         let lookup = Lookup::new(ColumnFamily::Records, b"key");
-        tree.tables().get(lookup, &tree.cache, ReadMode::Blocking).unwrap().map(Vec::from)
+        tree.get(lookup, ReadMode::Blocking).unwrap().map(Vec::from)
     }
 
     #[test]

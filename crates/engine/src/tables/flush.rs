@@ -10,7 +10,7 @@ use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Table, ValueTyp
 
 use super::{HAS_BLOBS_KEY, HAS_SUMMARIES, NEWEST, Tables};
 use crate::format::Generation;
-use crate::memtable::{Entries, Key, Memtable};
+use crate::memtable::{Entries, Key, Memtable, preloading};
 use crate::packing::{
     BlobId, MAX_BLOB_KEY_BYTES, bare_reference, blob_key, pack, pack_blob, reference,
 };
@@ -66,6 +66,11 @@ impl Tables {
                 })?;
                 wait_for_wal.take().map_or(Ok(()), |wait| wait())?;
                 self.register(cf, &tables)?;
+                memtable.with_entries(cf, |entries| {
+                    let rows = preloading(entries.iter());
+                    let rows = rows.map(|(key, it)| (Lookup::new(cf, &key.bytes), it.as_deref()));
+                    self.cache.rows.apply_flush(rows);
+                });
             }
             if let Some(ids) = self.unsettled_blobs.lock().take() {
                 self.next_blob.store(ids.end, Ordering::Release);
@@ -74,6 +79,7 @@ impl Tables {
         })
     }
 
+    /// Adds SSTs to a tree. If they change any value, the caller must update the row cache.
     pub(super) fn register(&self, cf: ColumnFamily, tables: &[Table]) -> lsm_tree::Result<()> {
         if !tables.is_empty() {
             let tree = &self.trees[cf as usize];
@@ -126,9 +132,11 @@ impl Tables {
     pub(super) fn mark_blobs(&self, oldest: Generation, number: SeqNo) -> lsm_tree::Result<()> {
         let are_bare = oldest < Generation::Summaries;
         let value = if are_bare { Bytes::new() } else { Bytes::from_static(HAS_SUMMARIES) };
-        let marker = entry(HAS_BLOBS_KEY, Some(value), number);
+        let marker = entry(HAS_BLOBS_KEY, Some(value.clone()), number);
         let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;
         self.register(ColumnFamily::Meta, &tables)?;
+        let key = Lookup::new(ColumnFamily::Meta, HAS_BLOBS_KEY);
+        self.cache.rows.apply_flush([(key, Some(&value[..]))]);
         self.has_blobs.store(true, Ordering::Relaxed);
         self.has_bare_references.store(are_bare, Ordering::Relaxed);
         Ok(())
@@ -174,7 +182,7 @@ fn write_entries(
     parallel: bool,
 ) -> lsm_tree::Result<Vec<Table>> {
     let write = |start: usize, end: usize| {
-        let part = entries.iter().enumerate().take(end).skip(start);
+        let part = (start..).zip(preloading(entries.iter().take(end).skip(start)));
         // Memtables are flushed in order, so a tombstone can hide only what is in the SSTs. The
         // tombstones of short-lived records, such as intents, would just slow down scans.
         let needed = part.filter(|(_, (key, value))| {

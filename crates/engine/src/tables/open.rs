@@ -52,7 +52,7 @@ impl Tables {
         };
         let meta = tree(ColumnFamily::Meta, None)?;
         let marker = Lookup::new(ColumnFamily::Meta, HAS_BLOBS_KEY);
-        let marker = meta.tables().get(marker, &cache, ReadMode::Blocking);
+        let marker = meta.get(marker, ReadMode::Blocking);
         let marker = marker.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
         let has_blobs = marker.is_some();
         // A checkpoint may be ahead of the format of the store that has received it.

@@ -22,6 +22,7 @@ enum Step {
         kinds: (u8, u8),
     },
     Reopen,
+    ClearCache,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -34,6 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
             Step::Scan { first, n_keys, kinds }
         }),
         1 => Just(Step::Reopen),
+        3 => Just(Step::ClearCache),
     ]
 }
 
@@ -77,6 +79,7 @@ proptest! {
                     let found = entries.map(|entry| entry.unwrap().0);
                     prop_assert_eq!(found.collect::<Vec<_>>(), expected);
                 }
+                Step::ClearCache => engine.shared.tables.clear_row_cache(),
                 Step::Reopen => {
                     drop(engine);
                     engine = open(dir.path());
@@ -103,6 +106,7 @@ fn readers_see_every_commit_during_flushes() {
             "{earlier}"
         );
         if n % 250 == 0 {
+            engine.shared.tables.clear_row_cache();
             assert_eq!(all(&engine).len(), n as usize + 1);
         }
     }
@@ -143,23 +147,37 @@ fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
 }
 
 #[test]
-fn a_row_stays_cached_until_a_flush_or_compaction_replaces_it() {
-    let (_dir, tables) = new_tables();
-    let read = || tables.get(ColumnFamily::Records, b"key").unwrap();
-    for (change, value) in
-        [(put("key", "1"), Some("1")), (put("key", "2"), Some("2")), (remove("key"), None)]
-    {
-        flush_memtable(&tables, &[change]);
-        assert_eq!(read().as_deref(), value.map(str::as_bytes), "this read fills the cache");
-        let first = read();
-        assert_eq!(first.as_deref(), value.map(str::as_bytes));
-        flush_memtable(&tables, &[put("a", ""), put("z", "")]);
-        assert_eq!(read().map(|it| it.as_ptr()), first.as_ref().map(|it| it.as_ptr()));
+fn a_flush_updates_the_row_cache_and_a_compaction_keeps_it() {
+    let (dir, tables) = new_tables();
+    let read = || tables.get(ColumnFamily::Records, b"key");
+    for value in [Some("1"), Some("2"), None, Some("3"), Some("longer")] {
+        flush_and_cache(&tables, &[value.map_or(remove("key"), |value| put("key", value))]);
+        assert_eq!(read().unwrap().as_deref(), value.map(str::as_bytes));
     }
-    // Compaction drops both the tombstone and the SST of the value that is still cached.
     let mut pass = tables::ReclaimPass::default();
     while tables.reclaim(&mut pass).unwrap() {}
-    assert_eq!(read(), None);
+    table_files(dir.path()).iter().for_each(|file| flip_bit(file, 0));
+    assert_eq!(read().unwrap().unwrap(), "longer");
+    tables.clear_row_cache();
+    assert!(read().is_err());
+}
+
+#[test]
+fn readers_that_race_with_flushes_leave_no_stale_row() {
+    let (_dir, tables) = new_tables();
+    let read = || tables.get(ColumnFamily::Records, b"key").unwrap();
+    std::thread::scope(|scope| {
+        let flusher = scope.spawn(|| {
+            for version in (0..50).map(|it| it.to_string()) {
+                flush_and_cache(&tables, &[put("key", &version)]);
+                assert_eq!(read().unwrap(), version);
+            }
+        });
+        while !flusher.is_finished() {
+            tables.clear_row_cache();
+            read();
+        }
+    });
 }
 
 #[test]

@@ -281,3 +281,24 @@ proptest! {
         check_reclaiming(&steps);
     }
 }
+
+#[test]
+fn a_small_level_0_is_merged_without_rewriting_the_next_level() {
+    let dir = tempfile::tempdir().unwrap();
+    let tables =
+        Tables::open(dir.path(), StoreConfig { memtable_bytes: 150_000, ..SMALL }).unwrap();
+    let flush_and_compact = |changes: &[Change]| {
+        flush_memtable(&tables, changes);
+        while tables.compact(false).unwrap() {}
+    };
+    flush_and_compact(&Vec::from_iter((0..400).map(|n| put(&n.to_string(), &"v".repeat(400)))));
+    let old_files = table_files(dir.path());
+    for round in 0..20 {
+        flush_and_compact(&[remove(&round.to_string()), put("99", &round.to_string())]);
+        assert!(tables.n_l0_runs() < 8);
+        let read = |key: &str| tables.get(ColumnFamily::Records, key.as_bytes()).unwrap();
+        assert_eq!([read(&round.to_string()), read("99")], [None, Some(round.to_string().into())]);
+    }
+    assert!(old_files.iter().all(|file| file.exists()));
+    assert_eq!(all_of(&tables).count(), 380);
+}

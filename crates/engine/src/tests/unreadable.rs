@@ -126,5 +126,6 @@ fn writes_continue_with_an_unreadable_level_0_sst_until_the_level_is_full() {
     let n_taken = taken.by_ref().position(|taken| taken.is_err()).unwrap();
     let why = taken.next().unwrap().unwrap_err().to_string();
     assert!(n_taken > 10 * N_KEYS as usize && why.contains("level 0 is full"), "{n_taken}: {why}");
+    engine.shared.tables.clear_row_cache();
     assert!(engine.get(ColumnFamily::Records, key(7).as_bytes()).unwrap().is_some());
 }
