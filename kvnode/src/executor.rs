@@ -19,6 +19,7 @@ mod range_table;
 mod rename_index;
 mod traffic;
 mod transaction;
+mod upcoming;
 
 use std::sync::Arc;
 
@@ -69,6 +70,7 @@ use transaction::paged_keys::PagedKeys;
 use transaction::spill::BUFFERS_PER_TRANSACTION;
 use transaction::watched_streams::WatchedStreams;
 use transaction::{Capture, OnCold, ShardData, Transaction};
+use upcoming::UpcomingGets;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -108,6 +110,7 @@ pub(crate) struct Executor {
     may_have_been_slow: bool,
     /// The keys of the current command. A field, so that its allocation is reused.
     keys: Vec<RecordKey>,
+    upcoming: UpcomingGets,
 }
 
 impl Executor {
@@ -166,6 +169,7 @@ impl Executor {
             script_cache: ScriptCache::default(),
             may_have_been_slow: false,
             keys: Vec::new(),
+            upcoming: UpcomingGets::default(),
         }
     }
 
@@ -180,6 +184,15 @@ impl Executor {
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
         let max_time = self.limits.max_transaction_time;
         Transaction::new(&mut self.data, &self.captures, now_ms, max_time, OnCold::Wait)
+    }
+
+    /// After a GET, prepares for those that follow in the connection's undecoded `input`.
+    #[inline]
+    pub(crate) fn preload(&mut self, database: u8, input: &[u8]) {
+        if self.upcoming.needs_refill() && !input.is_empty() {
+            let keys = self.upcoming.refill(self.range_table.key_hash(database), input);
+            self.data.writer.store().preload(keys);
+        }
     }
 
     fn check_capacity(&mut self, growth: Growth) -> Result<(), NotRun> {

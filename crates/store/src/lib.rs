@@ -141,6 +141,15 @@ impl Store {
         self.records.read(key.as_bytes(), mode).map_err(|error| self.records.name_key(key, error))
     }
 
+    /// Announces that these keys are about to be read; see [`Engine::preload`].
+    pub fn preload<'a>(&self, keys: impl Iterator<Item = &'a RecordKey>) {
+        let keys: Vec<&[u8]> = keys.map(|key| &key.as_bytes()[..]).collect();
+        // A single read has nothing to overlap with.
+        if keys.len() > 1 {
+            self.engine.preload(engine::ColumnFamily::Records, &keys);
+        }
+    }
+
     /// Like [`Store::read`], but does not read a large value.
     pub fn header(
         &self,

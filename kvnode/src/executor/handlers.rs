@@ -176,7 +176,13 @@ impl Executor {
     ) -> Result<CommandOutcome, NotRun> {
         self.check_admission(session)?;
         let hash = self.range_table.key_hash(invocation.database);
-        invocation.reach.collect_keys(command, spec, hash, keys)?;
+        if spec.id == Id::Get
+            && let Some(key) = self.upcoming.take(hash, command.arg(1).unwrap_or_default())
+        {
+            keys.push(key);
+        } else {
+            invocation.reach.collect_keys(command, spec, hash, keys)?;
+        }
         let keys = keys.as_slice();
         self.check_keys(session, invocation.database, command, spec, keys)?;
         let limits = self.limits.per_request();

@@ -59,7 +59,8 @@ async fn compare(ours: &str, key_prefix: &str) -> anyhow::Result<()> {
         for client in [&mut ours, &mut theirs] {
             client.words(&format!("HELLO {protocol}")).await?;
         }
-        for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)? / COMMANDS_PER_SCRIPT {
+        for _ in 0..number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)? / COMMANDS_PER_SCRIPT
+        {
             let script = generate::script(&mut random);
             let mut commands = vec![eval(&script, &keys[..3])];
             if random.once_in(4) {

@@ -68,6 +68,10 @@ impl Engine for ReplicatedEngine {
         self.reads.track(|| self.disk.read(cf, key, mode))
     }
 
+    fn preload(&self, cf: ColumnFamily, keys: &[&[u8]]) {
+        self.disk.preload(cf, keys);
+    }
+
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         self.disk.scan(cf, from, to)
     }

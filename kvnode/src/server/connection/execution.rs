@@ -124,6 +124,10 @@ impl Connection {
         } else if executor.has_open_writes() {
             thread.seal_soon();
         }
+        // Otherwise the next command is not the first one in the input.
+        if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {
+            executor.preload(self.session.client.database(), &self.input);
+        }
         if self.session.is_locked() != was_locked {
             self.decoder.set_limits(limits(thread, &self.session));
         }
