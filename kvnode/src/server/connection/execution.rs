@@ -124,7 +124,7 @@ impl Connection {
         } else if executor.has_open_writes() {
             thread.seal_soon();
         }
-        // Otherwise the next command is not the first one in the input.
+        // A held or queued command would run before those in the input.
         if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {
             executor.preload(self.session.client.database(), &self.input);
         }

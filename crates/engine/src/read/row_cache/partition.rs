@@ -21,7 +21,7 @@ const MIN_SEGMENTS: usize = 16;
 /// unless its admission is [`Admission::Always`].
 const MAX_SWEEPS: usize = 4;
 const MAX_USES: u8 = 3;
-/// Sweeps only compact while more than one in this many bytes belongs to removed rows.
+/// Sweeps evict nothing while more than one in this many bytes belongs to removed rows.
 const DEAD_BYTES_DIVISOR: usize = 4;
 /// The memory of the index for each entry that it has room for.
 const INDEX_ENTRY_BYTES: usize = 11;
@@ -59,7 +59,7 @@ impl Location {
 pub(super) struct Partition {
     /// Indexed by *tag*, which is a hash of the key. Keys with the same tag replace each other.
     index: HashMap<u32, Location>,
-    /// The index's own figure drops with removals that free no memory.
+    /// The allocated capacity. `HashMap::capacity` can drop after removals that free no memory.
     index_capacity: usize,
     segments: Vec<Vec<u8>>,
     segment_bytes: usize,
@@ -140,7 +140,7 @@ impl Partition {
                 return;
             }
             self.remove(tag);
-            // Interest in a reference is no reason to cache its value.
+            // If only the reference was cached, the full value is admitted like a new key.
             if previous.form < header.form && !self.admits(admission) {
                 return;
             }
