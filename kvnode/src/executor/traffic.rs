@@ -1,24 +1,24 @@
 //! Pure. Measures a shard's command rate, and finds its hot keys by sampling.
 //!
-//! A countdown selects a few hundred key accesses per interval at any load. Its stride is random,
-//! because a fixed one would keep selecting the same position in a repeated pipeline. The samples
-//! are counted with the Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005), in a table
-//! that is cleared after each interval.
+//! A few hundred key accesses per interval are counted with the Space-Saving algorithm (Metwally,
+//! Agrawal and El Abbadi, 2005), in a table that is cleared after each interval. Balancing needs a
+//! larger sample, but only of the slots, which are much cheaper to record.
 
 mod recent;
+mod sampler;
 
 use std::time::Duration;
 
 use resp::redis::DATABASES;
 use shard_api::{HotKey, KeyName, MAX_LISTED_KEYS};
-use shell::rng::SplitMix64;
 use store::RecordKey;
 
 pub(crate) use recent::RecentLoad;
+use sampler::{Sampler, Samples};
 
 /// Minimum length of an interval. A shorter one would give a noisy rate.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// An interval with enough key accesses has between this many samples and twice as many.
+/// The number of samples per interval from which hot keys are found.
 const TARGET_SAMPLES: usize = 512;
 /// Size of the table. It contains every key that has more than one in this many samples.
 const MAX_COUNTERS: usize = 128;
@@ -68,15 +68,11 @@ pub(super) struct Traffic {
     started: Option<Duration>,
     n_commands: u64,
     n_accesses: usize,
-    /// The number of accesses to skip before the next sample.
-    countdown: usize,
-    /// The mean number of accesses per sample.
-    stride: usize,
-    random: SplitMix64,
-    n_samples: usize,
+    key_sampler: Sampler,
     counters: Vec<Counter>,
     /// The hot keys of the previous interval.
     listed: Vec<RecordKey>,
+    slot_sampler: Sampler,
     pub(super) recent: RecentLoad,
 }
 
@@ -95,26 +91,45 @@ impl Counter {
     }
 }
 
+impl Samples for Vec<Counter> {
+    fn add(&mut self, key: &RecordKey) {
+        if let Some(counter) = self.iter_mut().find(|counter| counter.key == *key) {
+            counter.samples += 1.0;
+        } else if self.len() < MAX_COUNTERS {
+            self.push(Counter { key: key.clone(), samples: 1.0, error: 0.0 });
+        } else if let Some(least) =
+            self.iter_mut().min_by(|a, b| a.upper_bound().total_cmp(&b.upper_bound()))
+        {
+            *least = Counter { key: key.clone(), samples: 1.0, error: least.upper_bound() };
+        }
+    }
+
+    fn halve(&mut self) {
+        for counter in self {
+            counter.samples /= 2.0;
+            counter.error /= 2.0;
+        }
+    }
+}
+
 impl Traffic {
     pub(super) const fn new() -> Self {
         Self {
             started: None,
             n_commands: 0,
             n_accesses: 0,
-            countdown: 0,
-            stride: 1,
-            random: SplitMix64::new(0),
-            n_samples: 0,
+            key_sampler: Sampler::new(TARGET_SAMPLES),
             counters: Vec::new(),
             listed: Vec::new(),
+            slot_sampler: Sampler::new(recent::TARGET_SAMPLES),
             recent: RecentLoad::new(),
         }
     }
 
-    /// Sets the sampling rate for an interval with about this many key accesses.
+    /// Sets the sampling rates for an interval with about this many key accesses.
     pub(super) fn expect_accesses(&mut self, n_accesses: usize) {
-        self.stride = (n_accesses / TARGET_SAMPLES).max(1);
-        self.restart_countdown();
+        self.key_sampler.start_interval(n_accesses);
+        self.slot_sampler.start_interval(n_accesses);
     }
 
     /// Counts a command on `keys`. Ignores the reserved databases, whose commands are internal.
@@ -125,53 +140,8 @@ impl Traffic {
         }
         self.n_commands += 1;
         self.n_accesses += keys.len();
-        match self.countdown.checked_sub(keys.len()) {
-            Some(countdown) => self.countdown = countdown,
-            None => self.sample(keys),
-        }
-    }
-
-    #[cold]
-    fn sample(&mut self, mut keys: &[RecordKey]) {
-        while let Some([key, rest @ ..]) = keys.get(self.countdown..) {
-            self.count(key);
-            if self.n_samples == 2 * TARGET_SAMPLES {
-                self.halve_sampling_rate();
-            }
-            self.restart_countdown();
-            keys = rest;
-        }
-        self.countdown -= keys.len();
-    }
-
-    fn restart_countdown(&mut self) {
-        self.countdown = self.random.below(2 * self.stride as u64 - 1) as usize;
-    }
-
-    fn count(&mut self, key: &RecordKey) {
-        self.n_samples += 1;
-        self.recent.add(key.point().slot_number());
-        if let Some(counter) = self.counters.iter_mut().find(|counter| counter.key == *key) {
-            counter.samples += 1.0;
-        } else if self.counters.len() < MAX_COUNTERS {
-            self.counters.push(Counter { key: key.clone(), samples: 1.0, error: 0.0 });
-        } else if let Some(least) =
-            self.counters.iter_mut().min_by(|a, b| a.upper_bound().total_cmp(&b.upper_bound()))
-        {
-            *least = Counter { key: key.clone(), samples: 1.0, error: least.upper_bound() };
-        }
-    }
-
-    /// Adapts to a rising load. The earlier samples are scaled down, so that the start of a burst
-    /// weighs no more than its end.
-    fn halve_sampling_rate(&mut self) {
-        self.stride *= 2;
-        self.n_samples /= 2;
-        self.recent.thin_out();
-        for counter in &mut self.counters {
-            counter.samples /= 2.0;
-            counter.error /= 2.0;
-        }
+        self.key_sampler.offer(keys, &mut self.counters);
+        self.slot_sampler.offer(keys, &mut self.recent);
     }
 
     /// Returns the load since the previous interval ended, and starts the next one. Does nothing
@@ -194,16 +164,12 @@ impl Traffic {
         };
         let hot_keys = hot.iter().filter_map(describe).collect();
         let commands_per_second = (self.n_commands as f64 / seconds).ceil() as u64;
-        let n_accesses = self.n_accesses;
         self.recent.end_interval(duration, self.n_commands);
-        *self = Self {
-            recent: std::mem::replace(&mut self.recent, RecentLoad::new()),
-            started: Some(now),
-            random: self.random.clone(),
-            listed: hot.into_iter().map(|(key, _)| key).collect(),
-            ..Self::new()
-        };
-        self.expect_accesses(n_accesses);
+        self.listed = hot.into_iter().map(|(key, _)| key).collect();
+        self.expect_accesses(self.n_accesses);
+        self.started = Some(now);
+        self.n_commands = 0;
+        self.n_accesses = 0;
         Some(Load { duration, commands_per_second, hot_keys })
     }
 
@@ -212,7 +178,7 @@ impl Traffic {
         let mut counters = std::mem::take(&mut self.counters);
         counters.sort_by(|a, b| b.samples.total_cmp(&a.samples));
         let median = counters.get(counters.len() / 2).map_or(0.0, |counter| counter.samples);
-        let total = self.n_samples as f64;
+        let total = self.key_sampler.n_samples() as f64;
         let hot = counters.into_iter().filter_map(|Counter { key, samples, .. }| {
             let threshold = if self.listed.contains(&key) { STAYS_HOT } else { BECOMES_HOT };
             let n_accesses = samples / total * self.n_accesses as f64;

@@ -218,6 +218,24 @@ fn a_skewed_load_is_balanced_by_moving_hot_slots_rather_than_data() {
 }
 
 #[test]
+fn a_load_on_one_shard_is_balanced_despite_sampling_errors() {
+    let mut crowded = Cluster::new(3, [0.0; 2], 1);
+    let assignment = crowded.assignment();
+    let slots = (0..SLOTS).step_by(100_003);
+    let slots = slots.filter(|slot| assignment.get(Point::of_slot(*slot)).unwrap() == "kv-0");
+    let loads = (3..33).map(|rank| [0.0, f64::from(100 / rank) * 500.0]);
+    crowded.slots = slots.zip(loads).collect();
+    assert_eq!(crowded.slots.len(), 30);
+    // For a third of the load, this amounts to the standard error of a shard's sample.
+    crowded.noise = 0.04;
+    for seed in 0..100 {
+        let mut cluster = Cluster { random: SplitMix64::new(seed), ..crowded.clone() };
+        cluster.balance().unwrap();
+        assert!(cluster.imbalance(LOAD) <= 1.1, "seed {seed}: {:?}", cluster.weights(LOAD));
+    }
+}
+
+#[test]
 fn even_or_negligible_data_keeps_the_hashed_tokens() {
     let mut even = Cluster::new(3, [GB, 50_000.0], 1);
     even.noise = 0.3;

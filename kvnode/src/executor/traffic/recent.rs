@@ -1,15 +1,23 @@
 //! Pure. The slots of the sampled commands during the last few intervals.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
 use shard_api::Weights;
+use store::RecordKey;
 
+use super::sampler::Samples;
+
+/// The number of samples per interval. The estimate for a third of a shard's load then has a standard
+/// error of 0.7 %, well within the margin that the planner leaves below 1.1 times the mean.
+pub(super) const TARGET_SAMPLES: usize = 8_192;
 /// The number of intervals that are kept.
 const INTERVALS: usize = 5;
 /// A slot with fewer samples may owe them to chance.
-const MIN_SAMPLES: u32 = 8;
+const MIN_SAMPLES: usize = 8;
+/// A slot is hot if it has at least one in this many samples.
+const MAX_HOT_SLOTS: usize = 320;
 
 /// A sample of a shard's recent commands.
 #[derive(Clone, Debug)]
@@ -31,15 +39,6 @@ struct Interval {
 impl RecentLoad {
     pub(super) const fn new() -> Self {
         Self { current: Vec::new(), intervals: VecDeque::new(), n_since_move: 0 }
-    }
-
-    pub(super) fn add(&mut self, slot: u32) {
-        self.current.push(slot);
-    }
-
-    /// Drops every other sample of the current interval, to match a halved sampling rate.
-    pub(super) fn thin_out(&mut self) {
-        self.current = self.current.iter().copied().step_by(2).collect();
     }
 
     pub(super) fn end_interval(&mut self, duration: Duration, n_commands: u64) {
@@ -64,18 +63,28 @@ impl RecentLoad {
     pub(crate) fn commands_per_second(&self) -> Weights {
         let seconds: f64 = self.intervals.iter().map(|it| it.duration.as_secs_f64()).sum();
         let mut total = 0.0;
-        let mut slots: BTreeMap<u32, (u32, f64)> = BTreeMap::new();
+        let mut samples: Vec<(u32, f64)> = Vec::new();
         for interval in &self.intervals {
             let rate = interval.n_commands as f64 / seconds;
             total += rate;
-            for slot in &interval.slots {
-                let (n_samples, slot_rate) = slots.entry(*slot).or_default();
-                *n_samples += 1;
-                *slot_rate += rate / interval.slots.len() as f64;
-            }
+            let weight = rate / interval.slots.len() as f64;
+            samples.extend(interval.slots.iter().map(|slot| (*slot, weight)));
         }
-        let hot = slots.into_iter().filter(|(_, (n_samples, _))| *n_samples >= MIN_SAMPLES);
-        Weights::new(total, hot.map(|(slot, (_, rate))| (slot, rate)).collect())
+        samples.sort_unstable_by_key(|(slot, _)| *slot);
+        let min_samples = MIN_SAMPLES.max(samples.len() / MAX_HOT_SLOTS);
+        let hot = samples.chunk_by(|a, b| a.0 == b.0).filter(|run| run.len() >= min_samples);
+        let rates = hot.map(|run| (run[0].0, run.iter().map(|(_, weight)| weight).sum()));
+        Weights::new(total, rates.collect())
+    }
+}
+
+impl Samples for RecentLoad {
+    fn add(&mut self, key: &RecordKey) {
+        self.current.push(key.point().slot_number());
+    }
+
+    fn halve(&mut self) {
+        self.current = self.current.iter().copied().step_by(2).collect();
     }
 }
 
@@ -85,7 +94,7 @@ mod tests {
 
     /// One second with 1,000 commands, of which a quarter go to one slot.
     fn run_interval(load: &mut RecentLoad, hot_slot: u32) {
-        (0..100).for_each(|sample| load.add(if sample < 25 { hot_slot } else { sample }));
+        load.current.extend((0..100).map(|sample| if sample < 25 { hot_slot } else { sample }));
         load.end_interval(Duration::from_secs(1), 1_000);
     }
 

@@ -2,6 +2,8 @@
 
 use std::slice;
 
+use shell::rng::SplitMix64;
+
 use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -105,7 +107,6 @@ fn the_stride_does_not_alias_with_a_pipeline() {
     for _ in 0..3 {
         // The mean stride equals the length of the pipeline.
         assert!(workload.run(16 * TARGET_SAMPLES, |index, _| index % 16).is_empty());
-        assert_eq!(workload.traffic.stride, 16);
     }
 }
 
@@ -115,12 +116,36 @@ fn samples_and_counters_are_bounded_and_a_burst_is_sampled_evenly() {
     for n_commands in [200_000, 200_000, 2_000] {
         workload
             .send(n_commands, |index, _| if index < n_commands / 400 { 0 } else { index % 999 });
-        assert!(workload.traffic.n_samples < 2 * TARGET_SAMPLES);
+        assert!(workload.traffic.key_sampler.n_samples() < 2 * TARGET_SAMPLES);
+        assert!(workload.traffic.slot_sampler.n_samples() < 2 * recent::TARGET_SAMPLES);
         assert!(workload.traffic.counters.len() <= MAX_COUNTERS);
         assert_eq!(workload.end_interval().hot_keys, []);
     }
     workload.send(2_000, skewed(0));
-    assert!(workload.traffic.n_samples >= TARGET_SAMPLES, "the stride follows a falling load");
+    let n_samples = workload.traffic.key_sampler.n_samples();
+    assert!(n_samples >= TARGET_SAMPLES, "the stride follows a falling load");
+}
+
+#[test]
+fn a_third_of_the_load_is_estimated_within_three_percent() {
+    let mut workload = Workload::new(12);
+    for _ in 0..10 {
+        for _ in 0..5 {
+            workload.run(66_000, |_, random| below(random, 3));
+        }
+        let slots = workload.traffic.recent.commands_per_second().slots;
+        assert_eq!(slots.len(), 3);
+        assert!(slots.iter().all(|(_, rate)| (rate / 11_000.0 - 1.0).abs() < 0.03), "{slots:?}");
+    }
+}
+
+#[test]
+fn uniform_load_on_a_thousand_keys_has_no_hot_slots() {
+    let mut workload = Workload::new(13);
+    for _ in 0..5 {
+        workload.run(20_000, |_, random| below(random, 1_000));
+    }
+    assert_eq!(workload.traffic.recent.commands_per_second().slots, []);
 }
 
 #[test]
