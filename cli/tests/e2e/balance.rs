@@ -5,8 +5,9 @@ use std::process::Command;
 use std::rc::Rc;
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::{LocalCluster, Options, binary};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary};
 use e2e::resp::Client;
+use e2e::wait::until;
 use e2e::{load_test, scenario};
 use ring::{Point, Ring};
 use serde_json::Value;
@@ -41,6 +42,16 @@ fn imbalance(shards: &Value, figure: &str) -> f64 {
     figures.clone().fold(0.0, f64::max) * figures.clone().count() as f64 / figures.sum::<f64>()
 }
 
+/// Returns the status once it shows balanced sizes. The router caches them for a second.
+async fn balanced_status(cluster: &LocalCluster) -> anyhow::Result<Value> {
+    until("the status shows balanced sizes", SETTLE_TIMEOUT, async || {
+        let status = ringkv(cluster, "status").await?;
+        ensure!(imbalance(&status["servers"], "bytes") <= 1.1, "{status}");
+        Ok(status)
+    })
+    .await
+}
+
 /// Hash tags that all lie on the first shard.
 async fn crowded_tags(cluster: &LocalCluster, count: usize) -> anyhow::Result<Vec<String>> {
     let ring = Ring::from_document(&cluster.membership().await?.document)?;
@@ -63,9 +74,8 @@ fn scaling_gives_each_colocated_database_a_shard() -> anyhow::Result<()> {
         let plan = ringkv(&cluster, "plan 5").await?;
         ensure!(imbalance(&plan["shards"], "bytes_after") <= 1.1, "{plan}");
         ringkv(&cluster, "scale 5").await?;
-        let status = ringkv(&cluster, "status").await?;
+        let status = balanced_status(&cluster).await?;
         let imbalance = imbalance(&status["servers"], "bytes");
-        ensure!(imbalance <= 1.1, "{status}");
 
         let sizes = plan["shards"].as_array().context("no shards")?;
         let limit = 1.1 * (KEYS * VALUE_BYTES) as f64;
@@ -108,8 +118,7 @@ fn concurrent_balances_relieve_a_full_shard_and_name_an_oversized_slot() -> anyh
         ensure!(cluster.membership().await?.document.epoch == epoch);
 
         tokio::try_join!(ringkv(&cluster, "balance"), ringkv(&cluster, "balance"))?;
-        let status = ringkv(&cluster, "status").await?;
-        ensure!(imbalance(&status["servers"], "bytes") <= 1.1, "{status}");
+        let status = balanced_status(&cluster).await?;
         ensure!(
             status["epoch"] == epoch + 1 && status["last_rebalance"]["keys_moved"] == plan["keys"]
         );

@@ -96,7 +96,7 @@ fn a_restore_or_an_import_that_does_not_fit_into_a_cache_says_so() -> anyhow::Re
 fn replicated_shards_evict_what_transactions_write_and_report_it() -> anyhow::Result<()> {
     scenario(async {
         let flags = "--replication-factor 3 --eviction 1=allkeys-lfu --eviction-bytes 256KiB";
-        let mut cluster = LocalCluster::prepare(options(3, flags))?;
+        let mut cluster = LocalCluster::prepare(options(3, flags).longest_lease())?;
         cluster.launch()?;
         cluster.wait_ready().await?;
         let mut client = cluster.client().await?;
