@@ -23,6 +23,8 @@ impl Prometheus {
         fs::write(directory.path().join("prometheus.yml"), configuration.to_string())?;
         let process = Command::new(stages::conda::prometheus().program("prometheus"))
             .arg(format!("--web.listen-address={address}"))
+            // Distributions change these defaults to the paths of their system service.
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"])
             .current_dir(directory.path())
             .stdin(Stdio::null())
             .stderr(fs::File::create(directory.path().join("log"))?)
