@@ -9,8 +9,8 @@ use store::RecordKey;
 
 use super::sampler::Samples;
 
-/// The number of samples per interval. The estimate for a third of a shard's load then has a standard
-/// error of 0.7 %, well within the margin that the planner leaves below 1.1 times the mean.
+/// The number of samples per interval. The estimate for a third of a shard's load then has a
+/// standard error of 0.7 %, well within the margin that the planner leaves below its bound.
 pub(super) const TARGET_SAMPLES: usize = 8_192;
 /// The number of intervals that are kept.
 const INTERVALS: usize = 5;
