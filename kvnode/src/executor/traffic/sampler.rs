@@ -22,7 +22,7 @@ pub(super) struct Sampler {
     /// The number of accesses to skip before the next sample.
     countdown: usize,
     /// The mean number of accesses per sample.
-    stride: usize,
+    pub(super) stride: usize,
     random: SplitMix64,
     n_samples: usize,
 }
