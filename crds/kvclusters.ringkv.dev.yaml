@@ -858,7 +858,7 @@ spec:
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                   cacheBytes:
                     description: |-
-                      Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
+                      Size of each shard's read cache, in bytes (an integer, not a quantity).
                       Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
                       without a limit.
                     format: int64

@@ -97,7 +97,7 @@ imagePullSecrets: []
 
 # Settings for the storage pods.
 node:
-  # Size of the cache for values read from disk, in bytes. Defaults to at most a quarter of the shard's share
+  # Size of the read cache, in bytes. Defaults to at most a quarter of the shard's share
   # of the memory limit, or to 32 MiB without a limit.
   cacheBytes: null
   # Maximum number of concurrent connections, mostly from routers. Defaults to 10000.

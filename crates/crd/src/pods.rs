@@ -17,7 +17,7 @@ use crate::{rules, schemas};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoragePodSettings {
-    /// Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
+    /// Size of each shard's read cache, in bytes (an integer, not a quantity).
     /// Defaults to at most a quarter of the shard's share of the memory limit, or to 32 MiB
     /// without a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
