@@ -65,7 +65,8 @@ fn build(dir: &Path, program: Option<&Path>) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // Package the charts first, so that a missing Helm is noticed before the long build.
     let charts = CHARTS.map(|chart| root().join("charts").join(chart));
-    output_of(tool("helm").arg("package").args(charts).arg("--destination").arg(dir))?;
+    let mut helm = Command::new(cluster::program("helm"));
+    output_of(helm.arg("package").args(charts).arg("--destination").arg(dir))?;
     fs::copy(root().join("crds").join(CRD), dir.join(CRD)).context("cannot copy the CRD")?;
 
     let program = &stages::release::given_or_built(program)?;
@@ -125,12 +126,6 @@ fn image_archive() -> String {
 /// The file name that `helm package` gives the chart.
 fn chart_archive(chart: &str) -> String {
     format!("{chart}-{VERSION}.tgz")
-}
-
-/// A command for the test cluster's Helm or kubectl if it is installed, or else the one in PATH.
-fn tool(name: &str) -> Command {
-    let own = cluster::directory().join("bin").join(name);
-    if own.exists() { Command::new(own) } else { Command::new(name) }
 }
 
 #[cfg(test)]

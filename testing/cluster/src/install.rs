@@ -35,6 +35,13 @@ pub(crate) fn programs() -> PathBuf {
     environment().programs()
 }
 
+/// Returns the path of a program such as Helm if it is installed, whether or not a cluster is
+/// running. Otherwise returns its bare name, so that it is looked up on `PATH`.
+#[must_use]
+pub fn program(name: &str) -> PathBuf {
+    environment().program(name)
+}
+
 /// Installs missing packages, or fails if any are missing and `may_install` is false.
 pub(crate) fn install(may_install: bool) -> anyhow::Result<Installed> {
     environment().install(may_install)?;

@@ -37,6 +37,7 @@ pub use arguments::Arguments;
 use arguments::{Action, DEFAULT_NODES};
 pub use control_plane::ControlPlane;
 pub use image::Image;
+pub use install::program;
 use layout::Layout;
 use requirements::check_requirements;
 

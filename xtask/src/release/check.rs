@@ -12,7 +12,7 @@ use testkit::{Client, LocalCluster, show};
 
 use super::{
     CHARTS, CHECKSUMS, PLUGIN_LINKS, VERSION, binary_archive, binary_directory, chart_archive,
-    image_archive, tool,
+    image_archive,
 };
 
 /// A way to install ringkv.
@@ -89,7 +89,7 @@ fn run_local(program: &Path, dir: &Path) -> anyhow::Result<()> {
 fn run_charts(dir: &Path) -> anyhow::Result<()> {
     let run = |program: &str, line: &str| {
         println!("{program} {line}");
-        let mut command = tool(program);
+        let mut command = Command::new(cluster::program(program));
         select_cluster(&mut command, &cluster::directory().join("kubeconfig"))
             .args(line.split(' '));
         output_of(command.current_dir(dir)).map(drop)
