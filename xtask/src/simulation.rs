@@ -175,7 +175,8 @@ fn run_worker(runs: &[(String, bool)], program: &Path, next: &AtomicUsize, total
             return;
         }
         let outcome = run_seed(program, flags);
-        let second_run = is_repeated.then(|| run_seed(program, flags));
+        // Failures are debugged with `--trace`, so it must not change the run.
+        let second_run = is_repeated.then(|| run_seed(program, &format!("{flags} --trace")));
         let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
         totals.add(flags, outcome, second_run);
         if totals.seeds.is_multiple_of(100) {

@@ -51,19 +51,15 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let Arguments { seed, workload, replicated, trace } = Arguments::parse();
+    if trace {
+        print_logs();
+    }
     // Make the libraries' clocks and randomness, such as hash table order, deterministic too.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     // turmoil would not notice a panic in the tasks of a data thread, which has its own `LocalSet`.
     shell::panic::abort_on_panic();
-    if trace {
-        tracing_subscriber::fmt()
-            .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
-            .without_time()
-            .with_ansi(false)
-            .with_writer(std::io::stdout)
-            .init();
-    } else {
+    if !trace {
         // With a trace, the thread may sleep because a pager is not reading it.
         watchdog::start(seed);
     }
@@ -79,6 +75,21 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Prints the logs that `RUST_LOG` selects. Call this before seeding the random numbers.
+fn print_logs() {
+    // Each hash table that a thread creates changes the order of its later ones, and thus the run.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            tracing_subscriber::fmt()
+                .with_env_filter(tracing_subscriber::EnvFilter::from_default_env())
+                .without_time()
+                .with_ansi(false)
+                .with_writer(std::io::stdout)
+                .init();
+        });
+    });
 }
 
 fn run(plan: Plan, workload: Workload, trace: Trace, report: &mut Report) -> anyhow::Result<()> {
