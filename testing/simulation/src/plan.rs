@@ -24,6 +24,8 @@ const MIN_SCALES: u32 = 3;
 /// In a calm run, clients contend for this long, and then a router is dead for this long.
 pub(crate) const CONTENTION_MS: u64 = 3_000;
 pub(crate) const DEAD_ROUTER_MS: u64 = 5_500;
+/// The last digit of the replicated seeds that have a gray failure.
+pub(crate) const GRAY_FAILURE_SEED: u64 = 0;
 /// Number of brief faults that interrupt transactions without stopping the clients for long.
 const BRIEF_FAULTS: u32 = 16;
 
@@ -47,6 +49,8 @@ pub(crate) struct Plan {
     pub(crate) is_replicated: bool,
     /// Whether the only fault is the death of one router, so that waiting times can be checked.
     pub(crate) is_calm: bool,
+    /// The replicas of one shard have a gray failure, and nothing else disturbs the cluster.
+    pub(crate) has_gray_failure: bool,
     /// Whether the first router never learns that the ring supports transactions. It then renames
     /// keys and splits commands as during an upgrade.
     pub(crate) has_outdated_router: bool,
@@ -152,6 +156,7 @@ impl Plan {
         let mut plan = Self {
             is_replicated: false,
             is_calm: false,
+            has_gray_failure: false,
             has_outdated_router: seed.is_multiple_of(3),
             has_observers: !seed.is_multiple_of(5),
             shards: rng.between(1, 4) as usize,
@@ -192,6 +197,7 @@ impl Plan {
         let plan = Self::of(seed);
         Self {
             is_replicated: true,
+            has_gray_failure: seed % 10 == GRAY_FAILURE_SEED,
             shards: REPLICAS + plan.shards % 2,
             // A replicated write costs several times as much CPU time.
             think_factor: 4,

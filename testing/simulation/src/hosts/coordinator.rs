@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::directory::DirectoryStore;
 use super::types;
 use crate::plan::Workload;
-use crate::shared::{CLUSTER, Request, Shared};
+use crate::shared::{CLUSTER, Phase, Request, Shared};
 
 /// Interval between attempts to start, and between updates of the desired shards.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,13 +52,16 @@ pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
 
 /// Whether this run chooses tokens by size, although its shards hold little data. Half of them do.
 fn is_balanced(shared: &Shared) -> bool {
-    shared.plan.virtual_nodes.is_multiple_of(2)
+    // The checks of a gray failure need the hot key to stay on one shard.
+    shared.plan.virtual_nodes.is_multiple_of(2) && !shared.plan.has_gray_failure
 }
 
-/// Requests a new balance at regular times during the fault phase.
+/// Requests a new balance at regular times during the fault phase. That phase ends with its last
+/// fault, so the final reads may start before `faults_end_ms`.
 pub(super) fn request_balance(shared: &Shared, coordinator: &Coordinator) {
     let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
     if is_balanced(shared)
+        && shared.phase.get() == Phase::Workload
         && now_ms < shared.plan.faults_end_ms.into()
         && let Err(error) = coordinator.request_balance((now_ms / BALANCE_INTERVAL_MS).to_string())
     {
