@@ -153,12 +153,9 @@ fn run_phases(
             bail!("the clients did not finish the final reads");
         }
     }
-    if shared.plan.is_replicated {
-        // The followers may have yet to apply the last entries.
-        cluster.wait_until_converged()?;
-    } else {
-        cluster.converged().context("EventuallyDone, after the last reads")?;
-    }
+    // Followers may have yet to apply the last entries, and an idle coordinator may only now have
+    // noticed the last restart of a shard.
+    cluster.wait_until_converged().context("after the last reads")?;
     cluster.wait_for(GARBAGE_TIMEOUT_MS, GARBAGE_POLL_INTERVAL_MS, |cluster| {
         checks::no_garbage(shared, &cluster.stores())
     })
