@@ -13,6 +13,8 @@ use crate::shared::{Phase, Shared};
 
 /// Time allowed for the cluster to converge after the last fault.
 const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
+/// How long the coordinator may take to finish a round that moves no data.
+const COORDINATOR_ROUND_TIMEOUT_MS: u64 = 2_000;
 /// Interval between convergence checks.
 const POLL_INTERVAL_MS: u64 = 50;
 /// Time allowed for the garbage collector after the final reads, and the interval between checks.
@@ -153,9 +155,15 @@ fn run_phases(
             bail!("the clients did not finish the final reads");
         }
     }
-    // Followers may have yet to apply the last entries, and an idle coordinator may only now have
-    // noticed the last restart of a shard.
-    cluster.wait_until_converged().context("after the last reads")?;
+    if shared.plan.is_replicated {
+        // The followers may have yet to apply the last entries.
+        cluster.wait_until_converged()?;
+    } else {
+        // An idle coordinator may only now have noticed the last restart of a shard.
+        cluster.wait_for(COORDINATOR_ROUND_TIMEOUT_MS, POLL_INTERVAL_MS, |cluster| {
+            cluster.converged().context("EventuallyDone, after the last reads")
+        })?;
+    }
     cluster.wait_for(GARBAGE_TIMEOUT_MS, GARBAGE_POLL_INTERVAL_MS, |cluster| {
         checks::no_garbage(shared, &cluster.stores())
     })

@@ -56,8 +56,7 @@ fn is_balanced(shared: &Shared) -> bool {
     shared.plan.virtual_nodes.is_multiple_of(2) && !shared.plan.has_gray_failure
 }
 
-/// Requests a new balance at regular times during the fault phase. That phase ends with its last
-/// fault, so the final reads may start before `faults_end_ms`.
+/// Requests a new balance at regular times, until `faults_end_ms` or the start of the final reads.
 pub(super) fn request_balance(shared: &Shared, coordinator: &Coordinator) {
     let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
     if is_balanced(shared)
