@@ -208,6 +208,8 @@ fn run_seed(program: &Path, flags: &str) -> Result<SeedReport, String> {
         .args(flags.split(' '))
         // Errors are routine in a run, and capturing their backtraces is slow.
         .env("RUST_LIB_BACKTRACE", "0")
+        // Applies with `--trace`. An inherited filter by span would change the run.
+        .env("RUST_LOG", "info")
         .stdin(Stdio::null())
         .output()
         .map_err(|error| error.to_string())?;
