@@ -208,7 +208,7 @@ fn run_seed(program: &Path, flags: &str) -> Result<SeedReport, String> {
         .args(flags.split(' '))
         // Errors are routine in a run, and capturing their backtraces is slow.
         .env("RUST_LIB_BACKTRACE", "0")
-        // Applies with `--trace`. An inherited filter by span would change the run.
+        // With `--trace`, a span filter in the caller's RUST_LOG would change the run.
         .env("RUST_LOG", "info")
         .stdin(Stdio::null())
         .output()

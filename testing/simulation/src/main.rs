@@ -79,7 +79,8 @@ fn main() -> ExitCode {
 
 /// Prints the logs that `RUST_LOG` selects. Call this before seeding the random numbers.
 fn print_logs() {
-    // Each hash table that a thread creates changes the order of its later ones, and thus the run.
+    // The subscriber creates hash tables. On the simulation's thread, that would change the seeds
+    // and the iteration order of all later ones, and thus the run.
     std::thread::scope(|scope| {
         scope.spawn(|| {
             tracing_subscriber::fmt()
