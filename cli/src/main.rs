@@ -97,6 +97,9 @@ enum Command {
 
 fn main() -> ExitCode {
     shell::panic::abort_on_panic();
+    if std::env::var_os(invariant::VARIABLE).is_some_and(|value| value == "1") {
+        invariant::enable();
+    }
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let result = program.file_name().and_then(plugin::run_as).unwrap_or_else(parse_and_run);
     match result {

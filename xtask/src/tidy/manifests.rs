@@ -10,11 +10,12 @@ const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("operator/Cargo.toml", ["kvnode", "router"]),
 ];
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 17] = [
+const PURE_DEPENDENCIES: [&str; 18] = [
     "bytes",
     "crc",
     "crc-fast",
     "insta",
+    "invariant",
     "judge",
     "md-5",
     "memchr",
