@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand, value_parser};
 
 use crate::layout::MAX_NODES;
 
-pub(crate) const DEFAULT_NODES: u8 = 3;
+pub(crate) const DEFAULT_NODES: u8 = 6;
 
 /// Run a multi-node Kubernetes cluster on this machine
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
@@ -20,7 +20,7 @@ pub struct Arguments {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Action {
-    /// Start the cluster
+    /// Start the cluster, with its nodes spread over three zones
     Up {
         #[arg(long, value_name = "N", default_value_t = DEFAULT_NODES)]
         #[arg(value_parser = value_parser!(u8).range(1..=i64::from(MAX_NODES)))]
@@ -47,7 +47,7 @@ pub(crate) enum Action {
     Connect { node: String },
     /// Kill a node and disconnect it; `control-plane` selects the API server
     PowerOff { machine: String },
-    /// Restart a node, or add the spare (node4 in a three-node cluster)
+    /// Restart a node, or add the spare (node7 in a six-node cluster)
     PowerOn { machine: String },
     /// Remove a node permanently: power it off, delete its Node and wipe its `local` volumes
     Remove { node: String },

@@ -3,9 +3,6 @@
 use crate::certificates::AUTHORITY;
 use crate::layout::{Layout, Node, PAUSE_IMAGE};
 
-/// The manifest of the storage classes, including the default class.
-pub(crate) const STORAGE_CLASS: &str = include_str!("templates/storage-class.yaml");
-
 /// Renders a node's containerd configuration.
 pub(crate) fn containerd(layout: &Layout, node: Node) -> String {
     render(include_str!("templates/containerd.toml"), layout, node)

@@ -4,12 +4,10 @@ use std::path::{Path, PathBuf};
 
 /// A node's number must fit into one digit of its IP address.
 pub(crate) const MAX_NODES: u8 = 9;
-/// Storage class backed by tmpfs. On a disk, other tests could stall writes and cause failovers.
-pub(crate) const MEMORY_CLASS: &str = "memory";
-/// Storage class whose volumes are bound to their node, as on kind. Also backed by tmpfs.
-pub(crate) const LOCAL_CLASS: &str = "local";
-/// Storage class whose volumes have their requested size, because each is a tmpfs of its own.
-pub(crate) const SIZED_CLASS: &str = "sized";
+/// Nodes are assigned to the zones in turn.
+const ZONES: u8 = 3;
+/// The label that holds a node's zone.
+pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The bridge between the nodes and this machine.
 pub(crate) const BRIDGE: &str = "ringkv0";
 /// The host's address on the bridge, where the API server listens.
@@ -184,6 +182,6 @@ impl Node {
     }
 
     pub(crate) fn zone(self) -> String {
-        format!("zone-{}", self.0)
+        format!("zone-{}", (self.0 - 1) % ZONES + 1)
     }
 }

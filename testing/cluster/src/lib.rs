@@ -4,6 +4,7 @@
 mod arguments;
 mod certificates;
 mod cgroups;
+mod classes;
 mod command;
 mod configs;
 mod control_plane;

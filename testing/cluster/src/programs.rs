@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::certificates::{AUTHORITY, SERVICE_ACCOUNTS};
-use crate::layout::{Layout, Node, POD_CIDR, SERVICE_CIDR};
+use crate::layout::{Layout, Node, POD_CIDR, SERVICE_CIDR, ZONE_LABEL};
 
 /// The controllers enabled on a control plane without nodes.
 const CONTROLLERS_WITHOUT_NODES: [&str; 12] = [
@@ -146,7 +146,7 @@ pub(crate) fn kubelet(layout: &Layout, node: Node) -> Program {
         flag("cert-dir", &text(&directory.join("pki"))),
         flag("hostname-override", &node.name()),
         flag("node-ip", &node.address()),
-        flag("node-labels", &format!("topology.kubernetes.io/zone={}", node.zone())),
+        flag("node-labels", &format!("{ZONE_LABEL}={}", node.zone())),
     ];
     on_node(kubernetes(layout, "kubelet", arguments), node)
 }

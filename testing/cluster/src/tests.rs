@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser as _;
 
 use crate::arguments::{Action, Arguments};
+use crate::classes::Class;
 use crate::layout::{Layout, MAX_NODES, Node};
 use crate::records::{
     Record, cgroup_hierarchies, has_memory_hierarchy, is_shim_of, loopback_of_attachment,
@@ -25,7 +26,7 @@ fn parses_the_command_line() {
         Some(Arguments { action, directory: directory.map(PathBuf::from) })
     };
     let up = |nodes| Action::Up { nodes };
-    assert_eq!(parse("up"), is(up(3), None));
+    assert_eq!(parse("up"), is(up(6), None));
     assert_eq!(parse("up --nodes 9 --dir x"), is(up(9), Some("x")));
     assert_eq!(parse("remove a"), is(Action::Remove { node: "a".to_owned() }, None));
     assert_eq!(parse("--dir x down"), is(Action::Down, Some("x")));
@@ -50,6 +51,17 @@ fn parses_the_command_line() {
     ] {
         assert_eq!(parse(error), None, "{error}");
     }
+}
+
+#[test]
+fn a_volume_is_bound_to_its_node_or_zone_according_to_its_class() {
+    let reachable = |class| {
+        let label = |number| Class::named(class).unwrap().required_label(Node(number));
+        (1..=6).filter(|number| label(*number) == label(2)).collect::<Vec<_>>()
+    };
+    assert_eq!(reachable("local"), [2]);
+    assert_eq!(reachable("zonal"), [2, 5]);
+    assert_eq!(reachable("standard"), [1, 2, 3, 4, 5, 6]);
 }
 
 #[test]

@@ -8,9 +8,10 @@ use std::{env, fs};
 
 use anyhow::{Context, bail};
 
+use crate::classes::{self, CLASSES, Medium};
 use crate::command::run;
 use crate::install::Installed;
-use crate::layout::{API_SERVICE_ADDRESS, LOCAL_CLASS, Layout, MEMORY_CLASS};
+use crate::layout::{API_SERVICE_ADDRESS, Layout};
 use crate::programs::{self, Program};
 use crate::wait::{self, Poll};
 use crate::{certificates, cgroups, configs, daemons, host, network};
@@ -32,8 +33,8 @@ pub(crate) fn start(
     write_configs(layout)?;
     report("wrote the certificates and configuration");
     host::save(layout)?;
-    for class in [MEMORY_CLASS, LOCAL_CLASS] {
-        let directory = layout.volumes(class, None).display().to_string();
+    for class in CLASSES.iter().filter(|class| class.medium == Medium::SharedTmpfs) {
+        let directory = layout.volumes(class.name, None).display().to_string();
         run("mount", &["--mkdir", "-t", "tmpfs", "tmpfs", &directory])?;
     }
     network::create(layout)?;
@@ -49,7 +50,7 @@ pub(crate) fn start(
     wait_for_api_server(layout)?;
     report("the API server is ready");
     start_remaining_components(layout)?;
-    apply(layout, &layout.path("storage-class.yaml"))?;
+    apply(layout, &layout.path("storage-classes.json"))?;
     wait_for_nodes(layout)?;
     report("the nodes are ready");
     wait_for_services(layout)?;
@@ -126,7 +127,7 @@ fn write_configs(layout: &Layout) -> anyhow::Result<()> {
         write(&directory.join("cni/10-pods.conflist"), &configs::cni(layout, *node))?;
         write(&directory.join("kubelet.yaml"), &configs::kubelet(layout, *node))?;
     }
-    write(&layout.path("storage-class.yaml"), configs::STORAGE_CLASS)
+    write(&layout.path("storage-classes.json"), &classes::manifest().to_string())
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {

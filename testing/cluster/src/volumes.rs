@@ -12,20 +12,18 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 
+use crate::classes::{Class, LOCAL, Medium, PROVISIONER};
 use crate::command::run;
-use crate::layout::{LOCAL_CLASS, Layout, MEMORY_CLASS, Node, SIZED_CLASS};
+use crate::layout::{Layout, Node};
 use crate::up::{apply, kubectl};
 
-/// The default storage class. Must match `templates/storage-class.yaml`.
-const CLASS: &str = "standard";
 /// The annotation that the scheduler sets on a PVC once it has chosen the pod's node.
 const NODE: &str = "/metadata/annotations/volume.kubernetes.io~1selected-node";
-/// The node to which a volume is bound.
+/// The node or zone to which a volume is bound.
 const BOUND_TO: &str =
     "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
 /// This annotation stops Kubernetes' own controllers from deleting the volume.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-const PROVISIONER: &str = "ringkv.test/host-path";
 /// Starts the watch from the API server's cache. With an older etcd, a consistent read may fail for
 /// minutes.
 const WATCH: &str = "watch=true&resourceVersion=0";
@@ -81,32 +79,29 @@ fn watch(
 /// Provisions a volume for a PVC, or expands a bound volume to the requested size.
 fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
     let (metadata, spec, current) = (&pvc["metadata"], &pvc["spec"], &pvc["status"]["capacity"]);
-    let class = spec["storageClassName"].as_str().unwrap_or_default();
-    if ![CLASS, MEMORY_CLASS, LOCAL_CLASS, SIZED_CLASS].contains(&class)
-        || metadata["deletionTimestamp"].is_string()
-    {
+    let class = spec["storageClassName"].as_str().and_then(Class::named);
+    let Some(class) = class.filter(|_| metadata["deletionTimestamp"].is_null()) else {
         return Ok(());
-    }
+    };
     let requested = &spec["resources"]["requests"]["storage"];
     if let Some(volume) = spec["volumeName"].as_str() {
         if pvc["status"]["phase"] != "Bound" || current["storage"] == *requested {
             return Ok(());
         }
-        if class == SIZED_CLASS {
-            mount(&layout.volumes(class, None).join(volume), "remount", requested)?;
+        if class.medium == Medium::SizedTmpfs {
+            mount(&layout.volumes(class.name, None).join(volume), "remount", requested)?;
         }
         return report_capacity(layout, metadata, volume, requested);
     }
-    let Some(node) = pvc.pointer(NODE) else { return Ok(()) };
-    let bound_to = node.as_str().filter(|_| class == LOCAL_CLASS);
-    let affinity = bound_to.map(|node| {
-        let is_node =
-            json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": [node] });
-        json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [is_node] }] } })
+    let Some(node) = pvc.pointer(NODE).and_then(Value::as_str) else { return Ok(()) };
+    let label = class.required_label(layout.node(node).map_err(anyhow::Error::msg)?);
+    let affinity = label.map(|(key, value)| {
+        let has_label = json!({ "key": key, "operator": "In", "values": [value] });
+        json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [has_label] }] } })
     });
     let name = format!("pvc-{}", text(&metadata["uid"])?);
-    let directory = layout.volumes(class, bound_to).join(&name);
-    if class == SIZED_CLASS && !directory.exists() {
+    let directory = layout.volumes(class.name, (class == LOCAL).then_some(node)).join(&name);
+    if class.medium == Medium::SizedTmpfs && !directory.exists() {
         mount(&directory, "rw", requested)?;
     }
     fs::create_dir_all(&directory)?;
@@ -129,7 +124,7 @@ fn provision(layout: &Layout, pvc: &Value) -> anyhow::Result<()> {
             "hostPath": { "path": directory, "type": "Directory" },
             "nodeAffinity": affinity,
             "persistentVolumeReclaimPolicy": "Delete",
-            "storageClassName": class,
+            "storageClassName": class.name,
             "volumeMode": spec["volumeMode"],
         },
     });
@@ -173,10 +168,11 @@ fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
         return Ok(());
     }
     let name = text(&metadata["name"])?;
-    let class = text(&volume["spec"]["storageClassName"])?;
-    let bound_to = volume.pointer(BOUND_TO).and_then(Value::as_str);
-    let directory = layout.volumes(class, bound_to).join(name);
-    if class == SIZED_CLASS && directory.exists() {
+    let class =
+        Class::named(text(&volume["spec"]["storageClassName"])?).context("unknown class")?;
+    let bound_to = volume.pointer(BOUND_TO).and_then(Value::as_str).filter(|_| class == LOCAL);
+    let directory = layout.volumes(class.name, bound_to).join(name);
+    if class.medium == Medium::SizedTmpfs && directory.exists() {
         run("umount", &[directory.to_string_lossy()])?;
     }
     remove(&directory)?;
@@ -186,7 +182,7 @@ fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
 
 /// Deletes the data of a node's node-bound volumes. Their PersistentVolumes stay, as in a cloud.
 pub(crate) fn wipe(layout: &Layout, node: Node) -> anyhow::Result<()> {
-    remove(&layout.volumes(LOCAL_CLASS, Some(&node.name())))
+    remove(&layout.volumes(LOCAL.name, Some(&node.name())))
 }
 
 fn remove(directory: &Path) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! Shell. Disconnects, drains, powers off, adds and removes Kubernetes nodes.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -15,6 +16,8 @@ use super::wait;
 
 /// Time for Kubernetes to notice that a node has failed or recovered.
 pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The label that holds a node's zone.
+pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 /// The taints of a node that is down or has only just recovered.
 const NOT_READY: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
@@ -26,6 +29,15 @@ pub(crate) fn names(settings: &'static Settings) -> anyhow::Result<Vec<String>> 
         taints.is_none_or(|taints| taints.iter().all(|taint| taint["effect"] != "NoSchedule"))
     });
     Ok(usable.map(|node| name(node).to_owned()).collect())
+}
+
+/// Returns the zone of each node that has one.
+pub(crate) fn zones(settings: &'static Settings) -> anyhow::Result<BTreeMap<String, String>> {
+    let nodes = Kubectl::cluster(settings).list(&["nodes"])?;
+    let zones = nodes.iter().filter_map(|node| {
+        Some((name(node).to_owned(), node["metadata"]["labels"][ZONE].as_str()?.to_owned()))
+    });
+    Ok(zones.collect())
 }
 
 /// Disconnects a node from the network until the guard is dropped.

@@ -11,12 +11,10 @@ use super::small;
 use crate::harness::cluster::Cluster;
 use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::exclusive_scenario;
-use crate::harness::nodes;
+use crate::harness::nodes::{self, ZONE};
 use crate::harness::pool::Pool;
 use crate::harness::settings::Settings;
 use crate::harness::undo::Undo;
-
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 #[test]
 fn pods_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use e2e::history::unix_ms;
 use e2e::outage::Victim;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use crate::harness::watch::{Watch, require_one_at_a_time};
 fn a_node_is_drained_under_load() -> anyhow::Result<()> {
     exclusive_scenario("drain", |namespace| {
         let nodes = nodes::names(namespace.settings)?;
-        let [client_node, drained, ..] = nodes.as_slice() else {
+        let [client_node, _, ..] = nodes.as_slice() else {
             stages::skips::record("a drain needs two nodes");
             return Ok(());
         };
@@ -32,6 +32,8 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
         let spread: BTreeSet<&str> = routers.values().map(node_of).collect();
         ensure!(spread.len() == routers.len(), "the routers are not spread: {spread:?}");
 
+        let drained = places.values().map(node_of).find(|node| node != client_node);
+        let drained = drained.context("all storage pods are on the client's node")?;
         let mut load = Load::start(&cluster, Settings::default(), Some(client_node))?;
         let watch = Watch::storage_pods(&cluster)?;
         let started_at = unix_ms();

@@ -10,6 +10,7 @@ mod pods;
 mod pvcs;
 mod storage;
 mod volumes;
+mod zones;
 
 use std::time::Duration;
 

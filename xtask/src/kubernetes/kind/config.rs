@@ -10,7 +10,7 @@ const WORKERS: usize = 3;
 /// Each worker publishes all of these, because the host has no route to a rootless engine's nodes.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=30_009;
 
-/// Describes a control plane and its workers, each in its own zone as in the test cluster.
+/// Describes a control plane and its workers, each in its own zone.
 pub(super) fn generate() -> io::Result<Value> {
     // Hold every port until all are chosen. kind and podman do not, and may choose one twice.
     let mut held = Vec::new();
