@@ -55,10 +55,9 @@ jobs:
         with:
           version: ${{ matrix.kind }}
           install_only: true
-      # Kubernetes 1.33 rejects the CRD of the release from which `--full` upgrades.
       - run: >-
           cargo xtask kind --install --node-image kindest/node:${{ matrix.node }}
-          ${{ github.event_name == 'push' && !startsWith(matrix.node, 'v1.33.') && '--full' || '' }}
+          ${{ github.event_name == 'push' && '--full' || '' }}
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

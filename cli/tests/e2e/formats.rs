@@ -1,4 +1,4 @@
-//! The store formats with collections and packed values stay readable.
+//! The data directories of 0.2.0 and later releases stay readable.
 
 use std::fs;
 use std::process::Command;
@@ -17,13 +17,7 @@ use stages::processes::output_of;
 fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
         for (format, newest) in [(11, 13), (12, 14), (13, 13), (14, 14)] {
-            let mut cluster = LocalCluster::prepare(Options::shards(3))?;
-            fs::create_dir(&cluster.data)?;
-            let directory = env!("CARGO_MANIFEST_DIR");
-            let fixture = format!("{directory}/tests/e2e/fixtures/store-format-{format}.tar.gz");
-            output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
-            cluster.launch()?;
-            cluster.wait_ready().await?;
+            let mut cluster = open(&format!("store-format-{format}")).await?;
             require_contents(&cluster).await?;
             let path = cluster.data.join("kv-0/store/FORMAT");
             let expected = format!("ringkv store {newest}\n");
@@ -44,6 +38,58 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
         }
         Ok(())
     })
+}
+
+/// These fixtures have the same contents in databases 0, 1 and 3, and use the features that 0.3.0
+/// added. Their ring has format 13, and `ringkv balance` has given nearly all of it to kv-2.
+#[test]
+fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()> {
+    scenario(async {
+        for (fixture, shards) in [("release-0.3.0", 1), ("release-0.3.0-replicated", 4)] {
+            let mut cluster = open(fixture).await?;
+            require_contents_of_0_3_0(&cluster).await?;
+            cluster.change("/scale", json!({ "servers": shards })).await?;
+            cluster.wait_settled(shards).await?;
+            require_contents_of_0_3_0(&cluster).await?;
+            cluster.stop().await?;
+        }
+        Ok(())
+    })
+}
+
+async fn open(fixture: &str) -> anyhow::Result<LocalCluster> {
+    let mut cluster = LocalCluster::prepare(Options::shards(3))?;
+    fs::create_dir(&cluster.data)?;
+    let archive = format!("{}/tests/e2e/fixtures/{fixture}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    output_of(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(&cluster.data))?;
+    cluster.launch()?;
+    cluster.wait_ready().await?;
+    Ok(cluster)
+}
+
+async fn require_contents_of_0_3_0(cluster: &LocalCluster) -> anyhow::Result<()> {
+    require_contents(cluster).await?;
+    let mut client = cluster.client().await?;
+    for (command, expected) in [
+        ("FCALL read 1 key-7", "7"),
+        ("SELECT 1", "OK"),
+        ("HEXPIRETIME hash FIELDS 2 f699 f700", "[-1 4102444800]"),
+        ("HEXPIRETIME small FIELDS 3 kept timed expired", "[-1 4102444800 -2]"),
+        ("XPENDING stream workers", "[1 1-1 1-1 [[first 1]]]"),
+        ("MGET a b c d e f", "[1 2 3 4 5 6]"),
+        ("SELECT 2", "OK"),
+        ("DBSIZE", "21"),
+        ("GETRANGE {t3}3 1000000 -1", "end"),
+        // Database 5 is colocated.
+        ("SELECT 5", "OK"),
+        ("MGET a b", "[7 8]"),
+        ("SELECT 6", "OK"),
+        ("CONFIG GET maxmemory-policy", "[maxmemory-policy allkeys-lru]"),
+        ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events xE]"),
+    ] {
+        client.require(command, expected).await?;
+    }
+    Ok(())
 }
 
 async fn require_contents(cluster: &LocalCluster) -> anyhow::Result<()> {

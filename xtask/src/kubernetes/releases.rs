@@ -8,7 +8,7 @@ use cluster::Image;
 use super::images::USER;
 use crate::releases::Commit;
 
-pub(super) const RELEASES: [Release; 2] = [
+pub(super) const RELEASES: [Release; 3] = [
     Release {
         name: "first",
         commit: Commit { hash: "dfd6aa0", variable: "RINGKV_FIRST_BIN" },
@@ -16,8 +16,14 @@ pub(super) const RELEASES: [Release; 2] = [
         needs_long: true,
     },
     Release {
+        name: "second",
+        commit: Commit { hash: "6987668", variable: "RINGKV_SECOND_BIN" },
+        scenario: "replication::maintenance::the_second_release_is_upgraded_with_three_replicas",
+        needs_long: true,
+    },
+    Release {
         name: "previous",
-        commit: Commit { hash: "6987668", variable: "RINGKV_PREVIOUS_BIN" },
+        commit: Commit { hash: "9aa9fb5e", variable: "RINGKV_PREVIOUS_BIN" },
         scenario: "replication::maintenance::the_previous_release_is_upgraded_with_three_replicas",
         needs_long: false,
     },

@@ -107,7 +107,7 @@ mod tests {
         };
         assert_eq!(needed("", false, Options::full()), ["previous"]);
         assert_eq!(needed("drain upgraded", false, Options::default()), ["previous"]);
-        assert_eq!(needed("replication::", true, Options::full()), ["first", "previous"]);
+        assert_eq!(needed("replication::", true, Options::full()), ["first", "second", "previous"]);
         assert!(needed("", false, Options::default()).is_empty());
     }
 }

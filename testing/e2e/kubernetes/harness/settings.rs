@@ -11,7 +11,8 @@
 //! | `RINGKV_TEST_CLUSTER` | `1`: `cargo xtask cluster` runs the cluster; nodes may be broken |
 //! | `RINGKV_KIND_CLUSTER`, `RINGKV_KIND_ENGINE` | set by `cargo xtask kind`; nodes may be killed |
 //! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | the build of commit dfd6aa0, to upgrade from |
-//! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same for commit 6987668 |
+//! | `RINGKV_SECOND_IMAGE`, `RINGKV_SECOND_CHART` | the same for commit 6987668 |
+//! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same for the latest release |
 //! | `RINGKV_LONG` | `1`: run the replication tests at full size, and fail on long pauses |
 
 use std::env;
@@ -43,6 +44,7 @@ pub(crate) struct Settings {
     pub(crate) kind: Option<Kind>,
     /// The image and chart directory of each earlier release to upgrade from.
     pub(crate) first_release: Option<(String, String)>,
+    pub(crate) second_release: Option<(String, String)>,
     pub(crate) previous_release: Option<(String, String)>,
     pub(crate) is_long: bool,
     /// The directory in which the sample applications are built.
@@ -83,6 +85,7 @@ fn read(kubeconfig: PathBuf) -> Settings {
         own_cluster: is_set("RINGKV_TEST_CLUSTER"),
         kind: kind.map(|(name, engine)| Kind { name, engine }),
         first_release: release("FIRST"),
+        second_release: release("SECOND"),
         previous_release: release("PREVIOUS"),
         is_long: is_long(),
         applications: root().join("target/applications"),

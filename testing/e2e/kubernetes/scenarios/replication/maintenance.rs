@@ -108,11 +108,23 @@ fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
 }
 
 #[test]
+fn the_second_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
+    upgrade_with_three_replicas("second", |settings| &settings.second_release)
+}
+
+#[test]
 fn the_previous_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
-    exclusive_scenario("copies-previous", |namespace| {
+    upgrade_with_three_replicas("previous", |settings| &settings.previous_release)
+}
+
+fn upgrade_with_three_replicas(
+    name: &str,
+    release: fn(&Settings) -> &Option<(String, String)>,
+) -> anyhow::Result<()> {
+    exclusive_scenario(&format!("copies-{name}"), |namespace| {
         let settings = namespace.settings;
-        let Some((image, chart)) = &settings.previous_release else {
-            stages::skips::record("RINGKV_PREVIOUS_IMAGE and RINGKV_PREVIOUS_CHART are not set");
+        let Some((image, chart)) = release(settings) else {
+            stages::skips::record(format!("the image and chart of the {name} release are not set"));
             return Ok(());
         };
         let _restore = install_release(settings, image, chart)?;
