@@ -3,7 +3,6 @@
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
-mod allocator;
 mod cluster_api;
 mod cluster_client;
 mod commands;

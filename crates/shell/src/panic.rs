@@ -4,7 +4,7 @@ use std::panic;
 use std::process;
 
 /// Installs a hook that reports a panic as usual and then aborts without unwinding. Unlike `panic =
-/// "abort"` in a profile, this needs no second build of every dependency for tests, which unwind.
+/// "abort"`, this also works in the profile of the tests, which must unwind.
 pub fn abort_on_panic() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -1,4 +1,5 @@
-//! Shell. The memory allocator and its settings.
+//! Shell. The memory allocator and its settings. This is a crate of its own so that it is
+//! optimized even where the command line is not.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -25,7 +26,10 @@ const AMPLE_BYTES: u64 = 4 << 30;
 
 /// Makes the allocator return freed memory promptly if the memory limit is low. It reads its
 /// settings before `main`, so this replaces the process. Child processes inherit the setting.
-pub(crate) fn adapt_to_memory_limit() -> anyhow::Result<()> {
+///
+/// # Errors
+/// Fails if the program cannot be executed again.
+pub fn adapt_to_memory_limit() -> anyhow::Result<()> {
     let delay = match shell::memory::limit_bytes() {
         _ if env::var_os(PURGE_DELAY_VARIABLE).is_some() => return Ok(()),
         None | Some(AMPLE_BYTES..) => return Ok(()),
