@@ -22,14 +22,8 @@ jobs:
         # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
         include:
           - stages: format,clippy,minimal,lints
-          - stages: unit
-          - stages: end-to-end
-          - stages: load
-          - stages: console
-          - stages: crash
-          - stages: torture
-          - stages: compatibility
-          - stages: operator-faults
+          # These stages share their builds, which take longer than any of them.
+          - stages: unit,end-to-end,load,console,crash,torture,compatibility,operator-faults
           - stages: simulation
     steps:
       - uses: actions/checkout@v4

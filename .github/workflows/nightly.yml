@@ -19,11 +19,7 @@ jobs:
         # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
         include:
           - stages: format,clippy,minimal,lints
-          - stages: unit
-          - stages: end-to-end
-          - stages: load
-          - stages: console
-          - stages: crash
+          - stages: unit,end-to-end,load,console,crash
           - stages: torture,upgrade
           - stages: compatibility
           - stages: operator-faults

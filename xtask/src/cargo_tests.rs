@@ -14,6 +14,8 @@ use crate::mutations;
 const END_TO_END: &str = "e2e";
 /// The prefix of the end-to-end tests that need an optimized build.
 const LOAD_TESTS: &str = "load_test_";
+/// The end-to-end tests that need the features `cloud` and `plot`.
+const FEATURE_TESTS: [&str; 2] = ["backup::s3::", "_plotted"];
 /// The programs that the tests run, each with its Debian package.
 const TOOLS: [(&str, &str); 5] = [
     ("curl", "curl"),
@@ -55,17 +57,10 @@ pub(crate) fn build_suites(report: &mut Report, options: Options) -> anyhow::Res
     report.run("suites", &mut Build::Test.tests(options, &["--no-run", "--test", "*"]))
 }
 
-/// Builds the `ringkv` that the load, fault and Kubernetes tests run.
+/// Builds the `ringkv` that the tests of whole clusters run.
 pub(crate) fn build_optimized(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    if options.full {
-        stages::release::build(report, options)?;
-    } else {
-        let mut build = cargo(options, "build");
-        build.args(["-p", "ringkv", "--profile=quick"]);
-        report
-            .run("quick build", build.args(["--no-default-features", "--features=kubernetes"]))?;
-    }
-    report.call("no planted bugs", || mutations::require_absence(options.build()))
+    options.build.compile(report, options)?;
+    report.call("no planted bugs", || mutations::require_absence(options.build))
 }
 
 /// Runs everything that `cargo test` does, except for the end-to-end tests.
@@ -80,12 +75,19 @@ pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> 
 }
 
 pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let mut tests = end_to_end_tests(Build::Test, options);
-    report.run("end-to-end tests", tests.args(["--skip", LOAD_TESTS]))
+    let mut tests = end_to_end_tests(options.build, options);
+    tests.args(["--skip", LOAD_TESTS]);
+    if options.build >= Build::Complete {
+        return report.run("end-to-end tests", &mut tests);
+    }
+    tests.args(FEATURE_TESTS.iter().flat_map(|name| ["--skip", name]));
+    let mut feature_tests = end_to_end_tests(Build::Test, options);
+    feature_tests.args(FEATURE_TESTS);
+    report.run_all([("end-to-end tests", tests), ("tests of optional features", feature_tests)])
 }
 
 pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let mut tests = end_to_end_tests(options.build(), options);
+    let mut tests = end_to_end_tests(options.build, options);
     tests.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
     report.run("load tests", tests.arg(LOAD_TESTS))
 }

@@ -10,7 +10,7 @@ use std::thread;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use stages::{Options, Report, conda, packages, release, root};
+use stages::{Options, Report, conda, packages, root};
 
 use crate::filters;
 
@@ -60,7 +60,7 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments, options: Options) -> anyhow::Result<()> {
     prepare(options)?;
     let mut report = Report::default();
-    release::build(&mut report, options)?;
+    options.build.compile(&mut report, options)?;
     tests(&mut report, options, arguments)?;
     report.finish();
     Ok(())
@@ -90,8 +90,8 @@ pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
 
 fn tests(report: &mut Report, options: Options, arguments: &Arguments) -> anyhow::Result<()> {
     let suite = ["--test", "compatibility"];
-    filters::require_matches(options.build().tests(options, &suite), &arguments.words)?;
-    let mut command = options.build().runner(options);
+    filters::require_matches(options.build.tests(options, &suite), &arguments.words)?;
+    let mut command = options.build.runner(options);
     command.args(suite).arg("--").args(&arguments.words);
     // One test at a time, with its output, under either runner.
     command.envs([("RUST_TEST_THREADS", "1"), ("RUST_TEST_NOCAPTURE", "1")]);

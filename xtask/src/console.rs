@@ -8,7 +8,7 @@ use std::{env, fs, thread};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use stages::processes::output_of;
-use stages::{Build, Options, Report, cargo, conda, packages, release, root};
+use stages::{Build, Options, Report, conda, packages, release, root};
 
 /// The oldest major and minor version of Node.js that runs the tests.
 const MIN_NODE_VERSION: [u32; 2] = [20, 10];
@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> 
     let npm = Npm::new();
     report.call("install Chromium and npm packages", || npm.install(options))?;
     let program = if program.is_none() && task.is_none() {
-        report.run("build", cargo(options, "build").args(["-p", "ringkv"]))?;
+        Build::Test.compile(&mut report, options)?;
         Build::Test.program("ringkv")
     } else {
         release::given_or_built(program.as_deref())?
@@ -69,7 +69,7 @@ pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
 
 /// Checks the console as part of the test suite, using the existing build.
 pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    check(report, &Npm::new(), &options.build().program("ringkv"))
+    check(report, &Npm::new(), &options.build.program("ringkv"))
 }
 
 fn check(report: &mut Report, npm: &Npm, program: &Path) -> anyhow::Result<()> {

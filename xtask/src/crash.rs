@@ -1,9 +1,9 @@
-//! Shell. `cargo xtask crash` runs the storage crash tests on a release build. It passes its flags
-//! to `ringkv-crash`. Without flags, it runs the same campaign as `cargo xtask test --full`.
+//! Shell. `cargo xtask crash` runs the storage crash tests. It passes its flags to `ringkv-crash`.
+//! Without flags, it runs the same campaign as `cargo xtask test --full`.
 
 use std::process::Command;
 
-use stages::{Options, Report, packages, release};
+use stages::{Options, Report, packages};
 
 /// Required programs, each with the Debian package that provides it.
 const TOOLS: [(&str, &str); 4] =
@@ -16,7 +16,7 @@ const SHORT: &str = "--kills 20 --power-losses 5 --damages 24 --flips 200 --faul
 pub(crate) fn run(flags: &[String], options: Options) -> anyhow::Result<()> {
     prepare(options)?;
     let mut report = Report::default();
-    release::build(&mut report, options)?;
+    options.build.compile(&mut report, options)?;
     tests(&mut report, options, flags)?;
     report.finish();
     Ok(())
@@ -33,8 +33,8 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
 }
 
 fn tests(report: &mut Report, options: Options, flags: &[String]) -> anyhow::Result<()> {
-    let mut tests = Command::new(options.build().program("ringkv-crash"));
-    tests.args(flags).env("RINGKV_BIN", options.build().program("ringkv"));
+    let mut tests = Command::new(options.build.program("ringkv-crash"));
+    tests.args(flags).env("RINGKV_BIN", options.build.program("ringkv"));
     if flags.is_empty() {
         tests.args(if options.full { FULL } else { SHORT }.split(' '));
     }

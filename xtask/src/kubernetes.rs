@@ -13,7 +13,7 @@ use std::{env, fs};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use stages::processes::output_of;
-use stages::{Options, Report, conda, packages, root};
+use stages::{Build, Options, Report, conda, packages, root};
 
 use crate::cargo_tests;
 use kind::Kind;
@@ -23,7 +23,7 @@ use scenarios::Scenarios;
 const TOOLS: [(&str, &str); 3] =
     [("curl", "curl"), ("promtool", "prometheus"), ("redis-cli", "redis-tools")];
 
-/// Run all Kubernetes scenarios on the release build: on the test cluster, or else on kind
+/// Run all Kubernetes scenarios: on the test cluster, or else on kind
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
 pub(crate) struct KindArguments {
     #[command(flatten)]
     scenarios: Scenarios,
-    /// Use the release build, and run all scenarios unless there are filters
+    /// Use the complete build, and run all scenarios unless there are filters
     #[arg(long)]
     full: bool,
     #[command(flatten)]
@@ -63,7 +63,9 @@ pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> 
 
 /// Runs `cargo xtask kind`.
 pub(crate) fn run_on_kind(arguments: KindArguments, options: Options) -> anyhow::Result<()> {
-    let options = Options { full: arguments.full || arguments.scenarios.long, ..options };
+    let full = arguments.full || arguments.scenarios.long;
+    let build = if full { Build::Complete } else { Build::Kubernetes };
+    let options = Options { full, build, ..options };
     let target = Target::Kind(Kind::find(arguments.cluster)?);
     target.build_and_test(&arguments.scenarios.or_main(options), options)
 }
@@ -111,8 +113,8 @@ impl Target {
         report.call("prerequisites", || self.prepare(scenarios, options))?;
         report.call("build the scenarios", || scenarios.build(options))?;
         if scenarios.program.is_some() {
-            // Without a release build, the load generator comes from the build of the scenarios.
-            options.full = false;
+            // The load generator then comes from the build of the scenarios.
+            options.build = Build::Test;
         } else {
             cargo_tests::build_optimized(&mut report, options)?;
         }
@@ -179,7 +181,7 @@ fn pack_images(
     options: Options,
     tests: &mut Command,
 ) -> anyhow::Result<Vec<PathBuf>> {
-    let load = options.build().program("ringkv-load");
+    let load = options.build.program("ringkv-load");
     let mut archives = images::pack(&scenarios.ringkv(options), &load)?;
     images::configure(tests);
     for release in scenarios.releases() {

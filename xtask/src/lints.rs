@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use stages::{Options, Report, cargo, conda, packages, root};
+use stages::{Options, Report, cargo, conda, packages, release, root};
 
 use crate::{compatibility, tidy};
 
@@ -18,16 +18,23 @@ pub(crate) fn format(report: &mut Report, options: Options) -> anyhow::Result<()
 /// default, and makes Cargo ignore `--test`, so they need a command of their own.
 pub(crate) fn clippy(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run_all(["--all-targets", "--test=*"].map(|targets| {
-        let mut clippy = cargo(options, "clippy");
+        let mut clippy = cargo_clippy(options);
         clippy.args(["--workspace", "--keep-going", targets]).args(DENY_WARNINGS);
         (targets, clippy)
     }))
 }
 
-/// Lints the build of the README's first command. No other stage compiles without `kubernetes`.
+/// Lints the build of the README's first command. CI tests a build with `kubernetes` instead.
 pub(crate) fn minimal_build(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let minimal = ["-p", "ringkv", "--no-default-features"];
-    report.run("Clippy", cargo(options, "clippy").args(minimal).args(DENY_WARNINGS))
+    report.run("Clippy", cargo_clippy(options).args(minimal).args(DENY_WARNINGS))
+}
+
+/// Clippy has its own target directory, so that it holds no lock that a test is waiting for.
+fn cargo_clippy(options: Options) -> Command {
+    let mut clippy = cargo(options, "clippy");
+    clippy.arg("--target-dir").arg(release::target_directory().join("clippy"));
+    clippy
 }
 
 fn linters() -> conda::Environment {

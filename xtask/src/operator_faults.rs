@@ -5,7 +5,7 @@ use std::env;
 use std::process::Command;
 
 use cluster::ControlPlane;
-use stages::{Options, Report, release, root};
+use stages::{Options, Report, root};
 
 const FAULTS_STEP: &str = "operator under faults";
 const DRILLS_STEP: &str = "drills under writes";
@@ -28,16 +28,15 @@ const SHORT_DRILLS: [&str; 2] = [
 
 /// Passes the arguments to the test program, where they select cases, workflows or drills.
 /// Without arguments, runs the same selection as the full test suite. If `RINGKV_BIN` holds the
-/// absolute path of a `ringkv` binary, tests that binary instead of building a release.
+/// absolute path of a `ringkv` binary, tests that binary instead of building one.
 pub(crate) fn run(args: &[String], options: Options) -> anyhow::Result<()> {
     prepare(options)?;
     let mut report = Report::default();
-    let options = Options { full: env::var_os(PROGRAM_VARIABLE).is_none(), ..options };
-    if options.full {
-        release::build(&mut report, options)?;
+    if env::var_os(PROGRAM_VARIABLE).is_none() {
+        options.build.compile(&mut report, options)?;
     }
     if args.is_empty() {
-        on_control_plane(&mut report, options, &selection(Options::full()))?;
+        on_control_plane(&mut report, options, &selection(options))?;
     } else {
         on_control_plane(&mut report, options, &[(FAULTS_STEP, args.to_vec())])?;
     }
@@ -89,7 +88,7 @@ fn on_control_plane(
 }
 
 fn test(options: Options, plane: &ControlPlane, args: &[String]) -> Command {
-    let mut command = options.build().tests(options, &["--test", "operator"]);
+    let mut command = options.build.tests(options, &["--test", "operator"]);
     command.arg("--").args(args).env("RINGKV_KUBECONFIG", plane.kubeconfig());
     command.envs(env::var_os(PROGRAM_VARIABLE).map(|program| (PROGRAM_VARIABLE, program)));
     command

@@ -3,17 +3,17 @@
 
 use std::process::Command;
 
-use stages::{Build, Options, Report, release};
+use stages::{Build, Options, Report};
 
 /// The arguments of the test suite's runs.
 const CASES: [&str; 3] =
     ["--minutes 3", "--minutes 3 --replicated", "--minutes 1 --cpu-percent 50"];
 
-/// Runs one load on a release build.
+/// Runs one load.
 pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
-    release::build(&mut report, options)?;
-    report.run("soak", soak(Build::Release).args(arguments))?;
+    options.build.compile(&mut report, options)?;
+    report.run("soak", soak(options.build).args(arguments))?;
     report.finish();
     Ok(())
 }
@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> 
 /// Runs short loads as part of the test suite, using the existing build.
 pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run_all(CASES.map(|case| {
-        let mut command = soak(options.build());
+        let mut command = soak(options.build);
         command.args(case.split(' '));
         (case, command)
     }))

@@ -1,6 +1,8 @@
 //! Shell. `cargo xtask test` runs the stages of [`table::STAGES`]. It checks their prerequisites
 //! first, continues after a failure, and ends with a list of everything that failed or was skipped.
 
+mod area;
+mod changes;
 mod process;
 mod schedule;
 mod stage;
@@ -16,9 +18,9 @@ use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use anyhow::{Context, ensure};
-use clap::Args;
 use clap::builder::PossibleValuesParser;
-use stages::{Options, Report, release};
+use clap::{Args, ValueEnum as _};
+use stages::{Build, Options, Report, release};
 
 use process::StageProcess;
 use schedule::{Outcome, Schedule, Selection};
@@ -30,6 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXAMPLES: &str = "Examples:
   cargo xtask test --all --install        what CI runs, as far as this machine can
   cargo xtask test --only unit,crash      two stages, and the builds that they need
+  cargo xtask test --full --changed main  the stages that your branch can affect
   cargo xtask test --full --from torture  resume a long run";
 
 /// Run the test suite; by default, the unit and end-to-end tests
@@ -54,6 +57,9 @@ pub(crate) struct Arguments {
     /// Leave out the stages before this one
     #[arg(long, value_name = "STAGE", value_parser = stage_names(), hide_possible_values = true)]
     from: Option<String>,
+    /// Leave out the stages that the changes since this commit cannot affect
+    #[arg(long, value_name = "BASE", conflicts_with = "only")]
+    changed: Option<String>,
     /// List the selected stages instead of running them
     #[arg(long)]
     list: bool,
@@ -64,9 +70,12 @@ struct Mode {
     /// Like --all --install, but fail if any test cannot run
     #[arg(long)]
     ci: bool,
-    /// Run every stage at full size, on the release build
+    /// Run every stage at full size
     #[arg(long)]
     full: bool,
+    /// The ringkv to test [default: the first that suffices for the selected stages]
+    #[arg(long)]
+    build: Option<Build>,
 }
 
 #[derive(Debug, Args)]
@@ -80,13 +89,24 @@ fn stage_names() -> PossibleValuesParser {
     STAGES.iter().map(|stage| stage.name).into()
 }
 
+impl Mode {
+    /// Returns the options for running `stages`. Fails if the chosen build is too small for them.
+    fn options(self, stages: &[&Stage], install: Option<bool>) -> anyhow::Result<Options> {
+        let least = if self.full { Build::Complete } else { Build::Minimal };
+        let needed = stages.iter().map(|stage| stage.build).fold(least, Build::max);
+        let build = self.build.unwrap_or(needed);
+        ensure!(build >= needed, "this run needs {}", build_flag(needed).unwrap_or_default());
+        Ok(Options { ci: self.ci, full: self.full, install: install.unwrap_or(self.ci), build })
+    }
+}
+
 impl Arguments {
     pub(crate) const fn with_ci(mut self) -> Self {
         self.mode.ci = true;
         self
     }
 
-    fn selection(&self) -> Selection<'_> {
+    fn selection<'a>(&'a self, changed: Option<&'a [String]>) -> Selection<'a> {
         let level = if self.mode.full {
             Level::Full
         } else if self.mode.ci || self.all {
@@ -96,15 +116,15 @@ impl Arguments {
         } else {
             Level::Default
         };
-        Selection { level, only: &self.only, skip: &self.skip, from: self.from.as_deref() }
+        Selection { level, only: &self.only, skip: &self.skip, from: self.from.as_deref(), changed }
     }
 }
 
 /// Runs the selected stages. `install` is the user's choice, if there was one.
 pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Result<()> {
-    let Mode { ci, full } = arguments.mode;
-    let options = Options { ci, full, install: install.unwrap_or(ci) };
-    let selected = arguments.selection().apply(STAGES);
+    let changed = arguments.changed.as_deref().map(|base| changes::since(&stages::root(), base));
+    let selected = arguments.selection(changed.transpose()?.as_deref()).apply(STAGES);
+    let options = arguments.mode.options(&selected, install)?;
     ensure!(!selected.is_empty(), "these flags select no stage; see --full --list");
     if arguments.list {
         selected.iter().for_each(|stage| println!("{:<16} {}", stage.name, stage.about));
@@ -116,7 +136,7 @@ pub(crate) fn run(arguments: &Arguments, install: Option<bool>) -> anyhow::Resul
     let lock = File::create(logs.join("lock"))?;
     lock.try_lock().context("another `cargo xtask test` is running here; wait for it to end")?;
 
-    let may_skip = !ci && arguments.only.is_empty();
+    let may_skip = !options.ci && arguments.only.is_empty();
     let schedule = execute(&selected, options, may_skip, &logs)?;
     let outcomes = schedule.outcomes();
     let omitted = STAGES.iter().map(|stage| stage.name);
@@ -203,23 +223,27 @@ fn execute<'t>(
 }
 
 /// The flags that reproduce `options`.
-fn flags(options: Options) -> Vec<&'static str> {
+fn flags(options: Options) -> Vec<String> {
     let flags = [
         ("--ci", options.ci),
         ("--full", options.full),
         ("--install", options.install),
         ("--no-install", options.ci && !options.install),
     ];
-    flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
+    flags.chain(build_flag(options.build)).collect()
+}
+
+fn build_flag(build: Build) -> Option<String> {
+    build.to_possible_value().map(|value| format!("--build={}", value.get_name()))
 }
 
 /// Runs the body of one stage in this process.
 pub(crate) fn run_stage(arguments: &StageArguments, install: bool) -> anyhow::Result<()> {
-    let Mode { ci, full } = arguments.mode;
     let stage =
         STAGES.iter().find(|stage| stage.name == arguments.name).context("no such stage")?;
     let mut report = Report::default();
-    let result = (stage.run)(&mut report, Options { install, ci, full });
+    let result = (stage.run)(&mut report, arguments.mode.options(&[stage], Some(install))?);
     report.finish();
     result
 }

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use stages::{Build, Options, Report, packages, release};
+use stages::{Build, Options, Report, packages};
 
 use crate::releases::Commit;
 
@@ -23,7 +23,7 @@ const CASES: [&str; 13] = [
     "--nemesis kill,pause --copies 3 --in-memory --failovers 4 --clients 2",
     "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
 ];
-/// The indexes of the cases that CI runs. Partitions of three replicas need the release build: an
+/// The indexes of the cases that CI runs. Partitions of three replicas need the complete build: an
 /// unoptimized harness cannot relay the traffic of eighteen processes in time.
 const SHORT_CASES: [usize; 3] = [5, 7, 11];
 /// The minimum duration of a case's round.
@@ -44,12 +44,12 @@ pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
 /// Runs `ringkv-torture` with these arguments, or the whole matrix if there are none.
 pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
-    release::build(&mut report, options)?;
+    options.build.compile(&mut report, options)?;
     if arguments.is_empty() {
         prepare(options)?;
         stage(&mut report, options)?;
     } else {
-        report.run("torture", torture(Build::Release).args(arguments))?;
+        report.run("torture", torture(options.build).args(arguments))?;
     }
     report.finish();
     Ok(())
@@ -59,7 +59,7 @@ pub(crate) fn run(arguments: &[String], options: Options) -> anyhow::Result<()> 
 pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let is_chosen = |(index, _): &(usize, _)| options.full || SHORT_CASES.contains(index);
     report.run_all(CASES.iter().enumerate().filter(is_chosen).map(|(index, case)| {
-        let mut command = torture(options.build());
+        let mut command = torture(options.build);
         let seed = (index + 1).to_string();
         command.args(["--rounds", "1", "--always-inject", "--round-seconds", ROUND_SECONDS]);
         command.args(["--seed", &seed]).args(case.split(' '));
@@ -69,7 +69,7 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
 
 /// Upgrades a cluster host by host under faults, using the existing build.
 pub(crate) fn upgrade_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let mut command = torture(options.build());
+    let mut command = torture(options.build);
     command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(LONG_LEASES.extract_and_build()?);
     report.run("rolling upgrade", &mut command)
 }

@@ -4,29 +4,60 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{Options, cargo, cargo_with, conda, packages, release};
+use clap::ValueEnum;
 
-/// A build of the product and its test programs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use crate::{Options, Report, cargo, cargo_with, conda, packages, release};
+
+/// A build of the product and its test programs. Clusters run optimized ones, because under load
+/// and faults, an unoptimized binary misses its deadlines and holds spurious elections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Build {
     /// The unit test build: the whole workspace, unoptimized, with the planted bugs compiled in.
+    #[value(skip)]
     Test,
-    /// The same test programs, with `ringkv` built in the `quick` profile. Under load and faults,
-    /// an unoptimized binary misses its deadlines and holds spurious elections.
-    Quick,
-    /// Optimized and statically linked; see [`release`].
-    Release,
+    /// The quick profile without optional features, which the README's first command builds.
+    #[default]
+    Minimal,
+    /// The quick profile with the operator.
+    Kubernetes,
+    /// The quick profile with all features. The programs that inject faults are optimized too.
+    Complete,
+    /// The static binary that is shipped, with the test programs of `complete`.
+    Dist,
 }
 
 impl Build {
+    /// Compiles `ringkv`, and the test programs that do not come from [`Self::Test`].
+    ///
+    /// # Errors
+    /// Fails if Cargo does.
+    pub fn compile(self, report: &mut Report, options: Options) -> anyhow::Result<()> {
+        let flags: &[&str] = match self {
+            Self::Test => &[],
+            Self::Minimal => &["--profile=quick", "--no-default-features"],
+            Self::Kubernetes => {
+                &["--profile=quick", "--no-default-features", "--features=kubernetes"]
+            }
+            Self::Complete | Self::Dist => &["--profile=quick", "-p", "e2e", "--bins"],
+        };
+        report.run("build", cargo(options, "build").args(["-p", "ringkv"]).args(flags))?;
+        if self == Self::Dist {
+            release::build_dist(report, options)?;
+        }
+        Ok(())
+    }
+
     /// Returns the path of a program in this build.
     #[must_use]
     pub fn program(self, name: &str) -> PathBuf {
-        match self {
-            Self::Quick if name == "ringkv" => release::target_directory().join("quick/ringkv"),
-            Self::Test | Self::Quick => release::target_directory().join("debug").join(name),
-            Self::Release => release::program(name),
-        }
+        let profile = match (self, name) {
+            (Self::Dist, "ringkv") => return release::dist_program(),
+            (Self::Minimal | Self::Kubernetes, "ringkv") | (Self::Complete | Self::Dist, _) => {
+                "quick"
+            }
+            (Self::Test | Self::Minimal | Self::Kubernetes, _) => "debug",
+        };
+        release::target_directory().join(profile).join(name)
     }
 
     /// Returns a `cargo test` command for the targets that `which` selects, which tests the

@@ -28,21 +28,17 @@ pub struct Options {
     pub install: bool,
     /// Run as in CI: with `--locked`, and fail instead of skipping tests.
     pub ci: bool,
-    /// Run every test at full size, on the release build.
+    /// Run every test at full size.
     pub full: bool,
+    /// The build that the tests of whole clusters run.
+    pub build: Build,
 }
 
 impl Options {
     /// Returns the options for running a single suite at full size.
     #[must_use]
     pub fn full() -> Self {
-        Self { full: true, ..Self::default() }
-    }
-
-    /// Returns the build for the load, fault and Kubernetes tests.
-    #[must_use]
-    pub const fn build(self) -> Build {
-        if self.full { Build::Release } else { Build::Quick }
+        Self { full: true, build: Build::Complete, ..Self::default() }
     }
 }
 

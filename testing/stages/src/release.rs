@@ -1,6 +1,5 @@
-//! Shell. Optimized builds. The long tests use the release build, which is statically linked if
-//! possible so that it serves both local tests and the Kubernetes images. Benchmarks use the
-//! shipped `dist` profile, which is slower to compile.
+//! Shell. The fully optimized builds, which are statically linked if possible. Releases and
+//! benchmarks use the `dist` profile, and instruction counts the `release` profile.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -20,10 +19,16 @@ const DIST_PROFILE: &str = "dist";
 /// Appended to `RUSTFLAGS` to link statically.
 const FLAGS: &str = "-C target-feature=+crt-static";
 
-/// Builds [`PACKAGES`].
-pub fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
+/// Builds [`dist_program`].
+pub(crate) fn build_dist(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut build = cargo(options, "build");
-    report.run("release build", release(build.args(PACKAGES).arg("--bins")))
+    link_statically(build.args(["--profile", DIST_PROFILE, "-p", "ringkv", "--bins"]));
+    report.run("dist build", &mut build)
+}
+
+/// Returns the path of the shipped binary.
+pub(crate) fn dist_program() -> PathBuf {
+    program_of(DIST_PROFILE, "ringkv")
 }
 
 /// Returns the binary to benchmark: `program` if given, or else a fresh `dist` build.
@@ -32,18 +37,13 @@ pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
         Some(program) => {
             program.canonicalize().with_context(|| format!("--program {}", program.display()))
         }
-        None => {
-            let mut build = cargo(Options::default(), "build");
-            link_statically(build.args(["--profile", DIST_PROFILE, "-p", "ringkv", "--bins"]));
-            Report::default().run("dist build", &mut build)?;
-            Ok(program_of(DIST_PROFILE, "ringkv"))
-        }
+        None => build_dist(&mut Report::default(), Options::default()).map(|()| dist_program()),
     }
 }
 
 /// Adds the flags of a release build to a Cargo command.
 pub fn release(command: &mut Command) -> &mut Command {
-    // Symbols are enough to read a panic. Debug info would slow builds and bloat the images.
+    // Symbols are enough to read a panic. Debug info would slow builds.
     link_statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG", "false"))
 }
 

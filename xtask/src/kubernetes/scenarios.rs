@@ -65,7 +65,7 @@ impl Scenarios {
 
     /// The binary under test.
     pub(super) fn ringkv(&self, options: Options) -> PathBuf {
-        self.program.clone().unwrap_or_else(|| options.build().program("ringkv"))
+        self.program.clone().unwrap_or_else(|| options.build.program("ringkv"))
     }
 
     /// Builds the test program, and fails if a filter matches no scenario.
@@ -73,13 +73,13 @@ impl Scenarios {
         let mut names = Vec::from(RELEASES.map(|release| release.scenario));
         names.push(PROMETHEUS_SCENARIO);
         names.extend(self.filters.iter().map(String::as_str));
-        filters::require_matches(options.build().tests(options, &SUITE), &names)
+        filters::require_matches(options.build.tests(options, &SUITE), &names)
     }
 
     /// Returns the command that runs the scenarios. The caller adds the cluster.
     pub(super) fn command(&self, options: Options) -> anyhow::Result<Command> {
         let threads = if self.long { "--test-threads=1" } else { "--test-threads=3" };
-        let mut tests = options.build().tests(options, &SUITE);
+        let mut tests = options.build.tests(options, &SUITE);
         tests.args(["--", "--nocapture", threads]).args(&self.filters);
         if !self.long && self.filters.is_empty() {
             for release in RELEASES.iter().filter(|release| release.needs_long) {

@@ -12,6 +12,8 @@ pub(super) struct Selection<'a> {
     pub(super) only: &'a [String],
     pub(super) skip: &'a [String],
     pub(super) from: Option<&'a str>,
+    /// The changed files, if only the stages that they affect are wanted.
+    pub(super) changed: Option<&'a [String]>,
 }
 
 impl Selection<'_> {
@@ -22,7 +24,10 @@ impl Selection<'_> {
         for (index, stage) in table.iter().enumerate().rev() {
             let is_in = |names: &[String]| names.iter().any(|name| name == stage.name);
             let is_wanted = match self.only {
-                [] => stage.levels.contains(&self.level),
+                [] => {
+                    stage.levels.contains(&self.level)
+                        && self.changed.is_none_or(|paths| stage.is_affected_by(paths))
+                }
                 only => is_in(only),
             };
             let is_needed = selected.iter().any(|later| later.needs.contains(&stage.name));

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use stages::{Options, Report};
+use stages::{Build, Options, Report};
+
+use super::area::Area;
 
 /// These limits only end a stage that hangs. They are several times what the longest stage takes.
 const TIMEOUT: Duration = Duration::from_hours(1);
@@ -57,6 +59,10 @@ pub(super) struct Stage {
     pub(super) lane: Lane,
     /// The earlier stages that must have passed.
     pub(super) needs: &'static [&'static str],
+    /// The smallest build of `ringkv` with which it can run.
+    pub(super) build: Build,
+    /// The areas whose changes can affect it, if not all can.
+    pub(super) areas: Option<&'static [Area]>,
     /// Checks the stage's prerequisites, and installs them if the options allow it.
     pub(super) prepare: Option<Prepare>,
     pub(super) run: Run,
@@ -64,7 +70,17 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) const fn new(name: &'static str, levels: &'static [Level], run: Run) -> Self {
-        Self { name, about: "", levels, lane: Lane::Foreground, needs: &[], prepare: None, run }
+        Self {
+            name,
+            about: "",
+            levels,
+            lane: Lane::Foreground,
+            needs: &[],
+            build: Build::Minimal,
+            areas: None,
+            prepare: None,
+            run,
+        }
     }
 
     pub(super) const fn about(self, about: &'static str) -> Self {
@@ -75,12 +91,27 @@ impl Stage {
         Self { needs, ..self }
     }
 
+    pub(super) const fn build(self, build: Build) -> Self {
+        Self { build, ..self }
+    }
+
+    pub(super) const fn covers(self, areas: &'static [Area]) -> Self {
+        Self { areas: Some(areas), ..self }
+    }
+
     pub(super) const fn prepare(self, prepare: Prepare) -> Self {
         Self { prepare: Some(prepare), ..self }
     }
 
     pub(super) const fn in_background(self) -> Self {
         Self { lane: Lane::Background, ..self }
+    }
+
+    /// Whether a change of these files can change the stage's result.
+    pub(super) fn is_affected_by(&self, paths: &[String]) -> bool {
+        self.areas.is_none_or(|areas| {
+            paths.iter().any(|path| Area::of(path).is_none_or(|area| areas.contains(&area)))
+        })
     }
 
     /// A stage in the background may get no CPU time for as long as the foreground is busy.

@@ -1,5 +1,8 @@
 //! Pure. The stages of the test suite, in the order in which each lane runs them.
 
+use stages::Build;
+
+use super::area::Area::{Console, DataPath, Deployment, Manual, Model, Simulation};
 use super::stage::{Level, Stage};
 use crate::{
     cargo_tests, compatibility, console, crash, instructions, kubernetes, lints, model, mutations,
@@ -18,11 +21,14 @@ const OPTIMIZED: &str = "build-optimized";
 pub(super) const STAGES: &[Stage] = &[
     Stage::new("format", ALWAYS, lints::format).about("rustfmt, and the repository's own rules"),
     Stage::new(OPTIMIZED, WHEN_NEEDED, cargo_tests::build_optimized)
-        .about("ringkv in the quick profile, or in the release profile with --full")
+        .about("the ringkv that clusters run; see --build")
         .in_background(),
     Stage::new("clippy", &[Level::Quick, Level::All, Level::Full], lints::clippy)
-        .about("Clippy on all code"),
-    Stage::new("minimal", ALL, lints::minimal_build).about("Clippy without default features"),
+        .about("Clippy on all code")
+        .in_background(),
+    Stage::new("minimal", ALL, lints::minimal_build)
+        .about("Clippy without default features")
+        .in_background(),
     Stage::new("lints", ALL, lints::others)
         .about("cargo-deny, actionlint, and the linters of the test applications")
         .prepare(lints::prepare_others),
@@ -34,52 +40,70 @@ pub(super) const STAGES: &[Stage] = &[
         .needs(&[TESTS]),
     Stage::new("end-to-end", &[Level::Default, Level::All, Level::Full], cargo_tests::end_to_end)
         .about("local clusters of real processes")
-        .needs(&[TESTS]),
+        .covers(&[DataPath, Manual])
+        .needs(&[TESTS, OPTIMIZED]),
     Stage::new(SUITES, WHEN_NEEDED, cargo_tests::build_suites)
         .about("the fault, compatibility and Kubernetes suites")
         .needs(&[TESTS]),
     Stage::new("load", ALL, cargo_tests::load)
         .about("rescaling, crashes and backups under load")
+        .covers(&[DataPath])
         .needs(&[TESTS, OPTIMIZED]),
     Stage::new("console", ALL, console::stage)
         .about("the console's lints, types, and tests in Chromium")
+        .covers(&[Console, DataPath])
         .prepare(console::prepare)
         .needs(&[OPTIMIZED]),
     Stage::new("crash", ALL, crash::stage)
         .about("kills, power losses, damaged files and failing system calls")
+        .covers(&[DataPath])
         .prepare(crash::prepare)
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("torture", ALL, torture::stage)
         .about("linearizability under faults and rescaling")
+        .covers(&[DataPath])
         .prepare(torture::prepare)
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("upgrade", FULL, torture::upgrade_stage)
         .about("no stale read under faults while two releases replicate a shard")
+        .covers(&[DataPath])
         .needs(&[OPTIMIZED]),
     Stage::new("soak", FULL, soak::stage)
         .about("large values and slow readers under the smallest memory limits, and CPU quotas")
+        .covers(&[DataPath])
         .needs(&[OPTIMIZED]),
     Stage::new("compatibility", ALL, compatibility::stage)
         .about("comparison with redis-server; with --full, third-party suites and applications")
+        .covers(&[DataPath])
         .prepare(compatibility::prepare)
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("operator-faults", ALL, operator_faults::stage)
         .about("the operator under failing requests and restarts")
+        .covers(&[Deployment])
+        .build(Build::Kubernetes)
         .prepare(operator_faults::prepare)
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("kubernetes", ALL, kubernetes::stage)
         .about("the main scenarios on Kubernetes; with --full, all of them")
+        .covers(&[Deployment])
+        .build(Build::Kubernetes)
         .prepare(kubernetes::prepare)
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("simulation", ALL, simulation::stage)
         .about("the deterministic simulation")
+        .covers(&[DataPath, Simulation])
         .in_background(),
     Stage::new("instructions", FULL, instructions::stage)
         .about("the instruction budgets of the hot paths")
+        .covers(&[DataPath])
         .prepare(instructions::prepare)
         .in_background(),
-    Stage::new("model", FULL, model::stage).about("model checking").in_background(),
+    Stage::new("model", FULL, model::stage)
+        .about("model checking")
+        .covers(&[Model, DataPath])
+        .in_background(),
     Stage::new("mutations", FULL, mutations::stage)
         .about("the tests catch every planted bug")
+        .covers(&[DataPath, Deployment, Model, Simulation])
         .needs(&[TESTS]),
 ];

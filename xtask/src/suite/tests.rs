@@ -7,11 +7,15 @@ use clap::Parser as _;
 use super::*;
 use crate::{Cli, Task};
 
-fn select(flags: &str) -> Vec<&'static Stage> {
+fn parse(flags: &str) -> Arguments {
     match Cli::parse_from(format!("xtask test {flags}").split_whitespace()).task {
-        Task::Test(arguments) => arguments.selection().apply(STAGES),
+        Task::Test(arguments) => arguments,
         task => unreachable!("{task:?}"),
     }
+}
+
+fn select(flags: &str) -> Vec<&'static Stage> {
+    parse(flags).selection(None).apply(STAGES)
 }
 
 fn names(flags: &str) -> String {
@@ -35,13 +39,69 @@ fn shell(script: &str, directory: &Path, timeout: Duration) -> StageProcess {
 
 #[test]
 fn flags_select_stages_together_with_their_builds() {
-    assert_eq!(names(""), "format build-tests unit end-to-end");
+    assert_eq!(names(""), "format build-optimized build-tests unit end-to-end");
     assert_eq!(names("--quick"), "format clippy build-tests unit");
     assert_eq!(names("--skip unit,end-to-end"), "format");
     assert_eq!(names("--only crash"), "build-optimized build-tests build-suites crash");
     assert_eq!(names("--full --from model"), "build-tests model mutations");
     assert_eq!(names("--ci"), names("--all"));
     assert_eq!(select("--full").len(), STAGES.len());
+}
+
+#[test]
+fn a_change_selects_the_stages_that_it_can_affect() {
+    let selected = |paths: &str| {
+        let paths: Vec<String> = paths.split_whitespace().map(str::to_owned).collect();
+        let stages = parse("--full").selection(Some(&paths)).apply(STAGES);
+        stages.iter().map(|stage| stage.name).collect::<Vec<_>>().join(" ")
+    };
+    let always = "format,clippy,minimal,lints,unit";
+    for (paths, flags) in [
+        ("", format!("--only {always}")),
+        ("docs/backup.md", format!("--only {always},end-to-end")),
+        ("router/console/a.js docs/a.md", format!("--only {always},console,end-to-end")),
+        ("operator/src/a.rs", format!("--only {always},operator-faults,kubernetes,mutations")),
+        ("router/src/data.rs", "--full --skip operator-faults,kubernetes".to_owned()),
+        ("router/src/database.rs", "--full".to_owned()),
+        ("docs/backup.md Cargo.lock", "--full".to_owned()),
+    ] {
+        assert_eq!(selected(paths), names(&flags), "{paths}");
+    }
+}
+
+#[test]
+fn every_path_of_an_area_exists_and_belongs_to_it() {
+    for (area, paths) in area::PATHS {
+        for path in paths {
+            assert!(stages::root().join(path).exists(), "{path}");
+            assert_eq!(area::Area::of(path), Some(area), "{path}");
+        }
+    }
+}
+
+#[test]
+fn changes_include_uncommitted_files_and_both_names_of_a_moved_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "commit() { git add .; git -c user.name=t -c user.email=t commit -m t; }
+        git init -b base; for name in same moved edited; do echo $name > $name; done; commit
+        git branch work; touch upstream; commit
+        git switch work; git mv moved 'mövéd here'; commit; echo >> edited; touch new";
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).env("GIT_CONFIG_GLOBAL", "/dev/null").current_dir(&directory);
+    stages::processes::output_of(&mut shell).unwrap();
+    let changed = changes::since(directory.path(), "base").unwrap();
+    assert_eq!(changed, ["edited", "moved", "mövéd here", "new"]);
+    assert!(changes::since(directory.path(), "same").is_err());
+}
+
+#[test]
+fn a_run_uses_the_smallest_build_that_suffices() {
+    let build = |flags| Some(parse(flags).mode.options(&select(flags), None).ok()?.build);
+    assert_eq!(build(""), Some(Build::Minimal));
+    assert_eq!(build("--all"), Some(Build::Kubernetes));
+    assert_eq!(build("--full --only crash"), Some(Build::Complete));
+    assert_eq!(build("--full --build dist"), Some(Build::Dist));
+    assert_eq!(build("--all --build minimal"), None);
 }
 
 #[test]
@@ -72,11 +132,11 @@ fn the_workflows_run_every_stage() {
 
 #[test]
 fn each_lane_runs_one_stage_and_continues_after_a_failure() {
-    let mut schedule = Schedule::new(&select("--only format,clippy,console,simulation"));
+    let mut schedule = Schedule::new(&select("--only format,lints,console,simulation"));
     assert_eq!(start_all(&mut schedule), ["build-optimized", "format"]);
     schedule.finish("format", ran(Some("untidy"), &[]));
-    assert_eq!(start_all(&mut schedule), ["clippy"]);
-    schedule.finish("clippy", ran(None, &[]));
+    assert_eq!(start_all(&mut schedule), ["lints"]);
+    schedule.finish("lints", ran(None, &[]));
     assert!(start_all(&mut schedule).is_empty(), "the console waits for its build");
     schedule.finish("build-optimized", ran(None, &[]));
     assert_eq!(start_all(&mut schedule), ["simulation", "console"]);
@@ -86,7 +146,7 @@ fn each_lane_runs_one_stage_and_continues_after_a_failure() {
 fn only_a_background_stage_without_prerequisites_starts_early() {
     let early = |flags| Schedule::new(&select(flags)).start_early().map(|stage| stage.name);
     assert_eq!(
-        ["--all", "--only instructions", ""].map(early),
+        ["--all", "--only instructions", "--only unit"].map(early),
         [Some("build-optimized"), None, None]
     );
 }
