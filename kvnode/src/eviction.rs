@@ -1,14 +1,14 @@
 //! Pure. Decides which keys a shard evicts, and when writes must wait for that (ADR 45).
 //!
-//! A scan goes around the ring like the hand of a clock. It moves only while the [`ledger`] cannot
-//! rule out that the data exceeds its limit. The closer the records that it has found come to the
-//! limit, the larger the share of the lowest [`ranks`] that it evicts. If that frees nothing
+//! A scan goes around the ring like the hand of a clock. It moves only while the [`size_bound`]
+//! cannot rule out that the data exceeds its limit. The closer the records that it has found come
+//! to the limit, the larger the share of the lowest [`ranks`] that it evicts. If that frees nothing
 //! because all keys are in use, it evicts any.
 
 mod accesses;
-mod ledger;
 mod policy;
 mod ranks;
+mod size_bound;
 #[cfg(test)]
 mod tests;
 
@@ -22,11 +22,11 @@ use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey, unix_ms_of};
 
 use accesses::{AccessTable, SampledAccesses};
-use ledger::Ledger;
-pub(crate) use ledger::Sizes;
 pub(crate) use policy::Order;
 pub use policy::{DatabasePolicy, InvalidPolicy, Policies};
 use ranks::Ranks;
+use size_bound::SizeBound;
+pub(crate) use size_bound::Sizes;
 
 /// What a record takes on disk besides its key and value, as in MEMORY USAGE.
 const RECORD_OVERHEAD_BYTES: usize = 48;
@@ -84,7 +84,7 @@ pub(crate) struct Evictor {
     /// Every access to the databases whose policy depends on accesses. `None` if there are none.
     accesses: Option<AccessTable>,
     sampled: SampledAccesses,
-    ledger: Ledger,
+    size_bound: SizeBound,
     ranks: [Ranks; Order::COUNT],
     /// The evictable data at the end of the last lap, if it exceeded its allowance.
     overfull_bytes: Option<u64>,
@@ -115,7 +115,7 @@ impl Evictor {
             bulk_load_ms: None,
             accesses: policies.need_accesses().then(|| AccessTable::new(table_bytes)),
             sampled: SampledAccesses::new(),
-            ledger: Ledger::new(),
+            size_bound: SizeBound::new(),
             ranks: Default::default(),
             overfull_bytes: None,
             is_stalled: false,
@@ -196,17 +196,17 @@ impl Evictor {
 
     /// Records that the shard has gained or lost ranges.
     pub(crate) const fn ownership_changed(&mut self) {
-        self.ledger.invalidate();
+        self.size_bound.invalidate();
     }
 
     /// Whether the scan should take another step.
     pub(crate) fn needs_scan(&self) -> bool {
         let Some(limit_bytes) = self.current_limit() else { return false };
-        let found = self.ledger.found();
-        let unscanned = self.ledger.unscanned(self.written);
+        let found = self.size_bound.found();
+        let unscanned = self.size_bound.unscanned(self.written);
         let others_may_have_grown = found.total() + unscanned.total() > limit_bytes
             && unscanned.permanent > limit_bytes.max(found.total()) / SLACK_DIVISOR;
-        !self.ledger.is_valid()
+        !self.size_bound.is_valid()
             || found.evictable + unscanned.evictable > self.allowance()
             || others_may_have_grown
     }
@@ -233,16 +233,20 @@ impl Evictor {
     /// Moves the scan past what it has found. `written` is from [`Self::visible_writes`].
     pub(crate) fn advance(&mut self, found: &Found, is_evicted: bool, written: Sizes) {
         let n_bytes = if is_evicted { 0 } else { found.n_bytes };
-        self.ledger.advance(found.point, Sizes::of(found.candidate.is_some(), n_bytes), written);
+        self.size_bound.advance(
+            found.point,
+            Sizes::of(found.candidate.is_some(), n_bytes),
+            written,
+        );
         self.admit(found.n_bytes);
     }
 
     /// Moves the scan from the end of the ring to its start.
     pub(crate) fn end_lap(&mut self, written: Sizes) {
-        self.ledger.end_lap(written);
+        self.size_bound.end_lap(written);
         self.ranks.iter_mut().for_each(Ranks::end_lap);
-        let n_bytes = self.ledger.found().evictable;
-        let is_overfull = self.ledger.is_valid() && n_bytes > self.allowance();
+        let n_bytes = self.size_bound.found().evictable;
+        let is_overfull = self.size_bound.is_valid() && n_bytes > self.allowance();
         self.is_stalled = is_overfull && self.overfull_bytes.is_some_and(|last| n_bytes >= last);
         self.overfull_bytes = is_overfull.then_some(n_bytes);
         self.admit(0);
@@ -285,7 +289,7 @@ impl Evictor {
 
     /// How far the evictable data has grown through [`EVICTING_FILL`], from 0 to 1 and beyond.
     fn urgency(&self) -> f64 {
-        let fill = self.ledger.found().evictable as f64 / self.allowance() as f64;
+        let fill = self.size_bound.found().evictable as f64 / self.allowance() as f64;
         (fill - EVICTING_FILL.start) / (EVICTING_FILL.end - EVICTING_FILL.start)
     }
 
@@ -297,17 +301,17 @@ impl Evictor {
     /// The part of the limit that is left for evictable data.
     fn allowance(&self) -> u64 {
         let limit_bytes = self.current_limit().unwrap_or(u64::MAX);
-        let left_bytes = limit_bytes.saturating_sub(self.ledger.found().permanent);
+        let left_bytes = limit_bytes.saturating_sub(self.size_bound.found().permanent);
         left_bytes.max(limit_bytes.div_ceil(MIN_ALLOWANCE_DIVISOR))
     }
 
     /// Admits the writes that are certain to fit. Beyond those, it admits the slack once per lap,
     /// so that writers follow the pace of the scan instead of waiting for it to finish.
     fn admit(&mut self, n_scanned_bytes: u64) {
-        let found = self.ledger.found();
+        let found = self.size_bound.found();
         let allowance = self.allowance();
         let slack = allowance / SLACK_DIVISOR;
-        let max_bytes = found.evictable + self.ledger.unscanned(self.written).evictable;
+        let max_bytes = found.evictable + self.size_bound.unscanned(self.written).evictable;
         self.n_admitted_bytes = match allowance.saturating_add(slack).checked_sub(max_bytes) {
             Some(room) => self.written.evictable.saturating_add(room),
             None => {
@@ -322,7 +326,7 @@ impl Evictor {
     fn rank(&self, Candidate { key, header, order }: &Candidate) -> f64 {
         let point = key.point();
         let written_ms = unix_ms_of(header.version) as f64;
-        let salt = if *order == Order::Random { self.ledger.lap() } else { 0 };
+        let salt = if *order == Order::Random { self.size_bound.lap() } else { 0 };
         let tie_breaker = SplitMix64::new((point.0 as u64).wrapping_add(salt)).unit();
         tie_breaker
             + match order {

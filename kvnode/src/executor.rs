@@ -42,7 +42,7 @@ pub(crate) use control::requests::{
     OpenedCapture, ReplicaSample, ScanResult, ScanStep,
 };
 pub(crate) use handlers::range::ChunkResult;
-pub(crate) use handlers::rehearsal::Rehearsal;
+pub(crate) use handlers::rehearsal::ReadPlan;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
 pub(crate) use handlers::transact::Prefetch;
 pub(crate) use limits::ExecutorLimits;

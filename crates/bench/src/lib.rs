@@ -10,7 +10,6 @@ mod connection;
 mod distribution;
 mod error;
 mod keys;
-mod ledger;
 mod mix;
 mod number;
 mod pacer;
@@ -28,6 +27,7 @@ pub mod table;
 mod tally;
 pub mod timeline;
 mod values;
+mod verifier;
 mod workload;
 
 pub use error::RunError;

@@ -10,12 +10,12 @@ use shell::rng::SplitMix64;
 
 use crate::distribution::Sampler;
 use crate::keys::{KeyShare, key};
-use crate::ledger::{Change, Ledger};
 use crate::mix::{Kind, Mix};
 use crate::plan::Plan;
 use crate::random::generator;
 use crate::tally::{OTHER_ERRORS, Tally, Violation, error_kind};
 use crate::values::{Stamp, ValuePool};
+use crate::verifier::{Change, Verifier};
 
 /// The error kind for requests that were in flight when their connection was lost.
 const CONNECTION_ERROR: &str = "connection";
@@ -34,7 +34,7 @@ pub(crate) struct Workload {
     value_bytes: usize,
     /// A reusable buffer for building verifiable values.
     value: Vec<u8>,
-    ledger: Option<Ledger>,
+    verifier: Option<Verifier>,
     in_flight: VecDeque<Pending>,
 }
 
@@ -63,7 +63,7 @@ impl Workload {
             pool,
             value_bytes: plan.value_size as usize,
             value: Vec::new(),
-            ledger: plan.verify.then(|| Ledger::new(run, preload_share.keys as usize)),
+            verifier: plan.verify.then(|| Verifier::new(run, preload_share.keys as usize)),
             in_flight: VecDeque::with_capacity(plan.pipeline as usize),
         }
     }
@@ -100,11 +100,14 @@ impl Workload {
         start: Duration,
     ) {
         let key = key(kind, share.key_number(index));
-        // Only the ledger uses this index, and with a ledger it always fits in a `usize`.
+        // Only the verifier uses this index, and with a verifier it always fits in a `usize`.
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let is_change = matches!(kind, Kind::Set | Kind::Del);
-        let stamp =
-            self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.stamp_write(index));
+        let stamp = self
+            .verifier
+            .as_mut()
+            .filter(|_| is_change)
+            .map(|verifier| verifier.stamp_write(index));
         match kind {
             Kind::Set => {
                 let value = match stamp {
@@ -150,8 +153,8 @@ impl Workload {
             [b'!', ..] => self.fail(pending, OTHER_ERRORS, now, tally),
             _ => {
                 tally.record(pending.kind, now.saturating_sub(pending.start), now);
-                if let Some(ledger) = &mut self.ledger
-                    && let Err(violation) = check(ledger, pending, self.share, reply)
+                if let Some(verifier) = &mut self.verifier
+                    && let Err(violation) = check(verifier, pending, self.share, reply)
                 {
                     self.record_violation(violation, pending, reply, tally);
                 }
@@ -169,11 +172,11 @@ impl Workload {
 
     fn fail(&mut self, pending: Pending, kind: &str, now: Duration, tally: &mut Tally) {
         tally.record_error(kind, 1, now);
-        let Some(ledger) = &mut self.ledger else { return };
+        let Some(verifier) = &mut self.verifier else { return };
         match pending.kind {
-            Kind::Set => ledger.mark_unknown(pending.index, pending.counter, Change::Set),
-            Kind::Del => ledger.mark_unknown(pending.index, pending.counter, Change::Delete),
-            Kind::Incr => ledger.mark_increment_unknown(pending.index),
+            Kind::Set => verifier.mark_unknown(pending.index, pending.counter, Change::Set),
+            Kind::Del => verifier.mark_unknown(pending.index, pending.counter, Change::Delete),
+            Kind::Incr => verifier.mark_increment_unknown(pending.index),
             Kind::Get | Kind::Exists => {}
         }
     }
@@ -195,9 +198,9 @@ impl Workload {
     }
 }
 
-/// Checks a reply against the ledger. A reply of the wrong type counts as damaged.
+/// Checks a reply against the verifier. A reply of the wrong type counts as damaged.
 fn check(
-    ledger: &mut Ledger,
+    verifier: &mut Verifier,
     pending: Pending,
     share: KeyShare,
     reply: &[u8],
@@ -208,22 +211,22 @@ fn check(
         Kind::Get => match bulk(reply) {
             Some(Some(value)) => {
                 let key = key(kind, share.key_number(index as u64));
-                ledger.check_value(index, Stamp::read(&key, value))
+                verifier.check_value(index, Stamp::read(&key, value))
             }
-            Some(None) => ledger.check_presence(index, false),
+            Some(None) => verifier.check_presence(index, false),
             None => Err(Violation::Damaged),
         },
         Kind::Set => {
-            ledger.acknowledge(index, counter, Change::Set);
+            verifier.acknowledge(index, counter, Change::Set);
             if reply == b"+OK\r\n" { Ok(()) } else { Err(Violation::Damaged) }
         }
         Kind::Del => {
-            let checked = ledger.check_presence(index, number()? == 1);
-            ledger.acknowledge(index, counter, Change::Delete);
+            let checked = verifier.check_presence(index, number()? == 1);
+            verifier.acknowledge(index, counter, Change::Delete);
             checked
         }
-        Kind::Exists => ledger.check_presence(index, number()? == 1),
-        Kind::Incr => ledger.check_increment(index, number()?),
+        Kind::Exists => verifier.check_presence(index, number()? == 1),
+        Kind::Incr => verifier.check_increment(index, number()?),
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Violation {
     pub detail: String,
 }
 
-type Verdict = Result<(), Violation>;
+type CheckResult = Result<(), Violation>;
 
 /// The parts of a record that the invariants depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,7 +61,7 @@ impl Snapshot<'_> {
     }
 }
 
-fn verdict(holds: bool, invariant: &'static str, detail: impl FnOnce() -> String) -> Verdict {
+fn verdict(holds: bool, invariant: &'static str, detail: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(Violation { invariant, detail: detail() }) }
 }
 
@@ -69,7 +69,7 @@ fn verdict(holds: bool, invariant: &'static str, detail: impl FnOnce() -> String
 ///
 /// # Errors
 /// Fails if two served ranges overlap.
-pub fn one_owner(shards: &[Snapshot<'_>]) -> Verdict {
+pub fn one_owner(shards: &[Snapshot<'_>]) -> CheckResult {
     let mut seen = RangeSet::default();
     for shard in shards {
         let twice = seen.intersection(&shard.serving);
@@ -85,7 +85,7 @@ pub fn one_owner(shards: &[Snapshot<'_>]) -> Verdict {
 ///
 /// # Errors
 /// Fails if a point in `all` has no owner.
-pub fn no_orphan(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
+pub fn no_orphan(shards: &[Snapshot<'_>], all: &RangeSet) -> CheckResult {
     let owned = shards
         .iter()
         .fold(RangeSet::default(), |owned, shard| owned.union(&shard.decisions.owned().ranges()));
@@ -99,7 +99,7 @@ pub fn no_orphan(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
 ///
 /// # Errors
 /// Fails if an acknowledged value is missing or a deleted value has reappeared.
-pub fn all_acknowledged(shards: &[Snapshot<'_>], acknowledged: &Records) -> Verdict {
+pub fn all_acknowledged(shards: &[Snapshot<'_>], acknowledged: &Records) -> CheckResult {
     for (name, expected) in acknowledged {
         let invariant = if expected.live { "NoLostAck" } else { "NoResurrection" };
         for shard in shards.iter().filter(|shard| shard.serving.contains(name.0)) {
@@ -121,7 +121,7 @@ pub fn no_serve_before_data(
     source: &Snapshot<'_>,
     target_before: &Decisions,
     target: &Snapshot<'_>,
-) -> Verdict {
+) -> CheckResult {
     for (id, handoff) in target.decisions.handoffs() {
         let state_before = target_before.handoffs().get(id).and_then(Handoff::target_state);
         let decided = handoff.target_state() == Some(TargetState::Owned)
@@ -149,7 +149,7 @@ pub fn no_serve_before_data(
 ///
 /// # Errors
 /// Fails if a record in an open handoff has disappeared or reverted to an older version.
-pub fn no_delete_before_owned(before: &Snapshot<'_>, after: &Snapshot<'_>) -> Verdict {
+pub fn no_delete_before_owned(before: &Snapshot<'_>, after: &Snapshot<'_>) -> CheckResult {
     let open = before.decisions.captured().intersection(&after.decisions.captured());
     for (name, stored) in before.records.iter().filter(|((point, _), _)| open.contains(*point)) {
         let kept = after.records.get(name).is_some_and(|found| found.version >= stored.version);
@@ -165,7 +165,7 @@ pub fn no_delete_before_owned(before: &Snapshot<'_>, after: &Snapshot<'_>) -> Ve
 ///
 /// # Errors
 /// Fails if the target has a record that is missing or older at the source.
-pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict {
+pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> CheckResult {
     for (id, handoff) in target.decisions.handoffs() {
         let source_state = source.decisions.handoffs().get(id).and_then(Handoff::source_state);
         let is_undecided = handoff.target_state() == Some(TargetState::Receiving)
@@ -189,7 +189,7 @@ pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict 
 ///
 /// # Errors
 /// Fails if an ownership epoch, a fence or a floor has decreased.
-pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> Verdict {
+pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> CheckResult {
     let pairs = [(&before.floors, &after.floors), (&before.fences, &after.fences)];
     for (old, new) in pairs {
         for (range, epoch) in old.iter() {
@@ -209,7 +209,7 @@ pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> Verdict {
 ///
 /// # Errors
 /// Fails if the term is lower in `after` than in `before`.
-pub fn term_monotone(before: &Decisions, after: &Decisions) -> Verdict {
+pub fn term_monotone(before: &Decisions, after: &Decisions) -> CheckResult {
     verdict(after.term() >= before.term(), "TermMonotone", || {
         format!("{} went back to term {}", after.shard().name, after.term())
     })
@@ -220,7 +220,7 @@ pub fn term_monotone(before: &Decisions, after: &Decisions) -> Verdict {
 ///
 /// # Errors
 /// Fails if two open handoffs overlap, or one contradicts the recorded ownership.
-pub fn one_handoff(decisions: &Decisions) -> Verdict {
+pub fn one_handoff(decisions: &Decisions) -> CheckResult {
     let owned = decisions.owned().ranges();
     let mut open = RangeSet::default();
     for (id, handoff) in decisions.handoffs().iter().filter(|(_, h)| h.side.is_open()) {
@@ -240,7 +240,7 @@ pub fn one_handoff(decisions: &Decisions) -> Verdict {
 ///
 /// # Errors
 /// Fails if ownership differs from the ring, or a handoff, trim or stray record remains.
-pub fn eventually_done(shards: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdict {
+pub fn eventually_done(shards: &[Snapshot<'_>], ring: &RangeMap<String>) -> CheckResult {
     for shard in shards {
         let expected = ring.ranges_where(|owner| owner == shard.name());
         let owned = shard.decisions.owned().ranges();
@@ -268,7 +268,7 @@ pub fn eventually_done(shards: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verd
 ///
 /// # Errors
 /// Fails if no shard serves some point in `all`.
-pub fn all_served(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
+pub fn all_served(shards: &[Snapshot<'_>], all: &RangeSet) -> CheckResult {
     let served =
         shards.iter().fold(RangeSet::default(), |served, shard| served.union(&shard.serving));
     let rest = all.subtract(&served);
@@ -279,7 +279,7 @@ pub fn all_served(shards: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
 ///
 /// # Errors
 /// Fails if the shard has not retired or still owns a range.
-pub fn last_out(removed: &Decisions) -> Verdict {
+pub fn last_out(removed: &Decisions) -> CheckResult {
     let out = removed.retired().is_some() && removed.owned().is_empty();
     verdict(out, "LastOut", || format!("{} is not retired", removed.shard().name))
 }

@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::data_thread::DataThread;
 use super::readers::ReadBudget;
-use crate::executor::{MAX_COLD_READS, Rehearsal};
+use crate::executor::{MAX_COLD_READS, ReadPlan};
 
 /// Maximum number of times that one command is rehearsed. Each round reaches one level deeper into
 /// a collection, or one call further into a script.
@@ -25,9 +25,9 @@ pub(super) fn start(
     database: u8,
     command: &Command,
 ) -> Option<PrefetchTask> {
-    let rehearsal = thread.executor.borrow_mut().rehearse(database, command);
-    (!rehearsal.cold_reads.is_empty())
-        .then(|| spawn(thread, database, command, rehearsal, ReadBudget::default()))
+    let plan = thread.executor.borrow_mut().rehearse(database, command);
+    (!plan.cold_reads.is_empty())
+        .then(|| spawn(thread, database, command, plan, ReadBudget::default()))
 }
 
 /// Like [`start`], for a command that has just been abandoned at a cold record.
@@ -39,37 +39,37 @@ pub(super) fn start_after_miss(
 ) -> PrefetchTask {
     let mut cold_reads = Vec::new();
     let is_listed = thread.executor.borrow().list_records(database, command, &mut cold_reads);
-    let rehearsal = if is_listed && cold_reads.len() == 1 {
-        Rehearsal { cold_reads, may_need_more: false }
+    let plan = if is_listed && cold_reads.len() == 1 {
+        ReadPlan { cold_reads, may_need_more: false }
     } else {
         thread.executor.borrow_mut().rehearse(database, command)
     };
-    spawn(thread, database, command, rehearsal, budget)
+    spawn(thread, database, command, plan, budget)
 }
 
 fn spawn(
     thread: &Rc<DataThread>,
     database: u8,
     command: &Command,
-    first: Rehearsal,
+    first: ReadPlan,
     budget: ReadBudget,
 ) -> PrefetchTask {
     thread.metrics.cold_commands.inc();
-    let (thread, command, mut rehearsal) = (Rc::clone(thread), command.clone(), first);
+    let (thread, command, mut plan) = (Rc::clone(thread), command.clone(), first);
     PrefetchTask::new(spawn_local(async move {
         let mut requested = BTreeSet::new();
         for round in 1..=MAX_ROUNDS {
-            let mut reads = rehearsal.cold_reads;
+            let mut reads = plan.cold_reads;
             // A record comes up again if it was evicted, cannot be cached, or cannot be read.
             reads.retain(|read| requested.len() < MAX_COLD_READS && requested.insert(read.clone()));
             if reads.is_empty() {
                 return;
             }
             thread.readers.read(&reads, &budget).await;
-            if !rehearsal.may_need_more || round == MAX_ROUNDS || budget.is_spent() {
+            if !plan.may_need_more || round == MAX_ROUNDS || budget.is_spent() {
                 return;
             }
-            rehearsal = thread.executor.borrow_mut().rehearse(database, &command);
+            plan = thread.executor.borrow_mut().rehearse(database, &command);
         }
     }))
 }

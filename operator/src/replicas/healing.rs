@@ -42,13 +42,13 @@ pub(crate) struct Healer {
     /// The moves already tried: pairs of a restarted pod and a node or zone that was free at the
     /// time. If the scheduler chose none of those places, trying again would not help.
     pub(crate) tried_moves: BTreeSet<(String, String)>,
-    attempt: Option<Attempt>,
+    attempt: Option<AttemptedMove>,
 }
 
 /// A move that deletes a PVC, and whose deletion has not been observed yet. It is persisted like a
 /// completed move, but does not prevent a retry for the same PVC.
 #[derive(Debug)]
-struct Attempt {
+struct AttemptedMove {
     pvc_uid: String,
     moves: Vec<(String, String)>,
 }
@@ -91,7 +91,7 @@ impl Healer {
 
     /// Records the moves for which this PVC is about to be deleted.
     pub(crate) fn attempt(&mut self, pvc: &ObservedPvc, moves: Vec<(String, String)>) {
-        self.attempt = Some(Attempt { pvc_uid: pvc.uid.clone(), moves });
+        self.attempt = Some(AttemptedMove { pvc_uid: pvc.uid.clone(), moves });
     }
 
     /// The value of `status.attemptedMoves`.

@@ -24,7 +24,7 @@ const VALUES_TO_EXPECT_MORE: usize = 3;
 
 /// The records that a command needs next.
 #[derive(Debug, Default)]
-pub(crate) struct Rehearsal {
+pub(crate) struct ReadPlan {
     /// Sorted, and without duplicates.
     pub(crate) cold_reads: Vec<RecordRead>,
     /// Whether these records can lead to others.
@@ -81,7 +81,7 @@ impl Executor {
     }
 
     /// Rehearses any command of a connection that has selected `database`. This changes nothing.
-    pub(crate) fn rehearse(&mut self, database: u8, command: &Command) -> Rehearsal {
+    pub(crate) fn rehearse(&mut self, database: u8, command: &Command) -> ReadPlan {
         let (database, command) = unwrap_database(database, command);
         let commands = match lookup(command.name()).map(|spec| spec.id) {
             Some(Id::RingkvExec) => parse_exec(&command).map_or_else(Vec::new, |transaction| {
@@ -90,7 +90,7 @@ impl Executor {
                 watched.chain(transaction.commands).collect()
             }),
             Some(Id::RingkvTxn) => {
-                return Rehearsal { cold_reads: self.rehearse_step(&command), may_need_more: true };
+                return ReadPlan { cold_reads: self.rehearse_step(&command), may_need_more: true };
             }
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(&command).map(|it| it.2)),
             _ => vec![command],
@@ -111,7 +111,7 @@ impl Executor {
             if let Err(NotRun::Cold(reads)) = outcome { reads } else { Vec::new() };
         cold_reads.sort_unstable();
         cold_reads.dedup();
-        Rehearsal { cold_reads, may_need_more }
+        ReadPlan { cold_reads, may_need_more }
     }
 }
 

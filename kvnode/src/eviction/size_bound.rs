@@ -58,7 +58,7 @@ struct Segment {
 }
 
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct SizeBound {
     /// The segments of the last lap, oldest first.
     segments: VecDeque<Segment>,
     /// The sum over the segments.
@@ -68,7 +68,7 @@ pub(super) struct Ledger {
     valid_from: Position,
 }
 
-impl Ledger {
+impl SizeBound {
     pub(super) fn new() -> Self {
         Self {
             segments: VecDeque::new(),
@@ -135,17 +135,17 @@ mod tests {
 
     #[test]
     fn a_lap_replaces_the_previous_one_in_bounded_memory() {
-        let mut ledger = Ledger::new();
+        let mut size_bound = SizeBound::new();
         let written = Sizes::of(true, 9);
         for (n_records, n_written) in [(200_000, 0), (50_000, 7)] {
-            assert_eq!(ledger.is_valid(), n_written > 0);
+            assert_eq!(size_bound.is_valid(), n_written > 0);
             for record in 0..n_records {
-                ledger.advance(Point(record), Sizes::of(true, 10), Sizes::of(true, n_written));
-                assert!(ledger.segments.len() < 10 * SEGMENTS as usize);
+                size_bound.advance(Point(record), Sizes::of(true, 10), Sizes::of(true, n_written));
+                assert!(size_bound.segments.len() < 10 * SEGMENTS as usize);
             }
-            ledger.end_lap(Sizes::of(true, n_written));
-            assert_eq!(ledger.found(), Sizes::of(true, 10 * n_records as u64));
-            assert_eq!(ledger.unscanned(written), Sizes::of(true, 9 - n_written));
+            size_bound.end_lap(Sizes::of(true, n_written));
+            assert_eq!(size_bound.found(), Sizes::of(true, 10 * n_records as u64));
+            assert_eq!(size_bound.unscanned(written), Sizes::of(true, 9 - n_written));
         }
     }
 }

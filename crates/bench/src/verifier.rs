@@ -15,7 +15,7 @@ pub(crate) enum Change {
 
 /// The expected state of one client's keys, indexed by position in its share.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct Verifier {
     run: u64,
     values: Vec<ValueState>,
     counters: Vec<CounterState>,
@@ -40,8 +40,8 @@ struct CounterState {
     n_unknown: i64,
 }
 
-impl Ledger {
-    /// Creates a ledger for `keys` keys in an unknown state. `run` uniquely identifies the run.
+impl Verifier {
+    /// Creates a verifier for `keys` keys in an unknown state. `run` uniquely identifies the run.
     pub(crate) fn new(run: u64, keys: usize) -> Self {
         Self {
             run,
@@ -148,69 +148,69 @@ mod tests {
 
     #[test]
     fn values_from_earlier_runs_are_valid_before_the_first_write() {
-        let ledger = Ledger::new(RUN, 1);
+        let verifier = Verifier::new(RUN, 1);
         let of_another_run = Ok(Stamp { run: 1, counter: 5 });
-        assert_eq!(ledger.check_value(0, of_another_run), Ok(()));
-        assert_eq!(ledger.check_presence(0, false), Ok(()));
-        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::NeverWritten));
-        assert_eq!(ledger.check_value(0, Err(Violation::Damaged)), Err(Violation::Damaged));
+        assert_eq!(verifier.check_value(0, of_another_run), Ok(()));
+        assert_eq!(verifier.check_presence(0, false), Ok(()));
+        assert_eq!(verifier.check_value(0, stamp(1)), Err(Violation::NeverWritten));
+        assert_eq!(verifier.check_value(0, Err(Violation::Damaged)), Err(Violation::Damaged));
     }
 
     #[test]
     fn reads_older_than_an_acknowledged_write_are_stale() {
-        let mut ledger = Ledger::new(RUN, 1);
+        let mut verifier = Verifier::new(RUN, 1);
         for counter in 1..=3 {
-            assert_eq!(ledger.stamp_write(0).counter, counter);
+            assert_eq!(verifier.stamp_write(0).counter, counter);
         }
-        ledger.acknowledge(0, 2, Change::Set);
-        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Stale));
-        assert_eq!(ledger.check_value(0, stamp(2)), Ok(()));
-        assert_eq!(ledger.check_value(0, stamp(3)), Ok(()), "sent, not yet acknowledged");
-        assert_eq!(ledger.check_value(0, stamp(4)), Err(Violation::NeverWritten));
+        verifier.acknowledge(0, 2, Change::Set);
+        assert_eq!(verifier.check_value(0, stamp(1)), Err(Violation::Stale));
+        assert_eq!(verifier.check_value(0, stamp(2)), Ok(()));
+        assert_eq!(verifier.check_value(0, stamp(3)), Ok(()), "sent, not yet acknowledged");
+        assert_eq!(verifier.check_value(0, stamp(4)), Err(Violation::NeverWritten));
         let of_another_run = Ok(Stamp { run: 1, counter: 9 });
-        assert_eq!(ledger.check_value(0, of_another_run), Err(Violation::Stale));
-        assert_eq!(ledger.check_presence(0, false), Err(Violation::Lost));
+        assert_eq!(verifier.check_value(0, of_another_run), Err(Violation::Stale));
+        assert_eq!(verifier.check_presence(0, false), Err(Violation::Lost));
     }
 
     #[test]
     fn a_deletion_lasts_until_the_next_write() {
-        let mut ledger = Ledger::new(RUN, 1);
+        let mut verifier = Verifier::new(RUN, 1);
         for (counter, change) in [(1, Change::Set), (2, Change::Delete)] {
-            ledger.stamp_write(0);
-            ledger.acknowledge(0, counter, change);
+            verifier.stamp_write(0);
+            verifier.acknowledge(0, counter, change);
         }
-        assert_eq!(ledger.check_presence(0, false), Ok(()));
-        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Undeleted));
-        ledger.stamp_write(0);
-        ledger.acknowledge(0, 3, Change::Set);
-        assert_eq!(ledger.check_value(0, stamp(3)), Ok(()));
+        assert_eq!(verifier.check_presence(0, false), Ok(()));
+        assert_eq!(verifier.check_value(0, stamp(1)), Err(Violation::Undeleted));
+        verifier.stamp_write(0);
+        verifier.acknowledge(0, 3, Change::Set);
+        assert_eq!(verifier.check_value(0, stamp(3)), Ok(()));
     }
 
     #[test]
     fn a_write_without_a_reply_may_take_effect_late() {
-        let mut ledger = Ledger::new(RUN, 1);
-        let counters: Vec<u64> = (0..4).map(|_| ledger.stamp_write(0).counter).collect();
-        ledger.acknowledge(0, counters[0], Change::Set);
-        ledger.mark_unknown(0, counters[1], Change::Set);
-        ledger.acknowledge(0, counters[3], Change::Set);
-        assert_eq!(ledger.check_value(0, stamp(1)), Err(Violation::Stale));
-        assert_eq!(ledger.check_value(0, stamp(2)), Ok(()));
-        assert_eq!(ledger.check_presence(0, false), Err(Violation::Lost));
-        ledger.mark_unknown(0, 5, Change::Delete);
-        assert_eq!(ledger.check_presence(0, false), Ok(()));
+        let mut verifier = Verifier::new(RUN, 1);
+        let counters: Vec<u64> = (0..4).map(|_| verifier.stamp_write(0).counter).collect();
+        verifier.acknowledge(0, counters[0], Change::Set);
+        verifier.mark_unknown(0, counters[1], Change::Set);
+        verifier.acknowledge(0, counters[3], Change::Set);
+        assert_eq!(verifier.check_value(0, stamp(1)), Err(Violation::Stale));
+        assert_eq!(verifier.check_value(0, stamp(2)), Ok(()));
+        assert_eq!(verifier.check_presence(0, false), Err(Violation::Lost));
+        verifier.mark_unknown(0, 5, Change::Delete);
+        assert_eq!(verifier.check_presence(0, false), Ok(()));
     }
 
     #[test]
     fn counters_grow_by_one_for_each_increment() {
-        let mut ledger = Ledger::new(RUN, 1);
-        assert_eq!(ledger.check_increment(0, 41), Ok(()), "the first value may be anything");
-        assert_eq!(ledger.check_increment(0, 42), Ok(()));
-        assert_eq!(ledger.check_increment(0, 42), Err(Violation::IncrementLost));
-        assert_eq!(ledger.check_increment(0, 44), Err(Violation::IncrementTwice));
-        ledger.mark_increment_unknown(0);
-        assert_eq!(ledger.check_increment(0, 46), Ok(()), "the unacknowledged one was applied");
+        let mut verifier = Verifier::new(RUN, 1);
+        assert_eq!(verifier.check_increment(0, 41), Ok(()), "the first value may be anything");
+        assert_eq!(verifier.check_increment(0, 42), Ok(()));
+        assert_eq!(verifier.check_increment(0, 42), Err(Violation::IncrementLost));
+        assert_eq!(verifier.check_increment(0, 44), Err(Violation::IncrementTwice));
+        verifier.mark_increment_unknown(0);
+        assert_eq!(verifier.check_increment(0, 46), Ok(()), "the unacknowledged one was applied");
         assert_eq!(
-            ledger.check_increment(0, 48),
+            verifier.check_increment(0, 48),
             Err(Violation::IncrementTwice),
             "one unacknowledged INCR explains only one extra increment"
         );
