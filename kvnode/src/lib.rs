@@ -32,6 +32,7 @@ mod server;
 pub mod simulated;
 mod snapshot;
 mod store_work;
+mod stride;
 #[cfg(test)]
 mod tests;
 mod transfer;

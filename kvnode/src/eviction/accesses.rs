@@ -2,9 +2,9 @@
 
 use commands::KeyAccess;
 use ring::Point;
-use shell::rng::SplitMix64;
 
 use super::policy::Order;
+use crate::stride::RandomStride;
 
 /// The time after which an access counts half.
 const HALF_LIFE_MS: f64 = 600_000.0;
@@ -86,47 +86,37 @@ impl AccessTable {
 #[derive(Debug)]
 pub(super) struct SampledAccesses {
     pub(super) table: AccessTable,
-    /// The number of accesses to skip. It is random, so that it cannot follow a client's pattern.
-    countdown: u64,
-    /// The mean number of accesses per sample.
-    stride: u64,
+    stride: RandomStride,
     /// The samples since the stride has changed.
     n_samples: u32,
-    random: SplitMix64,
 }
 
 impl SampledAccesses {
     pub(super) fn new() -> Self {
         let table = AccessTable::new(SAMPLED_TABLE_BYTES);
-        Self { table, countdown: 0, stride: 1, n_samples: 0, random: SplitMix64::new(0) }
+        Self { table, stride: RandomStride::new(), n_samples: 0 }
     }
 
     /// Counts an access, and returns whether the caller must [sample](Self::sample) it.
     #[inline]
     pub(super) const fn is_due(&mut self) -> bool {
-        let is_due = self.countdown == 0;
-        self.countdown = self.countdown.saturating_sub(1);
-        is_due
+        self.stride.advance(1).is_some()
     }
 
     #[cold]
     pub(super) fn sample(&mut self, point: Point, now_ms: u64) {
-        self.table.record(point, Order::Frequency, self.stride as f64, now_ms);
+        self.table.record(point, Order::Frequency, self.stride.mean as f64, now_ms);
         self.n_samples += 1;
         if self.n_samples == SAMPLES_PER_RATE {
-            self.set_stride(2 * self.stride);
+            self.stride.mean *= 2;
+            self.n_samples = 0;
         }
-        self.countdown = self.random.below(2 * self.stride - 1);
+        self.stride.restart();
     }
 
     /// Doubles the sampling rate. Call it periodically, so that the rate follows a falling load.
     pub(super) fn speed_up(&mut self) {
-        self.set_stride(self.stride.div_ceil(2));
-        self.countdown /= 2;
-    }
-
-    const fn set_stride(&mut self, stride: u64) {
-        self.stride = stride;
+        self.stride.halve();
         self.n_samples = 0;
     }
 }

@@ -107,7 +107,7 @@ fn the_stride_does_not_alias_with_a_pipeline() {
     for _ in 0..3 {
         // The mean stride equals the length of the pipeline.
         assert!(workload.run(16 * TARGET_SAMPLES, |index, _| index % 16).is_empty());
-        assert_eq!(workload.traffic.key_sampler.stride, 16);
+        assert_eq!(workload.traffic.key_sampler.stride.mean, 16);
     }
 }
 
