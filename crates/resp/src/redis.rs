@@ -13,6 +13,7 @@ mod info;
 mod introspection;
 mod latency;
 mod login;
+mod markers;
 mod notifications;
 mod pubsub;
 mod reply;
@@ -52,6 +53,7 @@ pub use functions::{
 pub use glob::Glob;
 pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
+pub use markers::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX};
 pub use notifications::{EventClasses, KeyEvent, NOTIFY_KEYSPACE_EVENTS};
 pub use pubsub::{
     MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,

@@ -1,6 +1,7 @@
 //! Pure. Consistent hashing on MD5: points, ranges, token placement, owner lookup, the difference
 //! between two assignments, and the ring document from which the hash ring is built.
 
+mod count;
 mod database_set;
 mod diff;
 mod digits;
@@ -15,6 +16,7 @@ mod range;
 mod ring;
 mod seal;
 
+pub use count::{Count, MIN_LARGE_KEY_BYTES, PartialCount};
 pub use database_set::DatabaseSet;
 pub use diff::{Move, diff};
 pub use digits::InvalidDigits;

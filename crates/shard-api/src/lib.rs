@@ -27,13 +27,14 @@ pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts, Refusal};
 pub use last_backup::LastBackup;
 pub use origin::check_origin;
+pub use ring::MIN_LARGE_KEY_BYTES;
 pub use router_contact::RouterContact;
 pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_with_half_close};
 pub use statistics::{
     Activity, CollectionSize, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS,
-    MIN_LARGE_KEY_BYTES, MemoryUsage, Usage,
+    MemoryUsage, Usage,
 };
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;

@@ -28,6 +28,7 @@ use bytes::Bytes;
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::commands::{Id, lookup};
+pub use resp::redis::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX};
 use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{DatabaseSet, Point, RangeMap, RangeSet, RingRange};
@@ -174,20 +175,6 @@ fn parse_number(text: &[u8]) -> Option<u64> {
 fn parse_point(text: &[u8]) -> Option<Point> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
-
-/// The reserved database that holds [`MARKER_KEY`]. Redis clients cannot select it.
-/// Database 16 holds scripts, and database 17 the intents of renames.
-pub const MARKER_DATABASE: u8 = 18;
-/// The key in which a restore or an import records its state.
-pub const MARKER_KEY: &str = "ringkv:marker";
-/// The prefix of every key in [`MARKER_DATABASE`].
-pub const MARKER_PREFIX: &[u8] = b"ringkv:";
-/// The prefix of the keys in [`MARKER_DATABASE`] that tie a cluster to its backups. They survive
-/// FLUSHALL.
-pub const LINEAGE_PREFIX: &str = "ringkv:lineage:";
-/// The key in [`MARKER_DATABASE`] that holds the [catalog](resp::redis::Catalog) of functions. It
-/// survives FLUSHALL.
-pub const FUNCTIONS_KEY: &str = "ringkv:functions";
 
 /// The index of the first option in a [`chunk`] command.
 pub const CHUNK_OPTIONS: usize = 4;

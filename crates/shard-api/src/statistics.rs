@@ -12,8 +12,6 @@ use serde::{Deserialize, Serialize};
 pub const MAX_LISTED_KEYS: usize = 10;
 /// Maximum length of [`KeyName::key`], after escaping.
 pub const MAX_KEY_NAME_BYTES: usize = 128;
-/// Minimum size of a [`LargeKey`].
-pub const MIN_LARGE_KEY_BYTES: u64 = 64 * 1_024;
 
 /// A shard's recent load and replication lag.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -98,7 +96,7 @@ pub struct HotKey {
     pub share: f64,
 }
 
-/// A key of at least [`MIN_LARGE_KEY_BYTES`].
+/// A key of at least [`ring::MIN_LARGE_KEY_BYTES`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeKey {
     /// The key.

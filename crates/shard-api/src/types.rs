@@ -11,7 +11,6 @@ mod snapshot;
 mod tag_migration;
 
 use std::collections::BTreeMap;
-use std::ops::AddAssign;
 
 pub use handoff::Given;
 use handoff::{
@@ -25,7 +24,8 @@ pub use host::{
 pub use leader_change::{LeaderChange, LeaderChangeCause};
 pub use profile::{MAX_LISTED_SLOTS, MAX_PROFILE_WAIT, Profile, Weights};
 pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
-use ring::{NEWEST_FORMAT, Point, RangeMap, RangeSet, RingDocument};
+pub use ring::Count;
+use ring::{NEWEST_FORMAT, PartialCount, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
@@ -365,50 +365,7 @@ pub struct CountRequest {
 }
 
 /// The response to `POST /count`, which may cover only part of the requested ranges.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct CountResponse {
-    /// The totals for the part that was counted.
-    #[serde(flatten)]
-    pub count: Count,
-    /// The ranges that remain to be counted.
-    #[serde(default, skip_serializing_if = "RangeSet::is_empty")]
-    pub rest: RangeSet,
-}
-
-impl CountResponse {
-    /// Extrapolates a partial count to all of `ranges`, assuming uniformly distributed keys. A
-    /// count within one slot has met a hash tag or a colocated database, and is returned as it is.
-    pub fn extrapolated(&self, ranges: &RangeSet) -> Count {
-        let seen_share = ranges.subtract(&self.rest).share();
-        let slot_share = RangeSet::from(Point::MIN.slot()).share();
-        if self.rest.is_empty() || seen_share <= slot_share {
-            return self.count;
-        }
-        let factor = ranges.share() / seen_share;
-        let scale = |counted: u64| (counted as f64 * factor).round() as u64;
-        let Count { keys, bytes, records } = self.count;
-        Count { keys: scale(keys), bytes: scale(bytes), records: scale(records) }
-    }
-}
-
-/// The amount of data stored in a set of ranges.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Count {
-    /// Live keys: neither expired nor deleted.
-    pub keys: u64,
-    /// Bytes of their keys and values.
-    pub bytes: u64,
-    /// Records of any kind, including expired keys and tombstones.
-    pub records: u64,
-}
-
-impl AddAssign for Count {
-    fn add_assign(&mut self, other: Self) {
-        self.keys += other.keys;
-        self.bytes += other.bytes;
-        self.records += other.records;
-    }
-}
+pub type CountResponse = PartialCount;
 
 /// The empty response to an accepted change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

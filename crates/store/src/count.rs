@@ -1,8 +1,7 @@
 //! Shell. Counts the records in ranges of the ring.
 
-use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
-use shard_api::{Count, CountResponse};
+use resp::redis::{MARKER_DATABASE, MARKER_PREFIX};
+use ring::{Count, PartialCount, Point, RangeSet, RingRange};
 
 use super::{Store, StoreError};
 
@@ -14,7 +13,7 @@ impl Store {
         ranges: &RangeSet,
         now_ms: u64,
         max_records: u64,
-    ) -> Result<CountResponse, StoreError> {
+    ) -> Result<PartialCount, StoreError> {
         let mut count = Count::default();
         let mut last = None;
         let flushes = self.flushes()?;
@@ -23,7 +22,7 @@ impl Store {
             let point = key.point();
             if count.records >= max_records && last.is_some_and(|last| last != point) {
                 let rest = RingRange::new(point, Point::MAX).into_iter().collect();
-                return Ok(CountResponse { count, rest: ranges.intersection(&rest) });
+                return Ok(PartialCount { count, rest: ranges.intersection(&rest) });
             }
             last = Some(point);
             count.records += 1;
@@ -45,7 +44,7 @@ impl Store {
                 Err(error) => return Err(key.name_in(error)),
             }
         }
-        Ok(CountResponse { count, rest: RangeSet::default() })
+        Ok(PartialCount { count, rest: RangeSet::default() })
     }
 
     /// Returns the highest version of any record. Scans the entire store.

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use resp::redis::DATABASES;
+use resp::redis::{DATABASES, FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE};
 use ring::{Point, RangeMap, RangeSet, RingRange};
-use shard_api::router_protocol::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE};
 
 use super::{RecordHeader, RecordKey, StoreError};
 

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use engine::{Change, ColumnFamily};
-use ring::{Point, RingRange};
-use shard_api::MIN_LARGE_KEY_BYTES;
+use ring::{MIN_LARGE_KEY_BYTES, Point, RingRange};
 
 use super::Op;
 

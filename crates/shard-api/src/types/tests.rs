@@ -1,6 +1,6 @@
 //! Checks the wire format of requests, on which older and newer releases must agree.
 
-use ring::{Placement, Point, RingRange};
+use ring::{Placement, RingRange};
 use serde_json::json;
 
 use super::*;
@@ -63,20 +63,4 @@ fn malformed_requests_are_rejected() {
     ] {
         assert!(serde_json::from_str::<Request>(text).is_err(), "{text}");
     }
-}
-
-#[test]
-fn a_partial_count_is_extrapolated_by_its_share_of_the_ring() {
-    let ranges = |last: u128| RangeSet::from_iter(RingRange::new(Point(0), Point(last)));
-    let all = ranges((1 << 120) - 1);
-    let count = Count { keys: 30, bytes: 3_000, records: 40 };
-    let whole = CountResponse { count, rest: RangeSet::default() };
-    assert_eq!(whole.extrapolated(&all), count);
-    let quarter = CountResponse { count, rest: all.subtract(&ranges((1 << 118) - 1)) };
-    let expected = Count { keys: 120, bytes: 12_000, records: 160 };
-    assert_eq!(quarter.extrapolated(&all), expected);
-    let one_slot = CountResponse { count, rest: all.subtract(&Point(0).slot().into()) };
-    assert_eq!(one_slot.extrapolated(&all), count);
-    let nothing = CountResponse { count: Count::default(), rest: all.clone() };
-    assert_eq!(nothing.extrapolated(&all), Count::default());
 }

@@ -1,7 +1,7 @@
 //! Tests of counting, applying and deleting ranges.
 
 use proptest::prelude::*;
-use shard_api::Count;
+use ring::Count;
 
 use super::*;
 

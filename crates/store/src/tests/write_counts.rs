@@ -21,7 +21,7 @@ fn every_kind_of_write_is_counted_in_its_slice() {
         let (_engine, store) = new_memory_store(durability);
         let (key, mut writer) = (RecordKey::new(b"k"), store.writer().unwrap());
         let counted = || store.write_counts().of(Slice::of(key.point()));
-        let large = "v".repeat(usize::try_from(shard_api::MIN_LARGE_KEY_BYTES).unwrap());
+        let large = "v".repeat(usize::try_from(ring::MIN_LARGE_KEY_BYTES).unwrap());
 
         writer.write(Op::Put(key.clone(), record(1, &large)));
         assert_eq!(counted(), Writes::default(), "a scan cannot see the write yet");
