@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crd::ConnectionSecret;
 use crd::names::ROUTER_RESP_PORT;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use shard_api::{Secret, Users};
 use tls::CA_FILE;
 
@@ -18,6 +19,8 @@ pub(crate) const MAX_CONNECTION_SECRETS: usize = 500;
 /// labels, and the operator must leave their copies alone.
 const ORIGINAL: &str = "ringkv.dev/original";
 const DEFAULT_USER: &str = "default";
+/// Every character that RFC 3986 does not list as unreserved.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Builds the Secrets, starting with that of the default user. `password` is the cluster's, and
 /// `secrets` has the users and the CAs that the routers were given.
@@ -67,7 +70,8 @@ fn secret_name(cluster: &str, user: &str) -> String {
 fn data(cluster: &ValidCluster, user: &str, password: &Secret, cas: Option<&Data>) -> Data {
     let host = host(cluster);
     let scheme = if cas.is_some() { "rediss" } else { "redis" };
-    let login = [user.as_bytes(), password.reveal()].map(percent_encoded).join(":");
+    let encode = |bytes| percent_encode(bytes, ESCAPED).to_string();
+    let login = [user.as_bytes(), password.reveal()].map(encode).join(":");
     let url = format!("{scheme}://{login}@{host}:{ROUTER_RESP_PORT}");
     let entries = [
         ("username", user.into()),
@@ -86,15 +90,6 @@ fn host(cluster: &ValidCluster) -> String {
     let supplied = clients.filter(|it| it.secret_name.is_some());
     let name = supplied.and_then(|it| it.dns_names.iter().find(|name| !name.starts_with('*')));
     name.cloned().unwrap_or_else(|| format!("{}.{}.svc", cluster.name, cluster.namespace))
-}
-
-/// Encodes every byte that RFC 3986 does not list as unreserved.
-fn percent_encoded(bytes: &[u8]) -> String {
-    let encode = |byte: &u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    bytes.iter().map(encode).collect()
 }
 
 #[cfg(test)]
