@@ -63,7 +63,9 @@ pub(super) fn pack(items: &[Item], room: &[f64], target: f64, strategy: Strategy
     let (large, small) =
         order.split_at(order.partition_point(|it| items[*it].size() >= MIN_LARGE_SIZE));
     for (index, item) in items.iter().enumerate() {
-        item.home.inspect(|home| packing.put(index, *home));
+        if let Some(home) = item.home {
+            packing.put(index, home);
+        }
     }
     packing.place_large(large, small, strategy);
     for &index in small.iter().filter(|index| items[**index].home.is_none()) {
@@ -71,7 +73,11 @@ pub(super) fn pack(items: &[Item], room: &[f64], target: f64, strategy: Strategy
         packing.put(index, bin);
     }
     for may_overshoot in [false, true] {
-        let _ = (0..MAX_PASSES).all(|_| packing.relieve_all(small, may_overshoot));
+        for _ in 0..MAX_PASSES {
+            if !packing.relieve_all(small, may_overshoot) {
+                break;
+            }
+        }
     }
     packing.return_home(small);
     packing.places.into_iter().map(Option::unwrap_or_default).collect()
@@ -185,7 +191,9 @@ impl Packing<'_> {
     fn relieve_all(&mut self, small: &[usize], may_overshoot: bool) -> bool {
         let mut contents = vec![Vec::new(); self.bins.len()];
         for &index in small {
-            self.places[index].inspect(|bin| contents[*bin].push(index));
+            if let Some(bin) = self.places[index] {
+                contents[bin].push(index);
+            }
         }
         let mut bins: Vec<_> = contents.into_iter().enumerate().collect();
         bins.sort_by(|(a, _), (b, _)| {
