@@ -56,7 +56,9 @@ fn clocks_and_randomness() {
 
 #[test]
 fn input_is_read_until_eof() {
-    signal::read_to_end(&[0_u8; 1_000][..]);
+    let mut unread = &[0_u8; 1_000][..];
+    signal::read_to_end(&mut unread);
+    assert!(unread.is_empty(), "{} bytes are left", unread.len());
 }
 
 /// Set in the child process in which [`a_panic_aborts_the_process`] panics.
