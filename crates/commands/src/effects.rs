@@ -17,9 +17,15 @@ pub enum Growth {
 impl Growth {
     /// Classifies a write command.
     #[inline]
-    #[rustfmt::skip]
     pub fn of(id: Id, command: &Command) -> Self {
-        match id {
+        Self::listed(id, command).unwrap_or(Self::Data)
+    }
+
+    /// Has an entry for every write command, which a test checks against the command table.
+    #[inline]
+    #[rustfmt::skip]
+    fn listed(id: Id, command: &Command) -> Option<Self> {
+        Some(match id {
             Id::Del | Id::Unlink | Id::GetDel | Id::HDel | Id::RingkvRemove
             | Id::HGetDel | Id::HPersist
             | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
@@ -39,8 +45,20 @@ impl Growth {
             // A field's TTL takes some room, but frees more when it elapses.
             | Id::HExpire | Id::HPExpire | Id::HExpireAt | Id::HPExpireAt | Id::HGetEx
             | Id::SMove | Id::Rename | Id::RenameNx | Id::Move => Self::Incidental,
-            _ => Self::Data,
-        }
+            Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx
+            | Id::Append | Id::SetRange | Id::SetBit | Id::BitField | Id::BitOp
+            | Id::Incr | Id::Decr | Id::IncrBy | Id::DecrBy | Id::IncrByFloat
+            | Id::PfAdd | Id::PfMerge | Id::Copy | Id::Restore | Id::Sort
+            | Id::RingkvInsert | Id::RingkvLoad | Id::RingkvPut
+            | Id::HSet | Id::HMSet | Id::HSetNx | Id::HSetEx | Id::HIncrBy | Id::HIncrByFloat
+            | Id::LPush | Id::LPushX | Id::RPush | Id::RPushX | Id::LInsert | Id::LSet
+            | Id::SAdd | Id::SDiffStore | Id::SInterStore | Id::SUnionStore
+            | Id::ZAdd | Id::ZIncrBy
+            | Id::ZDiffStore | Id::ZInterStore | Id::ZRangeStore | Id::ZUnionStore
+            | Id::GeoAdd | Id::GeoRadius | Id::GeoRadiusByMember | Id::GeoSearchStore
+            | Id::XAdd | Id::XSetId => Self::Data,
+            _ => return None,
+        })
     }
 }
 
@@ -65,6 +83,21 @@ impl Change {
                 Self::Groups
             }
             _ => Self::Content,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::commands::{COMMANDS, Kind};
+
+    use super::*;
+
+    #[test]
+    fn exactly_the_write_commands_have_a_growth() {
+        for spec in COMMANDS {
+            let growth = Growth::listed(spec.id, &Command::new(&[spec.name]));
+            assert_eq!(growth.is_some(), spec.kind == Kind::Write, "{}", spec.name);
         }
     }
 }

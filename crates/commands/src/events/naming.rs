@@ -41,8 +41,8 @@ enum Rule {
     Replaces(EventName),
     /// The key leaves under this event, without a `del`.
     Leaves(EventName),
-    /// The only possible event is `del`.
-    Deletes,
+    /// The command has no event of its own. It can cause only `del`, `expire` and `persist`.
+    Generic,
 }
 
 impl Outcome<'_> {
@@ -79,10 +79,10 @@ impl Outcome<'_> {
     ) -> impl Iterator<Item = EventName> + use<> {
         let is_first = self.keys.first() == Some(key);
         let deleted = (effect == Effect::Remove).then_some(DEL);
-        let events = match (self.rule(is_first), effect) {
-            (Rule::Deletes, Effect::SetExpiry(Some(_))) => [Some(EXPIRE), None, None],
-            (Rule::Deletes, Effect::SetExpiry(None)) => [Some((GENERIC, "persist")), None, None],
-            (Rule::Deletes, _) | (Rule::Replaces(_), Effect::Remove) => [deleted, None, None],
+        let events = match (self.rule(is_first).unwrap_or(Rule::Generic), effect) {
+            (Rule::Generic, Effect::SetExpiry(Some(_))) => [Some(EXPIRE), None, None],
+            (Rule::Generic, Effect::SetExpiry(None)) => [Some((GENERIC, "persist")), None, None],
+            (Rule::Generic, _) | (Rule::Replaces(_), Effect::Remove) => [deleted, None, None],
             (Rule::Leaves(name), _) => [Some(name), None, None],
             (Rule::Modifies(name) | Rule::Replaces(name), _) => {
                 [Some(name), self.second_event(is_first, effect), deleted]
@@ -109,11 +109,18 @@ impl Outcome<'_> {
         }
     }
 
+    /// Has an entry for every write command, which a test checks against the command table.
     #[rustfmt::skip]
-    fn rule(&self, is_first: bool) -> Rule {
-        use Rule::{Deletes, Leaves, Modifies, Replaces};
+    fn rule(&self, is_first: bool) -> Option<Rule> {
+        use Rule::{Generic, Leaves, Modifies, Replaces};
         let command = self.command;
-        match self.id {
+        Some(match self.id {
+            Id::Del | Id::Unlink | Id::GetDel | Id::RingkvRemove
+            | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
+            // Redis announces no deliveries. A new consumer is announced where it is created.
+            | Id::XAck | Id::XAutoClaim | Id::XClaim | Id::XReadGroup
+            // The commands that a script calls have their own events.
+            | Id::Eval | Id::EvalSha | Id::FCall => Generic,
             Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx
             | Id::BitOp | Id::RingkvPut | Id::RingkvInsert => Replaces((STRING, "set")),
             Id::Append => Modifies((STRING, "append")),
@@ -144,14 +151,14 @@ impl Outcome<'_> {
                 let is_run = |name: &&str| {
                     name.strip_prefix("xgroup-").is_some_and(|word| command.arg_is(1, word))
                 };
-                GROUP_EVENTS.into_iter().find(is_run).map_or(Deletes, |it| Modifies((STREAM, it)))
+                GROUP_EVENTS.into_iter().find(is_run).map_or(Generic, |it| Modifies((STREAM, it)))
             }
             _ => {
                 let list = || self.list_event(is_first).map(Modifies);
                 let hash = || self.hash_event().map(|name| Modifies((HASH, name)));
-                list().or_else(hash).or_else(|| self.sorted_set_rule()).unwrap_or(Deletes)
+                list().or_else(hash).or_else(|| self.sorted_set_rule())?
             }
-        }
+        })
     }
 
     fn list_event(&self, is_first: bool) -> Option<EventName> {
@@ -200,8 +207,9 @@ impl Outcome<'_> {
         let replaces = |name| Rule::Replaces((SORTED_SET, name));
         Some(match self.id {
             // With INCR, the reply is the new score.
-            Id::ZAdd | Id::GeoAdd if matches!(self.reply, Reply::Integer(_)) => modifies("zadd"),
-            Id::ZAdd | Id::ZIncrBy => modifies("zincr"),
+            Id::ZAdd if !matches!(self.reply, Reply::Integer(_)) => modifies("zincr"),
+            Id::ZAdd | Id::GeoAdd => modifies("zadd"),
+            Id::ZIncrBy => modifies("zincr"),
             Id::ZRem => modifies("zrem"),
             Id::ZMPop | Id::BZMPop if self.option_after_keys_is("MIN") => modifies("zpopmin"),
             Id::ZPopMin | Id::BZPopMin => modifies("zpopmin"),
@@ -250,5 +258,24 @@ impl Outcome<'_> {
         let positions = first..self.command.len();
         let mut positions = positions.take_while(|at| !self.command.arg_is(*at, "FIELDS"));
         positions.find(|at| self.command.arg_is(*at, option))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::commands::{COMMANDS, Kind};
+
+    use super::*;
+
+    #[test]
+    fn exactly_the_write_commands_have_a_rule() {
+        for spec in COMMANDS {
+            let command = &Command::new(&[spec.name]);
+            let outcome = Outcome { id: spec.id, command, keys: &[], reply: &Reply::Ok, now_ms: 0 };
+            for is_first in [true, false] {
+                let has_rule = outcome.rule(is_first).is_some();
+                assert_eq!(has_rule, spec.kind == Kind::Write, "{}", spec.name);
+            }
+        }
     }
 }
