@@ -3,12 +3,15 @@
 //!
 //! [`handlers`] runs the commands of clients, and [`control`] the requests of the control thread.
 //! Both reach the records through a [`transaction`]. [`messaging`] sends events to the routers.
-//! [`locks`] keeps both away from the keys of transactions across shards.
+//! [`locks`] keeps both away from the keys of transactions across shards. The shard's own tasks,
+//! such as expiry and [`eviction`], do not see the executor, but borrow a [`context`] from it.
 
 mod capture;
 mod check;
 mod clock_step;
+mod context;
 mod control;
+mod eviction;
 mod handlers;
 mod keys;
 mod limits;
@@ -23,24 +26,23 @@ mod upcoming;
 
 use std::sync::Arc;
 
-use barrier::Gate;
 use commands::Growth;
 use handoff::{ClusterId, Shard};
 use resp::redis::ScriptCache;
 use ring::RangeSet;
 use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
-use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use control::garbage::{Bookmark, Collected, live_head};
 pub(crate) use control::requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, DatabaseRequest, EvictionRequest,
-    OpenedCapture, ReplicaSample, ScanResult, ScanStep,
+    OpenedCapture, ReplicaSample,
 };
+pub(crate) use eviction::{ScanResult, ScanStep};
 pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::ReadPlan;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
@@ -56,17 +58,20 @@ use crate::Access;
 use crate::eviction::{Evictor, Policies};
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
-use clock_step::ProvisionalTtls;
+use context::TaskContext;
+use control::barrier::Barrier;
+use eviction::EvictionDriver;
 use locks::Locks;
 use messaging::broker::Broker;
 use messaging::trackers::Trackers;
 use messaging::waiters::Waiters;
 use outcome::NotRun;
-use range_table::{Claims, Stats};
+use range_table::Stats;
 use rename_index::Renames;
 use traffic::Traffic;
 use transaction::missing_keys::MissingKeys;
 use transaction::paged_keys::PagedKeys;
+use transaction::provisional_ttls::ProvisionalTtls;
 use transaction::spill::BUFFERS_PER_TRANSACTION;
 use transaction::watched_streams::WatchedStreams;
 use transaction::{Capture, OnCold, ShardData, Transaction};
@@ -88,7 +93,7 @@ pub(crate) struct Executor {
     memory: ShardMemory,
     range_table: RangeTable,
     /// Holds commands while a snapshot is taken.
-    gate: Gate<Claims>,
+    barrier: Barrier,
     captures: Vec<Capture>,
     renames: Renames,
     locks: Locks,
@@ -97,10 +102,7 @@ pub(crate) struct Executor {
     owned: watch::Sender<RangeSet>,
     metrics: Arc<Metrics>,
     traffic: Traffic,
-    /// The eviction scan, while it waits until it is needed.
-    idle_scan: Option<oneshot::Sender<ScanStep>>,
-    /// The memory in which the evictor remembers accesses.
-    _access_table: Option<Reservation>,
+    eviction: EvictionDriver,
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
     scripts: Scripts,
@@ -155,15 +157,14 @@ impl Executor {
             locks: Locks::new(&memory.shared),
             memory,
             range_table,
-            gate: Gate::default(),
+            barrier: Barrier::default(),
             captures: Vec::new(),
             renames: Renames::default(),
             view,
             owned: watch::Sender::default(),
             metrics,
             traffic: Traffic::new(),
-            idle_scan: None,
-            _access_table: None,
+            eviction: EvictionDriver::default(),
             sampled_batch: 0,
             scripts: Scripts::default(),
             script_cache: ScriptCache::default(),
@@ -177,6 +178,27 @@ impl Executor {
     pub(crate) fn with_memory(mut self, memory: ShardMemory) -> Self {
         self.data.broker.limit_backlog(memory.budget_bytes() / 20);
         Self { locks: Locks::new(&memory.shared), memory, ..self }
+    }
+
+    /// Applies the policies once there is a limit. Call it after [`Self::with_memory`].
+    pub(crate) fn with_eviction(mut self, policies: Policies) -> Self {
+        self.eviction = EvictionDriver::install(&mut self.data, policies, &self.memory.shared);
+        self
+    }
+
+    fn task_context(&mut self) -> TaskContext<'_> {
+        let Self { data, range_table, captures, renames, locks, limits, barrier, .. } = self;
+        TaskContext { data, range_table, captures, renames, locks, limits, gate: &mut barrier.gate }
+    }
+
+    /// Returns the current time for expiry, after correcting TTLs for a confirmed clock step.
+    #[inline]
+    fn now_ms(&mut self) -> u64 {
+        let now_ms = self.data.clock.expiry_now();
+        if !self.data.provisional_ttls.is_empty() {
+            clock_step::correct_ttls(&mut self.task_context());
+        }
+        now_ms
     }
 
     /// Starts a transaction for the shard's internal work at the given time. It writes directly and
@@ -210,7 +232,7 @@ impl Executor {
     /// Holds a command during a barrier, or while too many writes are uncommitted. Every command
     /// that writes passes through here.
     fn check_backlog(&mut self) -> Result<(), NotRun> {
-        if let Some(deadline) = self.gate.held_until(since_boot) {
+        if let Some(deadline) = self.barrier.gate.held_until(since_boot) {
             return Err(NotRun::Barrier(deadline));
         }
         if self.has_backlog() { Err(NotRun::Backlog) } else { Ok(()) }
@@ -229,7 +251,7 @@ impl Executor {
     /// Closes the open batch, unless empty, and submits it for commit; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
         self.wake_waiters();
-        self.resume_scan();
+        self.eviction.resume_scan(&mut self.data, &self.range_table);
         self.send_invalidations();
         self.data.writer.seal(blocking_limit)
     }

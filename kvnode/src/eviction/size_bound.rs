@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use invariant::invariant;
 use ring::Point;
 
 /// A lap is remembered in about this many segments.
@@ -126,6 +127,8 @@ impl SizeBound {
     pub(super) fn end_lap(&mut self, written: Sizes) {
         self.advance(Point::MAX, Sizes::default(), written);
         self.position = (self.lap() + 1, Point::MIN);
+        let sizes = self.segments.iter().map(|segment| segment.found.total());
+        invariant!(sizes.sum::<u64>() == self.found.total(), "the segments add up to their total");
     }
 }
 

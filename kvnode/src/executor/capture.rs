@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use handoff::Version;
+use invariant::invariant;
 use parking_lot::Mutex;
 use shell::memory::{MemoryBudget, Reservation};
 use store::{BatchNo, RecordKey};
@@ -66,6 +67,9 @@ impl CaptureQueue {
     /// in one batch are collapsed into the last.
     pub(crate) fn push(&self, entry: CapturedWrite) {
         let mut inner = self.inner.lock();
+        let precedes =
+            |last: &CapturedWrite| last.version <= entry.version && last.batch <= entry.batch;
+        invariant!(inner.entries.back().is_none_or(precedes), "writes are captured in order");
         let mut n_bytes = inner.reservation.bytes() + cost(&entry);
         let is_same = |last: &CapturedWrite| last.batch == entry.batch && last.key == entry.key;
         if inner.entries.back().is_some_and(is_same)
@@ -95,6 +99,10 @@ impl CaptureQueue {
             taken.push(entry);
         }
         inner.reservation.resize(n_before.saturating_sub(bytes));
+        invariant!(
+            inner.entries.is_empty() == (n_before == bytes),
+            "a capture is charged for exactly its queued writes"
+        );
         drop(inner);
         if n_before >= self.limit_bytes.min(MIN_LIMIT_BYTES) && !self.over_limit() {
             self.drained.notify_waiters();

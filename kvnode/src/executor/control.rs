@@ -1,8 +1,7 @@
 //! Shell. Handles the control thread's requests on the data thread.
 
-mod barrier;
+pub(super) mod barrier;
 mod databases;
-mod eviction;
 pub(super) mod expiry;
 pub(super) mod garbage;
 pub(super) mod requests;
@@ -11,21 +10,25 @@ mod transactions;
 
 use std::time::Duration;
 
+use invariant::invariant;
 use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::Durability;
 
+use self::barrier::BarrierContext;
 use super::range_table::Stats;
 use super::transaction::Capture;
-use super::{ControlRequest, Executor, OpenedCapture, PublishedView, RangeTable, ReplicaSample};
+use super::{
+    ControlRequest, EvictionRequest, Executor, OpenedCapture, PublishedView, RangeTable,
+    ReplicaSample, eviction,
+};
 
 impl Executor {
     /// Handles a request from the control thread. Returns whether held commands should be retried.
     pub(crate) fn control(&mut self, request: ControlRequest) -> bool {
+        self.check_invariants();
         match request {
             ControlRequest::Publish { range_table, applied } => {
-                self.data.supports_collections = range_table.supports_collections;
-                self.data.supports_redis_7_4 = range_table.supports_redis_7_4;
                 self.publish(range_table);
                 let _ = applied.send(self.data.writer.last_batch());
                 return true;
@@ -56,10 +59,11 @@ impl Executor {
             }
             ControlRequest::RecentLoad { reply } => drop(reply.send(self.traffic.recent.clone())),
             ControlRequest::Expire { keys, removed } => {
-                let _ = removed.send(self.expire(&keys));
+                let now_ms = self.now_ms();
+                let _ = removed.send(expiry::expire(&mut self.task_context(), &keys, now_ms));
             }
             ControlRequest::Collect { range, list, from, done } => {
-                let _ = done.send(self.collect(range, list, from));
+                let _ = done.send(garbage::collect(&mut self.task_context(), range, list, from));
             }
             ControlRequest::PagedKeys(keys) => {
                 keys.into_iter()
@@ -69,17 +73,65 @@ impl Executor {
                 self.report_transactions(since_boot());
                 let _ = reported.send(self.report_renames());
             }
-            ControlRequest::Databases(request) => self.control_databases(request),
+            ControlRequest::Databases(request) => {
+                databases::handle(&mut self.task_context(), request)
+            }
             ControlRequest::Eviction(request) => return self.control_eviction(request),
-            ControlRequest::Barrier(request) => return self.barrier(request),
+            ControlRequest::Barrier(request) => {
+                // Reading the time may correct TTLs, and those writes must precede a hold.
+                let now_ms = self.now_ms();
+                let Self { barrier, data, range_table, locks, .. } = self;
+                let mut context = BarrierContext { data, range_table, locks, now_ms };
+                return barrier.handle(&mut context, request);
+            }
             ControlRequest::MigrateTags { request, done } => {
-                let _ = done.send(self.migrate_tags(request));
+                let now_ms = self.now_ms();
+                let result = tag_migration::run_step(&mut self.task_context(), request, now_ms);
+                let _ = done.send(result);
             }
         }
         false
     }
 
+    /// Returns whether held commands should be retried.
+    fn control_eviction(&mut self, request: EvictionRequest) -> bool {
+        let was_delaying = self.data.evictor.delays_write(None);
+        match request {
+            EvictionRequest::SetLimit(limit_bytes) => {
+                self.data.evictor.set_limit(limit_bytes);
+                self.data.stats.eviction = self.data.evictor.settings();
+                self.metrics.set_eviction_limit(limit_bytes);
+                self.publish_view();
+            }
+            EvictionRequest::NextStep(step) => self.eviction.park_scan(step),
+            EvictionRequest::Evict { scanned, is_blocked } => {
+                let now_ms = self.now_ms();
+                let mut context = self.task_context();
+                let _ = is_blocked.send(eviction::evict_selected(&mut context, &scanned, now_ms));
+            }
+        }
+        self.eviction.resume_scan(&mut self.data, &self.range_table);
+        was_delaying && !self.data.evictor.delays_write(None)
+    }
+
+    /// Checks what must hold between two commands, in constant time.
+    fn check_invariants(&self) {
+        let Self { data, range_table, .. } = self;
+        invariant!(!data.broker.has_staged(), "a command sends or drops its staged messages");
+        invariant!(
+            data.broker.notified_classes == data.stats.notifications.classes,
+            "the broker publishes the keyspace events that the shard reports"
+        );
+        invariant!(
+            data.supports_collections == range_table.supports_collections
+                && data.supports_redis_7_4 == range_table.supports_redis_7_4,
+            "commands see the features of the current range table"
+        );
+    }
+
     fn publish(&mut self, range_table: RangeTable) {
+        self.data.supports_collections = range_table.supports_collections;
+        self.data.supports_redis_7_4 = range_table.supports_redis_7_4;
         let previous = std::mem::replace(&mut self.range_table, range_table);
         let RangeTable { ranges, hash_tags, .. } = &self.range_table;
         if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {
@@ -90,18 +142,22 @@ impl Executor {
             self.load_renames();
             self.data.evictor.ownership_changed();
             self.traffic.recent.ownership_changed();
-            self.resume_scan();
+            self.eviction.resume_scan(&mut self.data, &self.range_table);
         }
         self.stop_serving_if_unheard();
         self.update_locks(&previous);
+        invariant!(
+            self.renames.iter().all(|(key, _)| self.range_table.ranges.get(key.point()).is_some()),
+            "only the renames in owned ranges are indexed"
+        );
         self.publish_view();
     }
 
     /// Refreshes the statistics in INFO, the metrics and the view.
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
         self.data.evictor.end_interval(self.data.clock.expiry_now());
-        self.observe_disk();
-        self.resume_scan();
+        eviction::observe_disk(&mut self.data);
+        self.eviction.resume_scan(&mut self.data, &self.range_table);
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);

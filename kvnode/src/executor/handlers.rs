@@ -27,6 +27,7 @@ use runner::Call;
 use shard_api::router_protocol::{RangeRefusal, alone, parse_in, parse_origin, routing_key};
 use store::RecordKey;
 
+use super::eviction::check_room;
 use super::{CommandOutcome, Executor, Hold, NotRun};
 use backend::ShardBackend;
 use reach::Reach;
@@ -226,7 +227,7 @@ impl Executor {
             _ => Growth::of(spec.id, command),
         };
         if growth == Growth::Data || is_write && spec.is_script() {
-            self.check_room(Some(database))?;
+            check_room(&mut self.data, Some(database))?;
         }
         self.check_capacity(growth)
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use commands::{CommandError, Session};
 use ring::{Point, RangeSet, RingRange};
-use shard_api::SnapshotId;
 use shell::memory::{MemoryBudget, Reservation};
 use store::{RecordKey, TransactionRecordKind};
 use transactions::{Limits, Participant, Usage};
@@ -39,8 +38,6 @@ pub(super) struct Locks {
     pub(super) participant: Participant<LockWaiter>,
     /// The owned ranges whose intents and decisions could not be listed. They are closed.
     pub(super) unlisted: RangeSet,
-    /// The snapshot for which the participant was last paused.
-    pub(super) paused_for: Option<SnapshotId>,
     /// For each connection and slot that is blocked because of a lock, the point of that lock.
     blocked: BTreeMap<(u64, Point), Point>,
     memory: Reservation,
@@ -55,7 +52,6 @@ impl Locks {
                 intent_bytes: share.min(MAX_INTENT_BYTES),
             }),
             unlisted: RangeSet::default(),
-            paused_for: None,
             blocked: BTreeMap::new(),
             memory: budget.charge(0),
         }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use invariant::invariant;
 use renaming::{Intents, Rename};
 use ring::{DatabaseSet, Point};
 use store::RecordKey;
@@ -49,6 +50,7 @@ impl Renames {
         } else {
             self.intents.insert(record_key.clone(), intents);
         }
+        invariant!(self.locked.is_empty() || !self.intents.is_empty(), "only intents lock keys");
     }
 
     /// The databases that have an unfinished rename.

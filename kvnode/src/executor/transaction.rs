@@ -9,6 +9,7 @@
 mod keyspace;
 pub(super) mod missing_keys;
 pub(super) mod paged_keys;
+pub(super) mod provisional_ttls;
 pub(super) mod reads;
 pub(super) mod remote;
 pub(super) mod spill;
@@ -33,7 +34,6 @@ use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
-use super::clock_step::ProvisionalTtls;
 use super::messaging::broker::Broker;
 use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
@@ -42,6 +42,7 @@ use super::{CaptureQueue, CapturedWrite};
 use crate::eviction::Evictor;
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
+use provisional_ttls::ProvisionalTtls;
 use reads::RecordRead;
 use watched_streams::WatchedStreams;
 

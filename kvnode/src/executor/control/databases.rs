@@ -7,9 +7,8 @@ use shard_api::router_protocol::Stored;
 use store::Flushes;
 
 use super::requests::DatabaseRequest;
-use crate::executor::check::check_point;
-use crate::executor::keys::check_captures;
-use crate::executor::{Admission, Executor};
+use crate::executor::Admission;
+use crate::executor::context::TaskContext;
 
 /// With fewer keys in all databases, a scan is so cheap that no index is built.
 const MIN_KEYS_FOR_INDEX: u64 = 1_024;
@@ -18,52 +17,47 @@ const BUILD_RATIO: u64 = 32;
 /// It keeps the index down to this ratio. The gap keeps estimates from causing repeated builds.
 const KEEP_RATIO: u64 = 8;
 
-impl Executor {
-    pub(super) fn control_databases(&mut self, request: DatabaseRequest) {
-        match request {
-            DatabaseRequest::AdoptFlushes { flushes, written } => {
-                let _ = written.send(self.data.writer.add_flushes(&flushes));
-            }
-            DatabaseRequest::RetireFlushes { purged, remaining } => {
-                self.retire_flushes(&purged);
-                let writer = &self.data.writer;
-                let _ = remaining.send((writer.flushes().clone(), writer.last_batch()));
-            }
-            DatabaseRequest::Nominate { pages, done } => {
-                pages.into_iter().for_each(|range| self.nominate_flushed(range));
-                let _ = done.send(());
-            }
-            DatabaseRequest::PlanIndexes { wanted } => {
-                let current = self.data.writer.store().indexed_databases();
-                // A colocated database is contiguous already.
-                let small = small_databases(&self.data.stats.stored, current);
-                let small = small - self.range_table.colocated;
-                let _ = wanted.send(self.range_table.supports_store_format_13.then_some(small));
-            }
+pub(super) fn handle(context: &mut TaskContext<'_>, request: DatabaseRequest) {
+    match request {
+        DatabaseRequest::AdoptFlushes { flushes, written } => {
+            let _ = written.send(context.data.writer.add_flushes(&flushes));
+        }
+        DatabaseRequest::RetireFlushes { purged, remaining } => {
+            retire_flushes(context, &purged);
+            let writer = &context.data.writer;
+            let _ = remaining.send((writer.flushes().clone(), writer.last_batch()));
+        }
+        DatabaseRequest::Nominate { pages, done } => {
+            pages.into_iter().for_each(|range| nominate_flushed(context, range));
+            let _ = done.send(());
+        }
+        DatabaseRequest::PlanIndexes { wanted } => {
+            let current = context.data.writer.store().indexed_databases();
+            // A colocated database is contiguous already.
+            let small = small_databases(&context.data.stats.stored, current);
+            let small = small - context.range_table.colocated;
+            let _ = wanted.send(context.range_table.supports_store_format_13.then_some(small));
         }
     }
+}
 
-    /// Forgets flushes whose records have been deleted, except in ranges that are being handed off.
-    /// The target may have received those records, and learns of the flushes only at the end.
-    fn retire_flushes(&mut self, purged: &Flushes) {
-        // After a restart, the handoffs are unknown until the first range table is published.
-        if purged.is_empty() || self.range_table.admission != Admission::Admitted {
-            return;
-        }
-        let frozen = self.range_table.ranges.ranges_where(|claim| claim.frozen);
-        let moving = self.captures.iter().fold(frozen, |all, capture| all.union(&capture.ranges));
-        self.data.writer.remove_flushes(&purged.restrict(&moving.complement()));
+/// Forgets flushes whose records have been deleted, except in ranges that are being handed off.
+/// The target may have received those records, and learns of the flushes only at the end.
+fn retire_flushes(context: &mut TaskContext<'_>, purged: &Flushes) {
+    // After a restart, the handoffs are unknown until the first range table is published.
+    if purged.is_empty() || context.range_table.admission != Admission::Admitted {
+        return;
     }
+    let frozen = context.range_table.ranges.ranges_where(|claim| claim.frozen);
+    let moving = context.captures.iter().fold(frozen, |all, capture| all.union(&capture.ranges));
+    context.data.writer.remove_flushes(&purged.restrict(&moving.complement()));
+}
 
-    /// This is only a hint: the collector's full pass also finds the pages.
-    fn nominate_flushed(&mut self, pages: PageRange) {
-        let point = pages.points().start();
-        if check_point(&self.range_table, point).is_ok()
-            && check_captures(&self.captures, |ranges| ranges.range_of(point)).is_ok()
-            && self.check_backlog().is_ok()
-        {
-            commands::collection::nominate(&mut self.transaction(0), pages);
-        }
+/// This is only a hint: the collector's full pass also finds the pages.
+fn nominate_flushed(context: &mut TaskContext<'_>, pages: PageRange) {
+    let point = pages.points().start();
+    if context.serves(point) && !context.is_throttled(point) && !context.holds_writes() {
+        commands::collection::nominate(&mut context.transaction(0), pages);
     }
 }
 

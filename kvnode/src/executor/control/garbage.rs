@@ -10,9 +10,7 @@ use store::{
     StoreError, Writer,
 };
 
-use crate::executor::Executor;
-use crate::executor::check::check_point;
-use crate::executor::keys::check_captures;
+use crate::executor::context::TaskContext;
 
 /// Maximum number of pages examined between two commands.
 pub(crate) const MAX_BATCH_PAGES: usize = 256;
@@ -84,69 +82,64 @@ pub(crate) fn live_head(
     Ok(pages.map(|pages| (owner.point(), pages)))
 }
 
-impl Executor {
-    /// Deletes a batch of the pages that a garbage list stands for:
-    ///
-    /// - if no head refers to `range`, all its pages;
-    /// - otherwise, for a nomination, those beyond the head's last page, which a command has
-    ///   spilled before it failed;
-    /// - otherwise, those on the list.
-    ///
-    /// The list and the owner page go last, so that interrupted work is found again.
-    pub(super) fn collect(
-        &mut self,
-        range: PageRange,
-        list: u64,
-        from: Option<Bookmark>,
-    ) -> Result<Collected, CommandError> {
-        let list_key = RecordKey::garbage_list(range, list);
-        let point = list_key.point();
-        // In a range that is still being received, the key may be missing or outdated.
-        let is_served =
-            check_point(&self.range_table, point).is_ok() || planted::is(Bug::CollectUnservedPages);
-        let is_held = self.check_backlog().is_err()
-            || check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
-        // An intent may give the pages to another key, even if their head has been flushed since.
-        let is_locked = self.locks.is_locked(range.point(OWNER_PAGE));
-        if !is_served || is_held || is_locked {
-            return Ok(Collected::Nothing);
-        }
-        let writer = &mut self.data.writer;
-        let last_page = live_head(writer, range)?.map(|(_, pages)| pages.last_page);
-        let header = writer.stored_header(&list_key)?.filter(|header| !header.is_tombstone);
-        if list != NOMINATION && (last_page.is_some() || header.is_none()) {
-            let is_empty = collect_list(&mut self.transaction(0), range, list, MAX_BATCH_PAGES)?;
-            return Ok(if is_empty { Collected::All } else { Collected::Part(None) });
-        }
-
-        let valid_for = (last_page.is_some(), header.map(|header| header.version));
-        let last_kept = last_page.unwrap_or(OWNER_PAGE);
-        let after = from.filter(|from| from.valid_for == valid_for);
-        let after = after.map_or_else(|| RecordKey::page(range, last_kept), |from| from.after);
-        let is_garbage = |number: u64| {
-            number > last_kept && (last_page.is_none() || number < GARBAGE_LISTS.start)
-        };
-        let mut pages = Vec::new();
-        let mut collected = Collected::All;
-        for (n_seen, entry) in (1..).zip(writer.scan_from(range.points(), Some(&after))) {
-            let (key, header) = entry?;
-            if key != list_key
-                && key.as_page().is_some_and(|(_, number)| is_garbage(number))
-                && !header.is_ok_and(|header| header.is_tombstone)
-            {
-                pages.push(key.clone());
-            }
-            if n_seen >= MAX_BATCH_PAGES {
-                collected = Collected::Part(Some(Bookmark { after: key, valid_for }));
-                break;
-            }
-        }
-        if collected == Collected::All {
-            pages.push(list_key);
-            pages.extend(last_page.is_none().then(|| RecordKey::page(range, OWNER_PAGE)));
-        }
-        let mut transaction = self.transaction(0);
-        pages.iter().for_each(|page| transaction.remove(page));
-        Ok(collected)
+/// Deletes a batch of the pages that a garbage list stands for:
+///
+/// - if no head refers to `range`, all its pages;
+/// - otherwise, for a nomination, those beyond the head's last page, which a command has
+///   spilled before it failed;
+/// - otherwise, those on the list.
+///
+/// The list and the owner page go last, so that interrupted work is found again.
+pub(super) fn collect(
+    context: &mut TaskContext<'_>,
+    range: PageRange,
+    list: u64,
+    from: Option<Bookmark>,
+) -> Result<Collected, CommandError> {
+    let list_key = RecordKey::garbage_list(range, list);
+    let point = list_key.point();
+    // In a range that is still being received, the key may be missing or outdated.
+    let is_served = context.serves(point) || planted::is(Bug::CollectUnservedPages);
+    let is_held = context.holds_writes() || context.is_throttled(point);
+    // An intent may give the pages to another key, even if their head has been flushed since.
+    let is_locked = context.locks.is_locked(range.point(OWNER_PAGE));
+    if !is_served || is_held || is_locked {
+        return Ok(Collected::Nothing);
     }
+    let writer = &mut context.data.writer;
+    let last_page = live_head(writer, range)?.map(|(_, pages)| pages.last_page);
+    let header = writer.stored_header(&list_key)?.filter(|header| !header.is_tombstone);
+    if list != NOMINATION && (last_page.is_some() || header.is_none()) {
+        let is_empty = collect_list(&mut context.transaction(0), range, list, MAX_BATCH_PAGES)?;
+        return Ok(if is_empty { Collected::All } else { Collected::Part(None) });
+    }
+
+    let valid_for = (last_page.is_some(), header.map(|header| header.version));
+    let last_kept = last_page.unwrap_or(OWNER_PAGE);
+    let after = from.filter(|from| from.valid_for == valid_for);
+    let after = after.map_or_else(|| RecordKey::page(range, last_kept), |from| from.after);
+    let is_garbage =
+        |number: u64| number > last_kept && (last_page.is_none() || number < GARBAGE_LISTS.start);
+    let mut pages = Vec::new();
+    let mut collected = Collected::All;
+    for (n_seen, entry) in (1..).zip(writer.scan_from(range.points(), Some(&after))) {
+        let (key, header) = entry?;
+        if key != list_key
+            && key.as_page().is_some_and(|(_, number)| is_garbage(number))
+            && !header.is_ok_and(|header| header.is_tombstone)
+        {
+            pages.push(key.clone());
+        }
+        if n_seen >= MAX_BATCH_PAGES {
+            collected = Collected::Part(Some(Bookmark { after: key, valid_for }));
+            break;
+        }
+    }
+    if collected == Collected::All {
+        pages.push(list_key);
+        pages.extend(last_page.is_none().then(|| RecordKey::page(range, OWNER_PAGE)));
+    }
+    let mut transaction = context.transaction(0);
+    pages.iter().for_each(|page| transaction.remove(page));
+    Ok(collected)
 }

@@ -15,7 +15,7 @@ use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, Flushes, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::eviction::{Found, Sizes};
+use crate::executor::eviction::{ScanResult, ScanStep};
 use crate::executor::range_table::Claims;
 use crate::executor::traffic::RecentLoad;
 use crate::executor::{Bookmark, CaptureQueue, Collected, RangeTable};
@@ -131,24 +131,6 @@ pub(crate) enum EvictionRequest {
         /// Receives whether any key has stayed only because it cannot be written now.
         is_blocked: oneshot::Sender<bool>,
     },
-}
-
-/// Asks the eviction scan for a step.
-#[derive(Debug)]
-pub(crate) struct ScanStep {
-    pub(crate) owned: RangeSet,
-    /// The running total of the writes that the step will see.
-    pub(crate) written: Sizes,
-}
-
-/// The result of a [`ScanStep`].
-#[derive(Debug)]
-pub(crate) struct ScanResult {
-    /// In the order of the ring.
-    pub(crate) found: Vec<Found>,
-    pub(crate) written: Sizes,
-    /// Whether the step has reached the end of the ring.
-    pub(crate) ends_lap: bool,
 }
 
 /// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.

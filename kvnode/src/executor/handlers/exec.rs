@@ -12,6 +12,7 @@ use store::RecordKey;
 
 use super::backend::ShardBackend;
 use super::transact::{Effects, Finished, Invocation};
+use crate::executor::eviction::check_room;
 use crate::executor::{CommandOutcome, Executor, NotRun};
 
 /// A command of a transaction, with its keys.
@@ -79,7 +80,7 @@ impl Executor {
         }
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));
         if growth == Growth::Data || queued.iter().any(|(_, spec, _)| spec.is_script()) {
-            self.check_room(Some(invocation.database))?;
+            check_room(&mut self.data, Some(invocation.database))?;
         }
         self.check_capacity(growth)?;
         self.run_unless_changed(session, invocation, &versions, &queued)

@@ -18,6 +18,7 @@ use transactions::{
 
 use super::transact::Prefetch;
 use crate::executor::check::check_point;
+use crate::executor::eviction::check_room;
 use crate::executor::keys::check_captures;
 use crate::executor::locks::{DAMAGED, LockWaiter};
 use crate::executor::transaction::remote::Copies;
@@ -60,7 +61,7 @@ impl Executor {
         }
         let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
         if request.growth() == Growth::Data {
-            self.check_room(None)?;
+            check_room(&mut self.data, None)?;
         }
         self.check_step(&request)?;
         // Reading the time may correct TTLs, and those writes revoke soft locks too.

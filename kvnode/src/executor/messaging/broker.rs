@@ -222,6 +222,10 @@ impl Broker {
         Ok(Reply::count(receivers))
     }
 
+    pub(crate) const fn has_staged(&self) -> bool {
+        !self.staged.0.is_empty()
+    }
+
     pub(crate) fn discard(&mut self) {
         self.staged = Default::default();
     }

@@ -1,0 +1,150 @@
+//! Shell. Evicts the keys that the [`Evictor`] selects, and holds writes while it is behind.
+
+use commands::Keyspace as _;
+use resp::redis::EventClasses;
+use ring::RangeSet;
+use shell::clock::since_boot;
+use shell::memory::{MemoryBudget, Reservation};
+use store::StoreError;
+use tokio::sync::oneshot;
+
+use super::context::TaskContext;
+use super::transaction::ShardData;
+use super::{NotRun, RangeTable};
+use crate::eviction::{Candidate, Evictor, Found, Policies, Sizes};
+
+/// The table of accesses takes the shared memory budget divided by this, up to a maximum.
+const ACCESS_TABLE_DIVISOR: usize = 8;
+const MAX_ACCESS_TABLE_BYTES: usize = 64 << 20;
+
+/// Asks the eviction scan for a step.
+#[derive(Debug)]
+pub(crate) struct ScanStep {
+    pub(crate) owned: RangeSet,
+    /// The running total of the writes that the step will see.
+    pub(crate) written: Sizes,
+}
+
+/// The result of a [`ScanStep`].
+#[derive(Debug)]
+pub(crate) struct ScanResult {
+    /// In the order of the ring.
+    pub(crate) found: Vec<Found>,
+    pub(crate) written: Sizes,
+    /// Whether the step has reached the end of the ring.
+    pub(crate) ends_lap: bool,
+}
+
+/// What has become of a key that was selected for eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// It has been evicted, or was gone already.
+    Removed,
+    /// It has been written since the scan.
+    Changed,
+    /// It cannot be written now.
+    Blocked,
+}
+
+/// Paces the scan for the [`Evictor`], and holds its memory. The evictor itself is part of
+/// [`ShardData`], because every command updates it.
+#[derive(Default)]
+pub(super) struct EvictionDriver {
+    /// The scan, while it waits until it is needed.
+    idle_scan: Option<oneshot::Sender<ScanStep>>,
+    /// The memory in which the evictor remembers accesses.
+    _access_table: Option<Reservation>,
+}
+
+impl EvictionDriver {
+    /// Gives `data` an evictor, which applies the policies once there is a limit.
+    pub(super) fn install(data: &mut ShardData, policies: Policies, budget: &MemoryBudget) -> Self {
+        let table_bytes = (budget.capacity() / ACCESS_TABLE_DIVISOR).min(MAX_ACCESS_TABLE_BYTES);
+        data.evictor = Evictor::new(policies, table_bytes);
+        data.stats.eviction = data.evictor.settings();
+        let access_table = data.evictor.has_access_table().then(|| budget.charge(table_bytes));
+        Self { idle_scan: None, _access_table: access_table }
+    }
+
+    /// Makes the scan wait for [`Self::resume_scan`].
+    pub(super) fn park_scan(&mut self, step: oneshot::Sender<ScanStep>) {
+        self.idle_scan = Some(step);
+    }
+
+    /// Lets the scan take its next step, if it is waiting and needed.
+    #[inline]
+    pub(super) fn resume_scan(&mut self, data: &mut ShardData, table: &RangeTable) {
+        if let Some(step) = self.idle_scan.take_if(|_| data.evictor.needs_scan()) {
+            let written = data.evictor.visible_writes(data.writer.pending_bytes() as u64);
+            let _ = step.send(ScanStep { owned: table.ranges.ranges(), written });
+        }
+    }
+}
+
+/// Holds a write that may add data while eviction or compaction is behind. `database` is `None` if
+/// it may be any.
+#[inline]
+pub(super) fn check_room(data: &mut ShardData, database: Option<u8>) -> Result<(), NotRun> {
+    if !data.evictor.is_enabled() {
+        return Ok(());
+    }
+    observe_disk(data);
+    data.evictor.limit_wait(since_boot());
+    if data.evictor.delays_write(database) { Err(NotRun::Eviction) } else { Ok(()) }
+}
+
+pub(super) fn observe_disk(data: &mut ShardData) {
+    if data.evictor.is_enabled() {
+        data.evictor.observe_disk(data.writer.store().is_short_of_space(), since_boot());
+    }
+}
+
+/// Evicts some of the scanned keys. Returns whether any selected key could not be written.
+pub(super) fn evict_selected(
+    context: &mut TaskContext<'_>,
+    scanned: &ScanResult,
+    now_ms: u64,
+) -> bool {
+    let mut is_blocked = false;
+    for found in &scanned.found {
+        let selected = found.candidate.as_ref().filter(|key| context.data.evictor.selects(key));
+        let outcome = selected.map(|candidate| {
+            evict(context, candidate, now_ms).unwrap_or_else(|error| {
+                let error = error.or_fatal();
+                tracing::debug!(%error, "cannot read a record to evict it");
+                Outcome::Blocked
+            })
+        });
+        is_blocked |= outcome == Some(Outcome::Blocked);
+        context.data.evictor.advance(found, outcome == Some(Outcome::Removed), scanned.written);
+    }
+    if scanned.ends_lap {
+        context.data.evictor.end_lap(scanned.written);
+    }
+    is_blocked
+}
+
+/// Removes a key if a client could do so now, and no write since the scan has saved it.
+fn evict(
+    context: &mut TaskContext<'_>,
+    candidate: &Candidate,
+    now_ms: u64,
+) -> Result<Outcome, StoreError> {
+    let key = &candidate.key;
+    if !context.may_write(key) || context.is_at_barrier() {
+        return Ok(Outcome::Blocked);
+    }
+    let selects_any = context.data.evictor.selects_any();
+    let mut transaction = context.transaction(now_ms);
+    // This also looks up a collection's pages, so that the removal frees them.
+    let Some(header) = transaction.load_header(key)? else { return Ok(Outcome::Removed) };
+    // Only the loss of its TTL can take a key out of its database's policy.
+    let has_lost_ttl = candidate.header.expiry_ms.is_some() && header.expiry_ms.is_none();
+    if header.version != candidate.header.version && (!selects_any || has_lost_ttl) {
+        return Ok(Outcome::Changed);
+    }
+    transaction.remove(key);
+    commands::notify(&mut transaction, (EventClasses::EVICTED, "evicted"), key);
+    context.data.stats.lookups.evicted += 1;
+    Ok(Outcome::Removed)
+}
