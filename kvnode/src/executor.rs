@@ -304,6 +304,12 @@ impl Executor {
     pub(crate) fn expect_accesses(&mut self, n_accesses: usize) {
         self.traffic.expect_accesses(n_accesses);
     }
+
+    /// Makes tickets and other random values repeatable.
+    #[cfg(feature = "testing")]
+    pub(crate) const fn reset_random(&mut self) {
+        self.data.random = SplitMix64::new(0);
+    }
 }
 
 #[cfg(test)]

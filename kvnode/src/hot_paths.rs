@@ -65,6 +65,7 @@ impl BenchShard {
         let writer = store.writer().expect("a new store has its writer");
         let mut executor = Executor::new(writer, clock, identity, limits, metrics);
         executor.expect_accesses(N_ACCESSES);
+        executor.reset_random();
         let (applied, _reply) = oneshot::channel();
         executor.control(ControlRequest::Publish { range_table: range_table(), applied });
         let client = resp::redis::Session::new(1, "router:1".into(), "node:1".into(), 0);
@@ -75,18 +76,32 @@ impl BenchShard {
 
     /// Runs a command and encodes its reply. Returns `false` for an error, a null or no reply.
     pub fn run(&mut self, command: &Command) -> bool {
-        let CommandOutcome::Reply(reply, _) = self.executor.execute(
+        let (CommandOutcome::Reply(reply, _)
+        | CommandOutcome::ReplyLazily(reply, _)
+        | CommandOutcome::ReplyWhenDurable(reply, _)) = self.executor.execute(
             &mut self.session,
             command,
             Prefetch::NotStarted,
             ServerInfo::default,
-        ) else {
+        )
+        else {
             return false;
         };
         self.output.clear();
         reply.encode(&mut self.output, Protocol::Resp2);
         std::hint::black_box(&self.output);
         !matches!(reply, Reply::Error(_) | Reply::Null)
+    }
+
+    /// The last reply, encoded in RESP2.
+    #[must_use]
+    pub fn reply(&self) -> &[u8] {
+        &self.output
+    }
+
+    /// Makes the shard issue the same tickets again, so that a transaction can be replayed.
+    pub const fn reset_random(&mut self) {
+        self.executor.reset_random();
     }
 
     /// Seals the open batch, which commits immediately.
@@ -109,6 +124,7 @@ fn range_table() -> RangeTable {
         ring_epoch: 2,
         hash_tags: HashTags::On,
         supports_collections: true,
+        supports_transactions: true,
         supports_redis_7_4: true,
         ranges: (0..N_RANGES).filter_map(range).collect(),
         ..RangeTable::waiting("")

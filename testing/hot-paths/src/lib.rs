@@ -1,14 +1,15 @@
 //! Pure. Microbenchmarks of the code that runs for every command. `benches/` times them, and
 //! `cargo xtask instructions` compares their instruction counts with `budgets.json`.
 //!
-//! Each case is deterministic: it uses fixed inputs, and no clock or randomness. It also asserts
-//! its result, so that an error path cannot be mistaken for a speedup.
+//! Each case is deterministic: it uses fixed inputs, and does not depend on time or chance. It also
+//! asserts its result, so that an error path cannot be mistaken for a speedup.
 
 mod codec;
 mod inputs;
 mod rings;
 mod routers;
 mod shards;
+mod transfers;
 
 use std::fmt;
 
@@ -46,7 +47,7 @@ impl fmt::Display for Case {
 
 /// Returns all cases, grouped by component.
 pub fn cases() -> impl Iterator<Item = Case> {
-    let crates = [codec::CASES, rings::CASES, shards::CASES, routers::CASES];
+    let crates = [codec::CASES, rings::CASES, shards::CASES, routers::CASES, transfers::CASES];
     crates.into_iter().flatten().copied()
 }
 

@@ -16,6 +16,19 @@ use crate::{Case, Operation};
 
 /// Number of records per handoff frame.
 const N_RECORDS: u32 = 100;
+/// Number of members of the sorted set, which is large enough to be stored in pages.
+const N_MEMBERS: u32 = 4_096;
+/// A rate limiter. Its arguments are the capacity, the tokens per millisecond and the time. It
+/// returns the remaining tokens, or null if there are none.
+const TOKEN_BUCKET: &str = "\
+    local capacity, rate, now = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
+    local bucket = redis.call('HMGET', KEYS[1], 'tokens', 'time')
+    local refill = (now - (tonumber(bucket[2]) or now)) * rate
+    local tokens = math.min(capacity, (tonumber(bucket[1]) or capacity) + refill)
+    if tokens < 1 then return false end
+    redis.call('HSET', KEYS[1], 'tokens', tokens - 1, 'time', now)
+    redis.call('PEXPIRE', KEYS[1], math.ceil(capacity / rate))
+    return tokens - 1";
 
 pub(crate) const CASES: &[Case] = &[
     Case::short("shard/GET a committed record", || run(shard(), (0..N_INPUTS).map(inputs::get))),
@@ -27,6 +40,9 @@ pub(crate) const CASES: &[Case] = &[
         run(shard(), [Command::new(&["INCR", "counter"])])
     }),
     Case::short("shard/EVAL a lock release", || run(shard(), (0..N_INPUTS).map(inputs::release))),
+    Case::short("shard/EVAL a token bucket", || run(shard(), (0..N_INPUTS).map(take_token))),
+    Case::short("shard/ZADD a new score among 4096 members", change_score),
+    Case::short("shard/ZRANGE 10 of 4096 members", read_ranks),
     Case::short("shard/EXEC a SET and a GET", || run(shard(), (0..N_INPUTS).map(exec))),
     Case::long("shard/MGET 16 committed records", || run(shard(), [inputs::mget(16)])),
     Case::long("shard/SET 16 records and commit them", set_and_commit),
@@ -46,7 +62,7 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 /// A shard with a committed value for each key.
-fn shard() -> BenchShard {
+pub(crate) fn shard() -> BenchShard {
     let directory = TempDir::new().expect("cannot create a temporary directory");
     let mut shard = BenchShard::new(directory.path());
     set_all(&mut shard);
@@ -73,6 +89,47 @@ fn run(mut shard: BenchShard, commands: impl IntoIterator<Item = Command>) -> Op
 fn exec(number: u32) -> Command {
     let commands = inputs::transaction(number).into_iter().skip(1).take(2);
     router_protocol::exec(&Transaction::new(Vec::new(), commands.collect()))
+}
+
+fn take_token(number: u32) -> Command {
+    let key = format!("bucket:{number:09}");
+    Command::new(&["EVAL", TOKEN_BUCKET, "1", &key, "900000", "10", "1700000000000"])
+}
+
+/// A shard with a committed sorted set, in which the score of each member is its number.
+fn leaderboard() -> BenchShard {
+    let mut shard = shard();
+    let members = (0..N_MEMBERS).flat_map(|number| [number.to_string(), inputs::key(number)]);
+    let words: Vec<_> = ["ZADD", "board"].map(String::from).into_iter().chain(members).collect();
+    assert!(shard.run(&Command::new(&words)));
+    shard.seal();
+    shard
+}
+
+/// Evenly spaced numbers of members.
+fn sampled_members() -> impl Iterator<Item = u32> {
+    (0..N_INPUTS).map(|number| number * (N_MEMBERS / N_INPUTS))
+}
+
+/// Moves members to the other half of the ranking, and then back.
+fn change_score() -> Operation {
+    let mut shard = leaderboard();
+    let commands = [N_MEMBERS / 2, 0].into_iter().flat_map(|offset| {
+        sampled_members().map(move |member| {
+            let score = ((member + offset) % N_MEMBERS).to_string();
+            Command::new(&["ZADD", "board", "XX", "CH", &score, &inputs::key(member)])
+        })
+    });
+    each(commands, move |command| assert!(shard.run(command) && shard.reply() == b":1\r\n"))
+}
+
+fn read_ranks() -> Operation {
+    let mut shard = leaderboard();
+    let commands = sampled_members()
+        .map(|rank| Command::new(&["ZRANGE", "board", &rank.to_string(), &(rank + 9).to_string()]));
+    each(commands, move |command| {
+        assert!(shard.run(command) && shard.reply().starts_with(b"*10\r\n"))
+    })
 }
 
 fn set_and_commit() -> Operation {
@@ -106,4 +163,22 @@ fn chunk() -> Chunk {
     let copy = || Bytes::copy_from_slice(&encoded);
     let records = (0..N_RECORDS).map(|n| (RecordKey::new(inputs::key(n).as_bytes()), copy()));
     Chunk::new(records.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_bucket_stores_its_tokens_with_a_ttl() {
+        let mut shard = shard();
+        for (command, reply) in [
+            (take_token(0), ":899999\r\n"),
+            (take_token(0), ":899998\r\n"),
+            (Command::new(&["PTTL", "bucket:000000000"]), ":90000\r\n"),
+        ] {
+            assert!(shard.run(&command));
+            assert_eq!(shard.reply(), reply.as_bytes());
+        }
+    }
 }
