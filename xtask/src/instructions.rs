@@ -13,11 +13,13 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use stages::{Options, Report, cargo, packages, release, root};
 
-use budget::{check_budget, per_operation, total};
+use budget::{change_since, check_budget, per_operation, total};
 
 const PROGRAM: &str = "hot-paths";
 /// The file that maps each case to its instructions per operation, relative to the repository root.
 const BUDGETS: &str = "testing/hot-paths/budgets.json";
+/// The budgets of the last release. They reveal small increases that have added up since.
+const RELEASED: &str = "testing/hot-paths/released.json";
 /// glibc picks its memcpy and similar functions by CPU features. This setting selects the baseline
 /// versions, so that the counts are the same on every CPU.
 const BASELINE_CPU: (&str, &str) =
@@ -30,7 +32,7 @@ const WITHOUT_PRCTL: [&str; 3] =
 const REMEDY: &str = "fix the regression or, if the cost is justified, store the new \
                       numbers with `cargo xtask instructions --update` and say why in the commit";
 
-/// Compare the instruction count of each hot path with its budget
+/// Compare the instruction count of each hot path with its budget and the last release
 #[derive(Debug, Default, Args)]
 pub(crate) struct Arguments {
     /// Store the measured counts as the new budgets
@@ -67,9 +69,8 @@ fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
 }
 
 fn count(arguments: &Arguments) -> anyhow::Result<()> {
-    let path = root().join(BUDGETS);
-    let budgets = fs::read_to_string(&path).with_context(|| format!("cannot read {BUDGETS}"))?;
-    let mut budgets: BTreeMap<String, u64> = serde_json::from_str(&budgets).context(BUDGETS)?;
+    let mut budgets = read_counts(BUDGETS)?;
+    let released = read_counts(RELEASED)?;
     let (mut cases, mut failed) = (cases()?, Vec::new());
     budgets.retain(|name, _| {
         let is_case = cases.contains_key(name);
@@ -81,11 +82,13 @@ fn count(arguments: &Arguments) -> anyhow::Result<()> {
     let filters = &arguments.words;
     cases.retain(|name, _| filters.is_empty() || filters.iter().any(|word| name.contains(word)));
     ensure!(!cases.is_empty(), "no case matches {filters:?}");
+    println!("{:>9}  {:>13}  case", "count", "since release");
     for (name, n_operations) in cases {
         let counted = instructions(&name, n_operations)?;
         let verdict = check_budget(counted, budgets.get(&name).copied());
         let remark = verdict.as_ref().unwrap_or_else(|failure| failure);
-        println!("{counted:>9}  {name:<48} {remark}");
+        let change = change_since(counted, released.get(&name).copied());
+        println!("{counted:>9}  {change:>13}  {name:<48} {remark}");
         if let Err(failure) = verdict {
             failed.push(format!("{name}: {counted} instructions, {failure}"));
         }
@@ -93,12 +96,18 @@ fn count(arguments: &Arguments) -> anyhow::Result<()> {
     }
     if arguments.update {
         let budgets = serde_json::to_string_pretty(&budgets)? + "\n";
-        fs::write(&path, budgets).with_context(|| format!("cannot write {BUDGETS}"))?;
+        fs::write(root().join(BUDGETS), budgets)
+            .with_context(|| format!("cannot write {BUDGETS}"))?;
         println!("stored in {BUDGETS}");
         return Ok(());
     }
     ensure!(failed.is_empty(), "{}\n{REMEDY}", failed.join("\n"));
     Ok(())
+}
+
+fn read_counts(path: &'static str) -> anyhow::Result<BTreeMap<String, u64>> {
+    let text = fs::read_to_string(root().join(path));
+    serde_json::from_str(&text.with_context(|| format!("cannot read {path}"))?).context(path)
 }
 
 /// Returns the number of operations to count for each case.

@@ -22,6 +22,12 @@ pub(super) fn check_budget(counted: u64, budget: Option<u64>) -> Result<String, 
     }
 }
 
+/// Formats the change from the last release's count, as a percentage.
+pub(super) fn change_since(counted: u64, released: Option<u64>) -> String {
+    let Some(released) = released else { return "new".to_owned() };
+    format!("{:+.1}%", (counted as f64 / released as f64 - 1.0) * 100.0)
+}
+
 /// Parses the total instruction count from a callgrind output file.
 pub(super) fn total(profile: &str) -> anyhow::Result<u64> {
     let of = |label: &str| profile.lines().rev().find_map(|line| line.strip_prefix(label));
@@ -67,6 +73,13 @@ mod tests {
         ] {
             assert_eq!(per_operation(1_000, twice, n_operations).ok(), expected, "{twice}");
         }
+    }
+
+    #[test]
+    fn counts_are_compared_with_the_last_release() {
+        let changes = [1_160, 1_000, 975].map(|counted| change_since(counted, Some(1_000)));
+        assert_eq!(changes, ["+16.0%", "+0.0%", "-2.5%"]);
+        assert_eq!(change_since(7, None), "new");
     }
 
     #[test]
