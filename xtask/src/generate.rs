@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask generate` rewrites the CRD and the pages in docs/reference. The work is done
-//! by the test that checks these files, in cli/tests/it/committed.rs.
+//! Shell. `cargo xtask generate` rewrites the CRD, the kvcluster chart's schema and the pages in
+//! docs/reference. The work is done by the test that checks them, in cli/tests/it/committed.rs.
 
 use anyhow::{Context, ensure};
 use stages::{Build, Options, root};

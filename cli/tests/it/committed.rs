@@ -2,17 +2,19 @@
 
 use std::{env, fs};
 
-use crate::repository::{crd_version, fields, read, root, schema_of_values};
-use crate::{reference, stdout_of};
+use crate::repository::{crd_version, fields, read, root};
+use crate::{chart_schema, reference, stdout_of};
 
 /// With `RINGKV_GENERATE` set, this rewrites the stale files instead of failing.
 #[test]
 fn generated_files_are_up_to_date() {
+    let overrides = read("charts/kvcluster/schema-overrides.json");
     let mut stale = Vec::new();
     for (path, text) in [
         ("crds/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
         // A Helm chart cannot read files outside its directory, so it has its own copy of the CRD.
         ("charts/ringkv/files/kvclusters.ringkv.dev.yaml", stdout_of("crd")),
+        ("charts/kvcluster/values.schema.json", chart_schema::generate(&spec_schema(), &overrides)),
         ("docs/reference/cli.md", stdout_of("help-markdown")),
         ("docs/reference/commands.md", reference::commands()),
         ("docs/reference/kvcluster.md", reference::kvcluster()),
@@ -43,22 +45,22 @@ fn charts_have_the_version_of_the_binary() {
     }
 }
 
-/// If the chart's schema lists an object but none of its fields, the chart passes the whole object
-/// through, so all of its fields count as settable.
+/// The chart's schema accepts every field, so one that the template forgets would be ignored. The
+/// template passes on whole sections, except for `rebalance`.
 #[test]
 fn every_field_of_a_cluster_can_be_set_by_its_chart() {
-    let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];
-    let (specified, values) =
-        (fields(&schema["properties"]["spec"], ""), fields(&schema_of_values("kvcluster"), ""));
+    let template = read("charts/kvcluster/templates/kvcluster.yaml");
+    let mut specified = fields(&spec_schema(), "");
+    specified.retain(|field| !field.trim_start_matches("rebalance.").contains('.'));
     assert!(specified.len() > 20, "{specified:?}");
     for field in specified {
-        let has_parts = |whole: &str| values.iter().any(|value| value.starts_with(whole));
-        let mut wholes = field.match_indices('.').map(|(dot, _)| (&field[..dot], &field[..=dot]));
-        let is_passed_through =
-            wholes.any(|(whole, dot)| values.contains(whole) && !has_parts(dot));
-        assert!(
-            values.contains(&field) || is_passed_through,
-            "charts/kvcluster cannot set {field}"
-        );
+        let is_named =
+            [' ', '.', ')'].iter().any(|end| template.contains(&format!(".Values.{field}{end}")));
+        let is_in_loop = template.contains(&format!("{field:?}"));
+        assert!(is_named || is_in_loop, "charts/kvcluster cannot set {field}");
     }
+}
+
+fn spec_schema() -> serde_json::Value {
+    crd_version("v1alpha1")["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
 }

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 mod bucket;
 mod bulk;
 mod certs;
+mod chart_schema;
 mod committed;
 mod components;
 mod health;
