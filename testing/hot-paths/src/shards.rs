@@ -99,9 +99,13 @@ fn take_token(number: u32) -> Command {
 /// A shard with a committed sorted set, in which the score of each member is its number.
 fn leaderboard() -> BenchShard {
     let mut shard = shard();
-    let members = (0..N_MEMBERS).flat_map(|number| [number.to_string(), inputs::key(number)]);
-    let words: Vec<_> = ["ZADD", "board"].map(String::from).into_iter().chain(members).collect();
-    assert!(shard.run(&Command::new(&words)));
+    let members: Vec<_> =
+        (0..N_MEMBERS).map(|number| [number.to_string(), inputs::key(number)]).collect();
+    // Under callgrind, a single command could exceed the limit on CPU time.
+    for batch in members.chunks(64) {
+        let words = [&["ZADD", "board"].map(String::from), batch.as_flattened()].concat();
+        assert!(shard.run(&Command::new(&words)));
+    }
     shard.seal();
     shard
 }
