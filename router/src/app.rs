@@ -23,10 +23,10 @@ use crate::data::thread::Thread;
 use crate::http::{self, Administration, Api};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::{Inspector, KubernetesSource};
-use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
+use crate::state::RouterState;
 use crate::{Config, Source};
 
 /// Capacity of each data thread's queue of HTTP requests.
@@ -120,8 +120,7 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     (config.resp_address, config.http_address) = (resp_address, http_address);
 
     let config = Arc::new(config);
-    let clients_memory = Budget::new(config.clients_bytes_max, config.slow_client_grace);
-    let metrics = Arc::new(Metrics::new(config.threads, clients_memory)?);
+    let router = Arc::new(RouterState::new(&config)?);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (tables, published) = watch::channel(Arc::new(Table::default()));
     // Shutdown has two phases: `leave` only fails `/readyz`; `drain` stops accepting clients.
@@ -133,9 +132,13 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
     for (number, listener) in listeners.into_iter().enumerate() {
         let (sender, requests) = mpsc::channel(MAX_REQUESTS);
         senders.push(sender);
-        let (config, metrics) = (Arc::clone(&config), Arc::clone(&metrics));
-        let (clock, scripts) = (Arc::clone(&clock), scripts.clone());
-        let thread = Thread::new(number, config, metrics, clock, scripts);
+        let thread = Thread::new(
+            number,
+            Arc::clone(&config),
+            Arc::clone(&router),
+            Arc::clone(&clock),
+            scripts.clone(),
+        );
         let (tables, drain) = (published.clone(), token.clone());
         let new_scripts = new_scripts.take();
         data.push(DataThread {
@@ -149,8 +152,8 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Components> {
         });
     }
     let readiness = Readiness::new(leaving);
-    let api =
-        Api::new(senders, administration, Arc::clone(&metrics), published, readiness, &config);
+    let metrics = Arc::clone(&router.metrics);
+    let api = Api::new(senders, administration, router, published, readiness, &config);
     let control = Control { config, source, tables, metrics, http_listener, api, drain: token };
     Ok(Components { resp_address, http_address, leave, drain, data, control })
 }

@@ -76,8 +76,8 @@ impl DataThread {
         let background_task = new_scripts.map(|new| {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
             let transactions = Rc::clone(&worker.transactions).recover_all();
-            let Thread { metrics, config, .. } = &*worker.thread;
-            let relay = peers::link::run(Arc::clone(&metrics.peers), Arc::clone(config), tables);
+            let Thread { router, config, .. } = &*worker.thread;
+            let relay = peers::link::run(Arc::clone(&router.peers), Arc::clone(config), tables);
             let renames = rename::recover_all(Rc::clone(&worker));
             spawn_local(join4(scripts, renames, transactions, relay))
         });
@@ -156,7 +156,7 @@ async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker
             match request {
                 Request::Command(database, command, reply) => {
                     let bytes = client_task::submit(database, command, &worker).await;
-                    let mut account = worker.thread.metrics.clients_memory.account();
+                    let mut account = worker.thread.router.budget.account();
                     let replies = bytes.as_ref().map_or(0, Bytes::len);
                     if replies > MAX_ALLOWANCE_BYTES {
                         account.set(Usage { replies, ..Usage::default() });

@@ -24,9 +24,9 @@ use crate::accounts::Accounts;
 use crate::console::statistics::Statistics;
 use crate::data::Request as DataRequest;
 use crate::memory::Account;
-use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
+use crate::state::RouterState;
 use crate::{Access, Config};
 
 mod body;
@@ -66,7 +66,7 @@ struct Inner {
     administration: Administration,
     instance: Option<String>,
     shards: ShardClient,
-    metrics: Arc<Metrics>,
+    router: Arc<RouterState>,
     tables: watch::Receiver<Arc<Table>>,
     overview: overview::Cache,
     health: health::Cache,
@@ -97,7 +97,7 @@ impl Api {
     pub(crate) fn new(
         requests: Vec<mpsc::Sender<DataRequest>>,
         administration: Administration,
-        metrics: Arc<Metrics>,
+        router: Arc<RouterState>,
         tables: watch::Receiver<Arc<Table>>,
         readiness: Readiness,
         config: &Config,
@@ -111,7 +111,7 @@ impl Api {
             shards: ShardClient::new(SHARD_TIMEOUT)
                 .with_token(config.access.token.as_ref())
                 .with_tls(config.access.tls.clone()),
-            metrics,
+            router,
             tables,
             overview: overview::Cache::default(),
             health: health::Cache::default(),
@@ -130,7 +130,7 @@ impl Api {
 
     /// The latest statistics of the shards.
     fn statistics(&self) -> Arc<Statistics> {
-        self.0.metrics.statistics()
+        self.0.router.metrics.statistics()
     }
 
     /// Queues a request for the next data thread.
@@ -231,7 +231,9 @@ async fn ready(State(api): State<Api>) -> Result<&'static str, HttpError> {
 
 async fn metrics(State(api): State<Api>) -> Result<Response, HttpError> {
     let table = Arc::clone(&api.0.tables.borrow());
-    let text = api.0.metrics.encode(&table, &api.0.security, api.0.accounts.has_reload_failed());
+    let Inner { router, security, accounts, .. } = &*api.0;
+    let clients = router.client_gauges();
+    let text = router.metrics.encode(&table, clients, security, accounts.has_reload_failed());
     let text = text.map_err(|error| {
         HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "metrics failed", error.to_string())
     })?;

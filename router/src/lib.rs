@@ -21,6 +21,7 @@ mod routing;
 mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod state;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::{Config, Source};

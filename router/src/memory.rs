@@ -50,11 +50,6 @@ impl Budget {
         Account { budget: Arc::clone(self), id: None, paced_until: None }
     }
 
-    /// The size of the budget, in bytes.
-    pub(crate) const fn capacity(&self) -> usize {
-        self.capacity
-    }
-
     /// The bytes in use, apart from the allowances.
     pub(crate) fn bytes(&self) -> usize {
         self.ledger.lock().used_bytes()

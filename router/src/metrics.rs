@@ -17,8 +17,6 @@ use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
 use shard_api::router_protocol::RangeRefusal;
-use shard_api::router_protocol::notifications::NotificationSetting;
-use shell::rng::{OsRng, Rng as _};
 
 use self::calls::CallCounters;
 use self::errors::ErrorCounters;
@@ -26,11 +24,8 @@ use self::info::Baseline;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
 use self::logins::FailedLogins;
 use self::transactions::{TransactionActivity, TransactionCounters};
-use crate::commands::blocked_clients::BlockedClients;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
-use crate::memory::Budget;
-use crate::peers::Peers;
 use crate::routing::table::Table;
 
 mod calls;
@@ -153,23 +148,23 @@ pub struct WritePause {
     pub max_ms: f64,
 }
 
+/// The gauges that are read from the router's state for each scrape.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientGauges {
+    /// The number of clients in a blocking command.
+    pub(crate) blocked: u64,
+    pub(crate) memory_bytes: usize,
+}
+
 /// Metrics shared by all threads of the router.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    /// A random ID that changes with each restart.
-    pub(crate) run_id: u128,
     /// Indexed by data thread.
     pub(crate) threads: Vec<Arc<Counters>>,
     /// Number of connected RESP clients.
     pub(crate) clients: AtomicU64,
     /// Number of those that are served in plaintext.
     pub(crate) plaintext_clients: AtomicU64,
-    pub(crate) blocked_clients: BlockedClients,
-    pub(crate) peers: Arc<Peers>,
-    /// The greatest setting `notify-keyspace-events` that any worker knows.
-    pub(crate) notifications: Mutex<NotificationSetting>,
-    /// The memory budget shared by all clients.
-    pub(crate) clients_memory: Arc<Budget>,
     /// Locked only to record a write that had to wait, or to read the histogram.
     pauses: Mutex<Histogram<u64>>,
     pause_buckets: Buckets,
@@ -189,20 +184,14 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn new(threads: usize, clients_memory: Arc<Budget>) -> anyhow::Result<Self> {
-        let run_id = OsRng.next_u128();
+    pub(crate) fn new(threads: usize) -> anyhow::Result<Self> {
         Ok(Self {
-            run_id,
             threads: (0..threads).map(|_| Arc::default()).collect(),
             clients: AtomicU64::new(0),
             plaintext_clients: AtomicU64::new(0),
-            blocked_clients: BlockedClients::default(),
-            peers: Arc::new(Peers::new(threads, run_id as u64, clients_memory.capacity())),
-            clients_memory,
             pauses: Mutex::new(Histogram::new_with_bounds(1, MAX_PAUSE_MICROS, 3)?),
             pause_buckets: Buckets::new(PAUSE_BUCKETS),
             slow_log: Mutex::default(),
-            notifications: Mutex::default(),
             latency_monitor: Mutex::default(),
             baseline: Mutex::default(),
             statistics: Mutex::default(),
@@ -306,6 +295,7 @@ impl Metrics {
     pub(crate) fn encode(
         &self,
         table: &Table,
+        clients: ClientGauges,
         security: &Security,
         has_users_reload_failed: bool,
     ) -> Result<String, std::fmt::Error> {
@@ -329,7 +319,7 @@ impl Metrics {
         for (name, help, value) in [
             ("clients", "Connected RESP clients", self.clients.load(Relaxed)),
             ("plaintext_clients", "RESP clients that use plaintext although TLS is on", plaintext),
-            ("blocked_clients", "Clients in a blocking command", self.blocked_clients.count()),
+            ("blocked_clients", "Clients in a blocking command", clients.blocked),
             ("ring_epoch", "Epoch of the ring document", table.ring_epoch),
             ("servers", "Shards in the routing table", table.shards.len() as u64),
             ("table_complete", "Whether every range has an owner", table.is_complete().into()),
@@ -345,7 +335,7 @@ impl Metrics {
             "clients_memory",
             "Memory held by pending commands and unread replies of clients with a large backlog",
             Unit::Bytes,
-            gauge(self.clients_memory.bytes() as u64),
+            gauge(clients.memory_bytes as u64),
         );
         registry.register_with_unit(
             "write_pause",

@@ -154,7 +154,7 @@ impl Client {
             is_collecting: false,
             n_unknown_scripts: 0,
             waiter: None,
-            memory: Memory::new(thread.metrics.clients_memory.account(), thread.allowance.get()),
+            memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
             arrivals: Arrivals::default(),
             tracking: None,
             activity: Activity::new(thread.now()),
@@ -280,8 +280,8 @@ impl Client {
             return;
         };
         let finished_at = Duration::from_millis(state.thread.clock.unix_ms());
-        state.thread.metrics.latency_monitor.lock().record(finished_at, duration);
-        state.thread.metrics.slow_log.lock().record(SlowCommand {
+        state.thread.router.metrics.latency_monitor.lock().record(finished_at, duration);
+        state.thread.router.metrics.slow_log.lock().record(SlowCommand {
             id: (state.session.id(), sequence),
             finished_at,
             duration,

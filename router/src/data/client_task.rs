@@ -29,7 +29,7 @@ pub(crate) async fn serve(stream: Stream, worker: &Rc<Worker>) {
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     // A separate task waits for the mode to change, so that commands pay nothing for it.
     let ending = is_plaintext.then(|| spawn_local(end_plaintext(Rc::clone(&client))));
-    let plaintext_clients = &worker.thread.metrics.plaintext_clients;
+    let plaintext_clients = &worker.thread.router.metrics.plaintext_clients;
     plaintext_clients.fetch_add(is_plaintext.into(), Relaxed);
     run(&client, worker).await;
     plaintext_clients.fetch_sub(is_plaintext.into(), Relaxed);

@@ -34,7 +34,7 @@ const UNREADABLE: &str = "ERR this router cannot read the stored libraries; upgr
 pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker>) {
     spawn_local(async move {
         // Holds the memory for the reply until the client has been charged for it.
-        let mut account = worker.thread.metrics.clients_memory.account();
+        let mut account = worker.thread.router.budget.account();
         let result = match command {
             Some(command) => Box::pin(execute(&command, &mut account, &worker)).await,
             None => refresh(Instant::now(), &worker).await.map(|()| Reply::Ok),

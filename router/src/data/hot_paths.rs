@@ -20,9 +20,8 @@ use crate::data::dispatch::DispatchContext;
 use crate::data::thread::Thread;
 use crate::data::upstream::Upstream;
 use crate::data::worker::Worker;
-use crate::memory::Budget;
-use crate::metrics::Metrics;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
+use crate::state::RouterState;
 use crate::{Config, Source};
 
 /// Buffer space reserved for each read.
@@ -61,12 +60,10 @@ impl Relay {
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         // Transactions across shards need tasks, which never run here.
         let config = Arc::new(Config { threads: 1, split_multi_key: true, ..config });
-        let metrics =
-            Metrics::new(1, Budget::new(config.clients_bytes_max, config.slow_client_grace));
-        let metrics = Arc::new(metrics.expect("valid histogram bounds"));
+        let router = Arc::new(RouterState::new(&config).expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new(usize::MAX).0);
         let worker = Worker::new(
-            Thread::new(0, config, metrics, clock, scripts),
+            Thread::new(0, config, router, clock, scripts),
             crate::data::rename::spawn,
             crate::data::function_store::spawn,
             crate::data::dispatch::deliver,

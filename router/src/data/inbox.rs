@@ -58,7 +58,7 @@ fn accept(client: &Client, message: &ClientMessage, worker: &Worker) -> bool {
         }
         ClientMessage::Unblock { is_error } => {
             let id = client.state.borrow().session.id();
-            worker.thread.metrics.blocked_clients.unblock(id, *is_error)
+            worker.thread.router.blocked_clients.unblock(id, *is_error)
         }
         ClientMessage::MonitorLines(lines) => {
             let is_monitor = client.state.borrow().activity.monitor.is_some();

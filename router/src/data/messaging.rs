@@ -177,7 +177,7 @@ impl Messaging {
 
     /// Changes the cluster's setting `notify-keyspace-events`.
     pub(crate) fn set_notifications(self: &Rc<Self>, classes: EventClasses) {
-        let current = *self.thread.metrics.notifications.lock();
+        let current = *self.thread.router.notifications.lock();
         self.spread(current.changed_to(classes, self.thread.clock.unix_ms()));
     }
 
@@ -185,7 +185,7 @@ impl Messaging {
     fn spread(self: &Rc<Self>, setting: NotificationSetting) {
         if setting > self.notifications.get() {
             self.notifications.set(setting);
-            let mut known = self.thread.metrics.notifications.lock();
+            let mut known = self.thread.router.notifications.lock();
             *known = setting.max(*known);
             self.start();
             self.broadcast(&Request::Notifications(setting));

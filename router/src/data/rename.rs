@@ -56,7 +56,7 @@ async fn execute(command: Command, database: u8, to: Destination, worker: Rc<Wor
     // Counts from the first abort, because one attempt at a large collection can take any time.
     let mut deadline = None;
     let mut room = Room::default();
-    let mut account = thread.metrics.clients_memory.account();
+    let mut account = thread.router.budget.account();
     let value = loop {
         let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
         match run(attempt, &mut room, &worker).await {

@@ -18,9 +18,10 @@ use crate::commands::script_history::ScriptHistory;
 use crate::commands::scripts::SharedScripts;
 use crate::data::busy_poll::BusyPoll;
 use crate::data::stall_clock::StallClock;
-use crate::metrics::{Counters, Metrics};
+use crate::metrics::Counters;
 use crate::peers::Inbox;
 use crate::peers::message::{ClientMessage, Receipt, Request, Response};
+use crate::state::RouterState;
 
 /// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
 /// that its client gets a reply before the router exits.
@@ -31,8 +32,7 @@ pub(crate) struct Thread {
     number: usize,
     pub(crate) config: Arc<Config>,
     pub(crate) accounts: Accounts,
-    /// Metrics of the whole router.
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) router: Arc<RouterState>,
     /// Counters of this thread.
     pub(crate) counters: Arc<Counters>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -65,7 +65,7 @@ impl Thread {
     pub(crate) fn new(
         number: usize,
         config: Arc<Config>,
-        metrics: Arc<Metrics>,
+        router: Arc<RouterState>,
         clock: Arc<dyn Clock>,
         scripts: SharedScripts,
     ) -> Self {
@@ -73,9 +73,9 @@ impl Thread {
             number,
             accounts: Accounts::new(&config),
             config,
-            counters: metrics.threads.get(number).cloned().unwrap_or_default(),
-            allowance: Cell::new(metrics.clients_memory.allowance(0)),
-            metrics,
+            counters: router.metrics.threads.get(number).cloned().unwrap_or_default(),
+            allowance: Cell::new(router.budget.allowance(0)),
+            router,
             clock,
             scripts,
             script_history: RefCell::default(),
@@ -124,7 +124,7 @@ impl Thread {
 
     /// The ID for a RESP connection, which is unique across the routers of the cluster.
     pub(crate) fn next_connection_id(&self) -> u64 {
-        self.metrics.peers.next_connection_id(self.number)
+        self.router.peers.next_connection_id(self.number)
     }
 
     /// The ID for a client without a connection, which is unique only within the router.
@@ -137,12 +137,12 @@ impl Thread {
 
     /// Takes the requests of other workers. Only the first call returns them.
     pub(crate) fn take_inbox(&self) -> Option<Inbox> {
-        self.metrics.peers.take_inbox(self.number)
+        self.router.peers.take_inbox(self.number)
     }
 
     /// Sends a request to the workers that it concerns, on any router, and merges their responses.
     pub(crate) fn request(&self, request: Request) -> impl Future<Output = Response> + use<> {
-        self.metrics.peers.request(request, Instant::now() + self.config.peer_timeout())
+        self.router.peers.request(request, Instant::now() + self.config.peer_timeout())
     }
 
     /// Sends a message to the worker of a client on any router. It is queued before this returns,
@@ -158,7 +158,8 @@ impl Thread {
 
     /// Counts a new client. Returns false if the client limit has been reached.
     pub(crate) fn register_client(&self) -> bool {
-        let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
+        let has_room =
+            self.router.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
         if has_room {
             self.counters.clients_accepted.add(1);
             self.update_allowance();
@@ -172,13 +173,14 @@ impl Thread {
 
     /// Adapts the allowance to the number of clients.
     pub(crate) fn update_allowance(&self) {
-        let n_clients = usize::try_from(self.metrics.clients.load(Relaxed)).unwrap_or(usize::MAX);
-        self.allowance.set(self.metrics.clients_memory.allowance(n_clients));
+        let n_clients =
+            usize::try_from(self.router.metrics.clients.load(Relaxed)).unwrap_or(usize::MAX);
+        self.allowance.set(self.router.budget.allowance(n_clients));
     }
 
     /// Releases a client's share of the client limit.
     pub(crate) fn unregister_client(&self) {
-        self.metrics.clients.fetch_sub(1, Relaxed);
+        self.router.metrics.clients.fetch_sub(1, Relaxed);
     }
 
     /// How long a command may wait for a table change.

@@ -236,7 +236,8 @@ impl Worker {
         self.messaging.tick(now);
         self.transactions.tick(now);
         self.thread.update_allowance();
-        let Thread { metrics, clock, .. } = &*self.thread;
+        let Thread { router, clock, .. } = &*self.thread;
+        let metrics = &router.metrics;
         let commands = metrics.sum(|of| &of.commands);
         let bytes = statistics::sum(&metrics.statistics(), |shard| shard.stored.bytes);
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
@@ -285,7 +286,8 @@ impl Worker {
     /// Collects the data that INFO and TIME report.
     pub(crate) fn server_info(&self) -> ServerInfo {
         let table = self.table.borrow();
-        let Thread { config, metrics, clock, .. } = &*self.thread;
+        let Thread { config, router, clock, .. } = &*self.thread;
+        let metrics = &router.metrics;
         let totals = metrics.totals();
         let (stored, _) = statistics::totals(&metrics.statistics());
         let eviction = statistics::eviction(&metrics.statistics());
@@ -295,7 +297,7 @@ impl Worker {
             port: config.resp_address.port(),
             uptime_seconds: clock.monotonic().as_secs(),
             connected_clients: metrics.clients.load(Relaxed),
-            blocked_clients: metrics.blocked_clients.count(),
+            blocked_clients: router.blocked_clients.count(),
             topics: TopicKind::ALL.map(|kind| metrics.sum(|of| &of.topics[kind as usize])),
             max_clients: config.clients_max as u64,
             total_connections: totals.connections,
@@ -310,7 +312,7 @@ impl Worker {
             keyspace_hits: totals.keyspace_hits,
             keyspace_misses: totals.keyspace_misses,
             expired_keys: totals.expired_keys,
-            notified_classes: metrics.notifications.lock().classes,
+            notified_classes: router.notifications.lock().classes,
             evicted_keys: totals.evicted_keys,
             max_stored_bytes: eviction.max_bytes,
             eviction_policies: eviction.policies,
@@ -327,9 +329,10 @@ impl Worker {
     /// The fields of INFO that only routers have, by section.
     fn extra_info_fields(&self, totals: &Totals) -> Vec<(&'static str, InfoFields)> {
         let table = self.table.borrow();
-        let metrics = &self.thread.metrics;
+        let router = &self.thread.router;
+        let metrics = &router.metrics;
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
-        let run_id = format!("{:040x}", metrics.run_id);
+        let run_id = format!("{:040x}", router.run_id);
         let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
         let mut stats = vec![
             (
@@ -354,7 +357,7 @@ impl Worker {
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
             ("ringkv_transactions_enabled", u8::from(has_transactions).to_string()),
         ];
-        let memory = vec![("mem_clients_normal", metrics.clients_memory.bytes().to_string())];
+        let memory = vec![("mem_clients_normal", router.budget.bytes().to_string())];
         vec![
             ("server", server),
             ("clients", clients),

@@ -59,7 +59,7 @@ pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Resp
         return Err(bad_request("PUT requires a whole value; Content-Range is not supported"));
     }
     let limit = api.0.value_bytes_max.min(api.0.request_bytes_max);
-    let mut account = api.0.metrics.clients_memory.account();
+    let mut account = api.0.router.budget.account();
     let value = body::read(request.into_body(), limit, &mut account, |n_bytes| 2 * n_bytes).await;
     let value = value.map_err(|error| match error {
         ReadError::TooLarge => {

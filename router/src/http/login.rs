@@ -34,7 +34,11 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
             PasswordCheck::Incorrect => {
                 let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
                 let client = peer.map(|address| address.to_string()).unwrap_or_default();
-                api.0.metrics.failed_logins.record("HTTP", &client, accounts.existing(&name));
+                api.0.router.metrics.failed_logins.record(
+                    "HTTP",
+                    &client,
+                    accounts.existing(&name),
+                );
                 return refuse("wrong password");
             }
             PasswordCheck::Unavailable => return unavailable(),

@@ -110,14 +110,14 @@ async fn overview(
             json!({ "name": cluster.name, "namespace": cluster.namespace })
         }
     };
-    let history = inner.metrics.history.lock();
+    let history = inner.router.metrics.history.lock();
     let overview = Overview {
         now_ms: SystemClock::new().unix_ms(),
         version: env!("CARGO_PKG_VERSION"),
         router: json!({
-            "id": format!("{:032x}", inner.metrics.run_id),
+            "id": format!("{:032x}", inner.router.run_id),
             "name": *HOST_NAME,
-            "clients": inner.metrics.clients.load(Relaxed),
+            "clients": inner.router.metrics.clients.load(Relaxed),
             "memory": shard_api::memory_usage(),
             "transactions": status::transactions(&api),
         }),
@@ -126,7 +126,7 @@ async fn overview(
         check: &check,
         backup,
         slow_commands: (role == Role::Admin)
-            .then(|| inner.metrics.slow_log.lock().latest().map(describe_slow).collect()),
+            .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
         events: history.events(),

@@ -58,7 +58,7 @@ pub(super) async fn post(
     let max_bytes = max_value_bytes + MAX_OVERHEAD_BYTES;
     // One element of a hash is a field and a value, and each may have the largest size.
     let max_body_bytes = (max_bytes + max_value_bytes).min(api.0.request_bytes_max);
-    let mut account = api.0.metrics.clients_memory.account();
+    let mut account = api.0.router.budget.account();
     let receive = async {
         let permit = Arc::clone(&api.0.pipelines).acquire_owned().await.map_err(|_| stopping())?;
         match body::read(body, max_body_bytes, &mut account, memory_for).await {

@@ -102,7 +102,7 @@ async fn status(
     let router = json!({
         "ring_epoch": table.ring_epoch,
         "complete": table.is_complete(),
-        "write_pause": api.0.metrics.write_pauses(),
+        "write_pause": api.0.router.metrics.write_pauses(),
         "transactions": transactions(&api),
     });
     let problems = problems(&api, Some(&status)).await;
@@ -122,7 +122,7 @@ pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, H
         Administration::Kubernetes { inspector, .. } => inspector.status(recount).await?,
     };
     figures::add(&mut status, &api.statistics(), recount);
-    api.0.metrics.history.lock().observe_status(&status);
+    api.0.router.metrics.history.lock().observe_status(&status);
     Ok(status)
 }
 
@@ -167,7 +167,7 @@ impl From<rebalance::ChangeError> for HttpError {
 
 /// Describes this router's transactions. The result has key names, so it needs the role `read`.
 pub(super) fn transactions(api: &Api) -> TransactionStatus {
-    let activity = api.0.metrics.transactions.lock().clone();
+    let activity = api.0.router.metrics.transactions.lock().clone();
     TransactionStatus::new(api.0.tables.borrow().document.as_deref(), activity)
 }
 
@@ -237,9 +237,17 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),
             unreachable: unreachable(&api.statistics(), &table),
-            fault_times_ms: api.0.metrics.history.lock().fault_times_ms(),
+            fault_times_ms: api.0.router.metrics.history.lock().fault_times_ms(),
             marker,
-            most_contended: api.0.metrics.transactions.lock().contended_keys.first().cloned(),
+            most_contended: api
+                .0
+                .router
+                .metrics
+                .transactions
+                .lock()
+                .contended_keys
+                .first()
+                .cloned(),
             memory: shard_api::memory_usage(),
         },
         url: &memory.url,
@@ -247,6 +255,6 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
         now_ms: SystemClock::new().unix_ms(),
     };
     let problems = memory.problems.lock().update(&facts);
-    *api.0.metrics.problems.lock() = problems.iter().map(|problem| problem.kind).collect();
+    *api.0.router.metrics.problems.lock() = problems.iter().map(|problem| problem.kind).collect();
     problems
 }

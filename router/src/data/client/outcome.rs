@@ -92,7 +92,7 @@ impl ClientState {
         if let Some(wait) = slot.take_wait_record(reply.is_some()) {
             self.retry.reset_backoff();
             if wait.includes_handoff && writes {
-                self.thread.metrics.record_write_pause(wait.last_sent_at - wait.since);
+                self.thread.router.metrics.record_write_pause(wait.last_sent_at - wait.since);
             }
         }
         let history = &self.thread.script_history;

@@ -49,7 +49,7 @@ impl ClientState {
             if blocking.spans_slots && !self.thread.supports_transactions.get() {
                 break Reply::Error(crossslot(self.key_hash).into());
             }
-            let (clients, id) = (&self.thread.metrics.blocked_clients, self.session.id());
+            let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());
             if blocking.has_waited()
                 && let Some(reply) = clients.poll(id, &ctx.client.waker.borrow())
             {
@@ -148,7 +148,7 @@ impl ClientState {
         let Some(Waiter { id, shards }) = self.waiter.take() else { return };
         worker.messaging.remove_waiter(id);
         shards.iter().for_each(|shard| worker.messaging.cancel(id, shard));
-        self.thread.metrics.blocked_clients.remove(self.session.id());
+        self.thread.router.blocked_clients.remove(self.session.id());
     }
 }
 

@@ -71,7 +71,7 @@ impl ClientState {
             self.activity.monitor = None;
             self.reply_mode = ReplyMode::On;
         }
-        let metrics = &self.thread.metrics;
+        let metrics = &self.thread.router.metrics;
         let is_subcommand = |name| command.len() == 2 && command.arg_is(1, name);
         match spec.id {
             Id::Acl => execute_acl(command, self.session.user_name()),
@@ -133,7 +133,11 @@ impl ClientState {
         let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
         if let Some(name) = refused_name {
             let user = self.thread.accounts.existing(&name);
-            self.thread.metrics.failed_logins.record("RESP", self.session.client_address(), user);
+            self.thread.router.metrics.failed_logins.record(
+                "RESP",
+                self.session.client_address(),
+                user,
+            );
         }
         if self.session.is_locked() != was_locked {
             self.connection.set_limits(self.thread.limits_for(&self.session));

@@ -39,7 +39,7 @@ pub(crate) struct Caches {
 
 impl Caches {
     pub(super) fn new(thread: Rc<Thread>) -> Self {
-        let account = RefCell::new(thread.metrics.clients_memory.account());
+        let account = RefCell::new(thread.router.budget.account());
         Self { thread, caches: RefCell::default(), interests: RefCell::default(), account }
     }
 

@@ -136,7 +136,7 @@ impl Feed {
             }
         };
         let mut room = Room {
-            account: thread.metrics.clients_memory.account(),
+            account: thread.router.budget.account(),
             is_sized: false,
             has_backlog: false,
             retry: None,

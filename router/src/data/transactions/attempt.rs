@@ -216,7 +216,7 @@ impl<'a> Attempt<'a> {
             return Err(Setback::Slow);
         }
         let thread = &self.service.thread;
-        let turn = thread.metrics.clients_memory.long_rehearsals.acquire();
+        let turn = thread.router.budget.long_rehearsals.acquire();
         let turn = timeout(thread.retry_timeout(), turn).await;
         let _permit = turn.map_err(|_| Setback::Retry(Cause::Overloaded))?;
         let running = shell::blocking::run(move || {

@@ -61,7 +61,7 @@ pub(super) struct Reservation {
 impl Reservation {
     pub(super) fn new(thread: &Thread, n_clients: usize) -> Self {
         Self {
-            account: thread.metrics.clients_memory.account(),
+            account: thread.router.budget.account(),
             free_bytes: n_clients * thread.allowance.get(),
             charged_bytes: 0,
             max_bytes: thread.config.reply_bytes_max(),

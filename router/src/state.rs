@@ -1,0 +1,44 @@
+//! Shell. The state that all threads of a router share.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use shard_api::router_protocol::notifications::NotificationSetting;
+use shell::rng::{OsRng, Rng as _};
+
+use crate::Config;
+use crate::commands::blocked_clients::BlockedClients;
+use crate::memory::Budget;
+use crate::metrics::{ClientGauges, Metrics};
+use crate::peers::Peers;
+
+/// What exists once in a router, however many data threads it has.
+pub(crate) struct RouterState {
+    /// A random ID that changes with each restart.
+    pub(crate) run_id: u128,
+    /// The memory for the requests and replies of all clients.
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) blocked_clients: BlockedClients,
+    /// The greatest setting `notify-keyspace-events` that any worker knows.
+    pub(crate) notifications: Mutex<NotificationSetting>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+impl RouterState {
+    pub(crate) fn new(config: &Config) -> anyhow::Result<Self> {
+        let run_id = OsRng.next_u128();
+        Ok(Self {
+            run_id,
+            budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
+            peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
+            blocked_clients: BlockedClients::default(),
+            notifications: Mutex::default(),
+            metrics: Arc::new(Metrics::new(config.threads)?),
+        })
+    }
+
+    pub(crate) fn client_gauges(&self) -> ClientGauges {
+        ClientGauges { blocked: self.blocked_clients.count(), memory_bytes: self.budget.bytes() }
+    }
+}
