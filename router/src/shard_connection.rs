@@ -1,4 +1,4 @@
-//! Shell. Opens a connection to a shard and performs the router handshake.
+//! Shell. Dials a shard, performs the router handshake, and paces the attempts to reconnect.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -10,9 +10,12 @@ use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
 use shard_api::router_protocol::{Hello, Welcome};
 use shard_api::{Access, Secret, Token};
+use shell::backoff::Backoff;
+use shell::rng::OsRng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use crate::Config;
 use crate::routing::table::ShardInfo;
 
 /// Buffer space reserved for each read.
@@ -21,6 +24,73 @@ const READ_BYTES: usize = 64 * 1024;
 pub(crate) const SPARE_BYTES: usize = 1024;
 /// How long a shard may be unreachable without a warning, as it is during a planned restart.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
+
+/// Opens the successive connections of one reconnect loop.
+pub(crate) struct Dialer<'a> {
+    config: &'a Config,
+    reply_limits: Limits,
+    backoff: Backoff,
+    logged: LoggedFailures,
+}
+
+/// Why a connection could not be opened.
+pub(crate) enum DialError {
+    /// The handshake did not complete within [`Config::shard_timeout`].
+    TimedOut,
+    Failed(io::Error),
+}
+
+impl From<DialError> for io::Error {
+    fn from(error: DialError) -> Self {
+        match error {
+            DialError::TimedOut => io::ErrorKind::TimedOut.into(),
+            DialError::Failed(error) => error,
+        }
+    }
+}
+
+impl<'a> Dialer<'a> {
+    pub(crate) fn new(config: &'a Config, reply_limits: Limits, backoff: Backoff) -> Self {
+        Self { config, reply_limits, backoff, logged: LoggedFailures::default() }
+    }
+
+    /// Makes one attempt to connect to a shard of the cluster with this ID.
+    pub(crate) async fn dial(
+        &self,
+        shard: &ShardInfo,
+        cluster: &str,
+    ) -> Result<ShardConnection, DialError> {
+        let opened =
+            timeout(self.config.shard_timeout, self.dial_without_timeout(shard, cluster)).await;
+        opened.map_err(|_| DialError::TimedOut)?.map_err(DialError::Failed)
+    }
+
+    /// Like [`Self::dial`], for a caller that has a timeout of its own.
+    pub(crate) async fn dial_without_timeout(
+        &self,
+        shard: &ShardInfo,
+        cluster: &str,
+    ) -> io::Result<ShardConnection> {
+        ShardConnection::open(shard, cluster, &self.config.access, self.reply_limits).await
+    }
+
+    /// How long to wait before the next attempt. The delay grows with each call.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        self.backoff.next_jittered(&OsRng)
+    }
+
+    /// Records a failure, and returns whether to log it. Each kind is logged once, as soon as a
+    /// restart of the shard cannot explain it.
+    pub(crate) fn should_log(&mut self, error: &io::Error) -> bool {
+        self.logged.insert_at(error, Instant::now())
+    }
+
+    /// Forgets the failures so far, because a connection has worked or the shard has moved.
+    pub(crate) fn reset(&mut self) {
+        self.backoff.reset();
+        self.logged = LoggedFailures::default();
+    }
+}
 
 /// A connection to a shard that has completed the handshake.
 pub(crate) struct ShardConnection {
@@ -32,7 +102,7 @@ pub(crate) struct ShardConnection {
 
 impl ShardConnection {
     /// Connects, and verifies that the shard has the expected cluster ID and incarnation.
-    pub(crate) async fn open(
+    async fn open(
         shard: &ShardInfo,
         cluster: &str,
         access: &Access,
@@ -65,10 +135,15 @@ impl ShardConnection {
         self.stream.is_plaintext_tcp() && tls.mode().dials_tls()
     }
 
+    /// Writes and flushes encoded requests.
+    pub(crate) async fn send(&mut self, requests: &[u8]) -> io::Result<()> {
+        self.stream.write_all(requests).await?;
+        self.stream.flush().await
+    }
+
     /// Sends a command and reads its reply. No other command may be in flight.
     pub(crate) async fn call(&mut self, command: &Command) -> io::Result<Bytes> {
-        self.stream.write_all(command.raw()).await?;
-        self.stream.flush().await?;
+        self.send(command.raw()).await?;
         loop {
             if let Some(reply) = self.decoder.decode(&mut self.input).map_err(io::Error::other)? {
                 return Ok(reply);
@@ -114,19 +189,13 @@ pub(crate) fn reallocate(buffer: &mut BytesMut, capacity: usize) {
 /// The kinds of failure that have been logged since the last successful connection. The text of an
 /// error cannot tell them apart, because it may contain the current time.
 #[derive(Default)]
-pub(crate) struct LoggedFailures {
+struct LoggedFailures {
     tls: bool,
     other: bool,
     failing_since: Option<Instant>,
 }
 
 impl LoggedFailures {
-    /// Records a failure, and returns whether to log it. Each kind is logged once, as soon as a
-    /// restart of the shard cannot explain it.
-    pub(crate) fn insert(&mut self, error: &io::Error) -> bool {
-        self.insert_at(error, Instant::now())
-    }
-
     fn insert_at(&mut self, error: &io::Error, now: Instant) -> bool {
         let since = *self.failing_since.get_or_insert(now);
         if !is_tls_failure(error) && now < since + RESTART_GRACE {

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use resp::{Limits, Value};
 use shard_api::{ShardClient, ShardView, router_protocol};
-use shell::rng::OsRng;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{BACKOFF, Update};
 use crate::Config;
 use crate::routing::table::ShardInfo;
-use crate::shard_connection::{LoggedFailures, ShardConnection, unexpected_reply};
+use crate::shard_connection::{Dialer, unexpected_reply};
 
 /// How often a silent shard is asked whether it is busy. Longer than the pause between two views.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
@@ -71,29 +70,29 @@ pub(super) async fn watch(
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
 ) {
-    let mut backoff = BACKOFF;
-    let mut logged = LoggedFailures::default();
+    let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
     while !updates.is_closed() {
         let mut view = None;
-        let end = follow(&shard, &admin_address, &cluster, &updates, &config, &mut view).await;
+        let end =
+            follow(&dialer, &shard, &admin_address, &cluster, &updates, &config, &mut view).await;
         if view.is_some() {
-            backoff.reset();
-            logged = LoggedFailures::default();
+            dialer.reset();
         }
         let Err(error) = end else { continue };
         let has_exited = error.kind() == io::ErrorKind::ConnectionRefused;
         // A closed channel ends the loop.
         let _ =
             updates.send(Update::Unreachable { name: Arc::clone(&shard.name), has_exited }).await;
-        if logged.insert(&error) {
+        if dialer.should_log(&error) {
             tracing::warn!(shard = %shard, %error, "cannot watch a shard");
         }
-        sleep(backoff.next_jittered(&OsRng)).await;
+        sleep(dialer.next_delay()).await;
     }
 }
 
 /// Forwards views over one connection, until the channel closes or the shard asks for TLS.
 async fn follow(
+    dialer: &Dialer<'_>,
     shard: &ShardInfo,
     admin_address: &str,
     cluster: &str,
@@ -102,7 +101,7 @@ async fn follow(
     view: &mut Option<ShardView>,
 ) -> io::Result<()> {
     let shard_timeout = ShardTimeout { shard, admin_address, updates, config };
-    let connecting = ShardConnection::open(shard, cluster, &config.access, Limits::default());
+    let connecting = dialer.dial_without_timeout(shard, cluster);
     let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
     loop {
         let known = view.as_ref().map_or(0, |view| view.view);

@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
+use net::Stream;
 use resp::{PIECE_BYTES, Rope};
 use tokio::io::AsyncWrite;
 
@@ -143,6 +144,21 @@ impl Output {
             Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
             written => written,
         }
+    }
+
+    /// Writes and removes the queued bytes, and then flushes what TLS has buffered. After an error,
+    /// the bytes that were not written are still queued.
+    #[inline]
+    pub(crate) fn poll_flush(
+        &mut self,
+        stream: &mut Stream,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while !self.is_empty() {
+            let n_bytes = ready!(self.poll_write(stream, cx))?;
+            self.advance(n_bytes);
+        }
+        if stream.needs_flush() { Pin::new(stream).poll_flush(cx) } else { Poll::Ready(Ok(())) }
     }
 
     /// Iterates over the queued chunks in order.

@@ -13,17 +13,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use ring::{Point, RingRange};
 use shell::backoff::Backoff;
-use shell::rng::OsRng;
-use tokio::io::AsyncWrite as _;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep};
 
-use crate::Config;
 use crate::data::client::{Client, RequestOutcome};
+use crate::data::output::Output;
 use crate::data::thread::Thread;
 use crate::error_replies;
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
-use crate::shard_connection::{LoggedFailures, ShardConnection, is_tls_failure};
+use crate::shard_connection::{Dialer, ShardConnection, is_tls_failure};
 
 mod incoming;
 mod lock_waiters;
@@ -257,20 +255,15 @@ impl Upstream {
 
     /// Connects and reconnects until the upstream is retired and has no pending requests.
     async fn run(self: Rc<Self>) {
-        let Config { access, shard_timeout, .. } = &*self.thread.config;
-        let mut backoff = BACKOFF;
-        let mut logged = LoggedFailures::default();
+        let config = &self.thread.config;
+        let mut dialer = Dialer::new(config, self.thread.reply_limits(), BACKOFF);
         while !self.retired.get() {
-            let limits = self.thread.reply_limits();
-            let connecting = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
-            let opened = timeout(*shard_timeout, connecting).await;
             let mut max_delay = BACKOFF.max();
-            match opened.unwrap_or_else(|_| Err(io::Error::other("timed out"))) {
+            match dialer.dial(&self.shard, &self.cluster_id).await.map_err(io::Error::from) {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(_) if self.retired.get() => break,
                 Ok(mut connection) => {
-                    backoff.reset();
-                    logged = LoggedFailures::default();
+                    dialer.reset();
                     self.on_connected(&connection);
                     let connected_at = self.thread.now();
                     let end = self.drive(&mut connection).await;
@@ -284,7 +277,7 @@ impl Upstream {
                     let is_expected =
                         end.is_ok() || self.timed_out.get() || self.queue.borrow().is_leaving();
                     self.on_disconnected((!is_expected).then_some(connected_at));
-                    if end.is_ok() && connection.awaits_upgrade(&access.tls) {
+                    if end.is_ok() && connection.awaits_upgrade(&config.access.tls) {
                         continue;
                     }
                 }
@@ -293,13 +286,13 @@ impl Upstream {
                         max_delay = MAX_DELAY_AFTER_REFUSAL;
                     }
                     self.tls_failure.replace(is_tls_failure(&error).then(|| error.to_string()));
-                    if logged.insert(&error) {
+                    if dialer.should_log(&error) {
                         tracing::warn!(shard = %self.shard, %error, "cannot reach a shard");
                     }
                 }
             }
             if !self.retired.get() {
-                sleep(backoff.next_jittered(&OsRng).min(max_delay)).await;
+                sleep(dialer.next_delay().min(max_delay)).await;
             }
         }
         self.on_disconnected(None);
@@ -378,17 +371,9 @@ impl Upstream {
             if self.is_done() {
                 return Poll::Ready(Ok(()));
             }
-            let mut queue = self.queue.borrow_mut();
-            while !queue.output().is_empty() {
-                match queue.output().poll_write(&mut connection.stream, cx)? {
-                    Poll::Ready(n) => queue.wrote(n, now),
-                    Poll::Pending => break,
-                }
-            }
-            if connection.stream.needs_flush() && queue.output().is_empty() {
-                // If the flush is pending, the task is woken to continue it.
-                let _ = Pin::new(&mut connection.stream).poll_flush(cx)?;
-            }
+            let flush = |output: &mut Output| output.poll_flush(&mut connection.stream, cx);
+            // If the flush is pending, the task is woken to continue it.
+            let _ = self.queue.borrow_mut().write(now, flush)?;
             if !reading {
                 self.register_waker(cx);
                 return Poll::Pending;
@@ -450,9 +435,9 @@ impl Upstream {
     /// Passes all queued bytes to `socket` and marks them as written.
     #[cfg(feature = "testing")]
     pub(crate) fn write(&self, now: Instant, socket: impl FnMut(&[u8])) {
-        let mut queue = self.queue.borrow_mut();
-        queue.output().chunks().for_each(socket);
-        let n_bytes = queue.output().len();
-        queue.wrote(n_bytes, now);
+        self.queue.borrow_mut().write(now, |output| {
+            output.chunks().for_each(socket);
+            output.advance(output.len());
+        });
     }
 }

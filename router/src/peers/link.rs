@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use shard_api::router_protocol::feed::{self, Event, MAX_RELAYED_BYTES};
 use shell::backoff::Backoff;
 use shell::rng::{OsRng, Rng as _};
-use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -26,7 +25,7 @@ use super::roster::{Presence, Roster};
 use super::{Envelope, Inbox, OtherRouters, Peers, merge};
 use crate::Config;
 use crate::routing::table::{Owner, ShardInfo, Table};
-use crate::shard_connection::{ShardConnection, unexpected_reply};
+use crate::shard_connection::{Dialer, ShardConnection, unexpected_reply};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -82,18 +81,18 @@ pub(crate) async fn run(
         peers.other_routers.send_replace(routers);
         let stay_connected = async {
             let Location::At { shard, cluster } = &location else { return pending::<()>().await };
-            let mut backoff = BACKOFF;
+            let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
             loop {
                 let mut link = Link::new(&peers, &config, &mut roster);
-                let Err(error) = link.run(shard, cluster, &mut outbox).await;
+                let Err(error) = link.run(&dialer, shard, cluster, &mut outbox).await;
                 // The workers' connections to the same shard report its failures.
                 tracing::debug!(%shard, %error, "the connection to the relay has closed");
                 if link.has_joined {
-                    backoff.reset();
+                    dialer.reset();
                 }
                 drop(link);
                 peers.other_routers.send_replace(OtherRouters::Unknown);
-                sleep(backoff.next_jittered(&OsRng)).await;
+                sleep(dialer.next_delay()).await;
             }
         };
         tokio::select! {
@@ -140,13 +139,13 @@ impl<'a> Link<'a> {
     /// Connects, and exchanges messages until the connection fails.
     async fn run(
         &mut self,
+        dialer: &Dialer<'_>,
         shard: &ShardInfo,
         cluster: &str,
         outbox: &mut Inbox,
     ) -> io::Result<std::convert::Infallible> {
         let Config { access, shard_timeout, .. } = self.config;
-        let opening = ShardConnection::open(shard, cluster, access, Limits::default());
-        let mut connection = timeout(*shard_timeout, opening).await??;
+        let mut connection = dialer.dial(shard, cluster).await?;
         self.output.extend_from_slice(feed::open(OsRng.next_u64()).raw());
         self.push(&feed::Request::Start(None));
         self.push(&feed::Request::Join(self.peers.id));
@@ -155,11 +154,7 @@ impl<'a> Link<'a> {
         loop {
             // A shard keeps reading a feed while it writes, so this cannot deadlock.
             let output = std::mem::take(&mut self.output);
-            let writing = async {
-                connection.stream.write_all(&output).await?;
-                connection.stream.flush().await
-            };
-            timeout(*shard_timeout, writing).await??;
+            timeout(*shard_timeout, connection.send(&output)).await??;
             tokio::select! {
                 biased;
                 () = sleep_until(heartbeat_at) => {

@@ -13,10 +13,8 @@ use bytes::{Bytes, BytesMut};
 use resp::PIECE_BYTES;
 use shard_api::router_protocol::feed::{self, Event, Request};
 use shell::backoff::Backoff;
-use shell::rng::OsRng;
-use tokio::io::AsyncWrite as _;
 use tokio::sync::watch;
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Sleep, sleep};
 
 use super::Messaging;
 use super::coverage::Coverage;
@@ -24,7 +22,7 @@ use crate::data::output::Output;
 use crate::data::thread::Thread;
 use crate::memory::{Account, Denied, Need, Usage};
 use crate::routing::table::ShardInfo;
-use crate::shard_connection::{ShardConnection, reallocate, unexpected_reply};
+use crate::shard_connection::{Dialer, ShardConnection, reallocate, unexpected_reply};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -91,13 +89,15 @@ impl Feed {
     /// Connects and reconnects until the task is aborted.
     pub(super) async fn run(self: Rc<Self>, messaging: Rc<Messaging>) {
         let mut moves = self.shard.subscribe();
-        let mut backoff = BACKOFF;
+        let thread = &messaging.thread;
+        let mut dialer = Dialer::new(&thread.config, thread.reply_limits(), BACKOFF);
         loop {
             let shard = moves.borrow_and_update().clone();
+            let cluster = Arc::clone(&messaging.table.borrow().cluster_id);
             let opened = tokio::select! {
                 biased;
                 _ = moves.changed() => continue,
-                opened = connect(&shard, &messaging) => opened,
+                opened = dialer.dial(&shard, &cluster) => opened,
             };
             // The worker's other connections to the shard report a failure to connect.
             if let Ok(mut connection) = opened {
@@ -108,15 +108,15 @@ impl Feed {
                 let error = self.drive(&mut connection, &messaging).await;
                 tracing::debug!(%shard, %error, "a feed has closed");
                 if self.coverage.borrow().is_started() {
-                    backoff.reset();
+                    dialer.reset();
                 }
                 self.output.take();
                 messaging.on_closed(&self);
             }
             tokio::select! {
                 biased;
-                _ = moves.changed() => backoff.reset(),
-                () = sleep(backoff.next_jittered(&OsRng)) => {}
+                _ = moves.changed() => dialer.reset(),
+                () = sleep(dialer.next_delay()) => {}
             }
         }
     }
@@ -168,15 +168,10 @@ impl Feed {
     ) -> Poll<io::Result<()>> {
         self.waker.set(Some(cx.waker().clone()));
         // A failed write is ignored: the last events may still be unread, and reading fails next.
-        if let Some(output) = &mut *self.output.borrow_mut() {
-            while !output.is_empty()
-                && let Poll::Ready(written) = output.poll_write(&mut connection.stream, cx)
-            {
-                output.advance(written.unwrap_or(output.len()));
-            }
-        }
-        if connection.stream.needs_flush() {
-            let _ = Pin::new(&mut connection.stream).poll_flush(cx);
+        if let Some(output) = &mut *self.output.borrow_mut()
+            && let Poll::Ready(Err(_)) = output.poll_flush(&mut connection.stream, cx)
+        {
+            output.clear();
         }
         std::task::ready!(room.poll(connection, &messaging.thread, cx))?;
         if !std::mem::take(&mut room.has_backlog) {
@@ -244,11 +239,4 @@ impl Room {
         }
         Poll::Ready(Ok(()))
     }
-}
-
-async fn connect(shard: &ShardInfo, messaging: &Messaging) -> io::Result<ShardConnection> {
-    let (config, limits) = (&messaging.thread.config, messaging.thread.reply_limits());
-    let cluster = Arc::clone(&messaging.table.borrow().cluster_id);
-    let opening = ShardConnection::open(shard, &cluster, &config.access, limits);
-    timeout(config.shard_timeout, opening).await?
 }

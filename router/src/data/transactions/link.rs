@@ -8,7 +8,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -21,21 +20,20 @@ use ring::{Point, RingRange};
 use shard_api::router_protocol::wakeup::Wakeup;
 use shard_api::router_protocol::{BYE, LEAVING, RangeRefusal};
 use shell::backoff::Backoff;
-use shell::rng::OsRng;
-use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use transactions::{Failure, Response, TransactionId};
 
 use super::cause::Cause;
-use crate::Config;
 use crate::data::output::Output;
 use crate::data::thread::Thread;
 use crate::data::upstream::MOVED_TIMEOUT;
 use crate::error_replies::unreachable;
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
-use crate::shard_connection::{ShardConnection, is_tls_failure, reallocate, unexpected_reply};
+use crate::shard_connection::{
+    DialError, Dialer, ShardConnection, is_tls_failure, reallocate, unexpected_reply,
+};
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
@@ -245,14 +243,11 @@ impl Link {
 
     /// The worker's other connection to the shard logs the failures.
     async fn run(self: Rc<Self>) {
-        let Config { access, shard_timeout, .. } = &*self.thread.config;
-        let mut backoff = BACKOFF;
+        let mut dialer = Dialer::new(&self.thread.config, self.thread.reply_limits(), BACKOFF);
         while !self.is_retired.get() {
-            let limits = self.thread.reply_limits();
-            let opening = ShardConnection::open(&self.shard, &self.cluster_id, access, limits);
-            let cause = match timeout(*shard_timeout, opening).await {
-                Ok(Ok(mut connection)) => {
-                    backoff.reset();
+            let cause = match dialer.dial(&self.shard, &self.cluster_id).await {
+                Ok(mut connection) => {
+                    dialer.reset();
                     self.state.replace(State::Connected);
                     self.progress_at.set(self.thread.now());
                     let end = poll_fn(|cx| self.poll(&mut connection, cx)).await;
@@ -260,15 +255,15 @@ impl Link {
                     self.fail_all(&CONNECTION_LOST, end.is_err());
                     CONNECTION_LOST
                 }
-                Ok(Err(error)) => {
+                Err(DialError::Failed(error)) => {
                     let tls_failure = is_tls_failure(&error).then(|| error.to_string());
                     Cause::Unavailable(unreachable(&self.shard, tls_failure.as_deref()))
                 }
-                Err(_) => self.silence(),
+                Err(DialError::TimedOut) => self.silence(),
             };
             self.fail_all(&cause, false);
             self.state.replace(State::Down(cause));
-            sleep(backoff.next_jittered(&OsRng)).await;
+            sleep(dialer.next_delay()).await;
         }
     }
 
@@ -341,18 +336,13 @@ impl Link {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let Steps { output, later_bytes, .. } = &mut *self.steps.borrow_mut();
-        while !output.is_empty() {
-            let n_bytes = ready!(output.poll_write(&mut connection.stream, cx))?;
-            // Writing later steps must not extend the timeout of the first.
-            if output.len() > *later_bytes {
-                self.progress_at.set(self.thread.now());
-            }
-            output.advance(n_bytes);
+        let queued_bytes = output.len();
+        let flushed = output.poll_flush(&mut connection.stream, cx);
+        // Writing later steps must not extend the timeout of the first.
+        if output.len() < queued_bytes && queued_bytes > *later_bytes {
+            self.progress_at.set(self.thread.now());
         }
-        if connection.stream.needs_flush() {
-            ready!(Pin::new(&mut connection.stream).poll_flush(cx))?;
-        }
-        Poll::Ready(Ok(()))
+        flushed
     }
 
     fn on_frame(&self, frame: &Bytes) -> io::Result<()> {

@@ -175,13 +175,20 @@ impl Queue {
         &self.output
     }
 
-    /// Records that `n` bytes were written. The reply timeout starts at the last byte of the oldest
-    /// request, and writing later requests does not extend it.
-    pub(crate) fn wrote(&mut self, n: usize, now: Instant) {
-        if self.pending.front().is_some_and(|first| first.end_offset > self.written_bytes) {
+    /// Lets `writer` remove from the output what it writes. Only bytes of the oldest request count
+    /// as progress, so that later requests do not extend its timeout.
+    #[inline]
+    pub(crate) fn write<T>(&mut self, now: Instant, writer: impl FnOnce(&mut Output) -> T) -> T {
+        let queued_bytes = self.output.len();
+        let result = writer(&mut self.output);
+        let n_bytes = queued_bytes - self.output.len();
+        if n_bytes > 0
+            && self.pending.front().is_some_and(|first| first.end_offset > self.written_bytes)
+        {
             self.last_progress_at = now;
         }
-        self.advance(n);
+        self.written_bytes += n_bytes as u64;
+        result
     }
 
     fn advance(&mut self, n: usize) {

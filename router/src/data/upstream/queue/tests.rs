@@ -97,13 +97,13 @@ fn fully_written_requests_may_have_been_applied() {
     let mut case = Case::new();
     case.push(3);
     let len = frame().len();
-    case.queue.wrote(2 * len - 1, case.now);
+    case.queue.write(case.now, |output| output.advance(2 * len - 1));
     let lost = case.queue.take_lost(case.now);
     assert_eq!((lost.sent.len(), lost.unsent.len()), (1, 2));
     assert!(case.queue.is_empty());
     case.push(1);
     assert_eq!(case.queue.output().len(), len);
-    case.queue.wrote(len, case.now);
+    case.queue.write(case.now, |output| output.advance(len));
     let lost = case.queue.take_lost(case.now);
     assert_eq!((lost.sent.len(), lost.unsent.len()), (1, 0));
 }
@@ -112,7 +112,7 @@ fn fully_written_requests_may_have_been_applied() {
 fn requests_pending_at_bye_were_not_applied() {
     let mut case = Case::new();
     case.push(3);
-    case.queue.wrote(2 * frame().len(), case.now);
+    case.queue.write(case.now, |output| output.advance(2 * frame().len()));
     case.on_reply(None);
     case.queue.on_bye();
     assert!(case.queue.has_received_bye());
@@ -132,7 +132,7 @@ fn requests_expire_while_disconnected() {
     assert_eq!(case.queue.expire(begin).len(), 0);
     assert_eq!(case.queue.output().len(), frame().len());
     assert_eq!(case.queue.silent_since(), Some(begin));
-    case.queue.wrote(frame().len(), case.now);
+    case.queue.write(case.now, |output| output.advance(frame().len()));
     assert_eq!(case.queue.silent_since(), Some(case.now));
     case.on_reply(None);
     assert_eq!(case.queue.silent_since(), None);
@@ -145,10 +145,10 @@ fn sending_later_requests_does_not_extend_the_reply_timeout() {
     let seconds = |case: &Case, n| case.now + Duration::from_secs(n);
     case.push(2);
     let (first, second, third) = (seconds(&case, 1), seconds(&case, 2), seconds(&case, 3));
-    case.queue.wrote(len - 1, first);
+    case.queue.write(first, |output| output.advance(len - 1));
     assert_eq!(case.queue.silent_since(), Some(first));
-    case.queue.wrote(1, second);
-    case.queue.wrote(len, third);
+    case.queue.write(second, |output| output.advance(1));
+    case.queue.write(third, |output| output.advance(len));
     assert_eq!(case.queue.silent_since(), Some(second));
     case.queue.made_progress(third);
     assert_eq!(case.queue.silent_since(), Some(third));
