@@ -124,7 +124,9 @@ impl DataThread {
         table_task.abort();
         inbox_task.abort();
         batching_task.abort();
-        background_task.inspect(|background_task| background_task.abort());
+        if let Some(background_task) = background_task {
+            background_task.abort();
+        }
         worker.close_upstreams();
         Ok(())
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 mod ledger;
 
-use ledger::Ledger;
+use ledger::MemoryLedger;
 pub(crate) use ledger::{Denied, Lane, Need, RETRY_DELAY, Usage};
 
 /// The bytes that a client may always use without asking, with very many clients and with few.
@@ -27,7 +27,7 @@ const MAX_LONG_REHEARSALS: usize = 2;
 #[derive(Debug)]
 pub(crate) struct Budget {
     capacity: usize,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<MemoryLedger>,
     /// Bounds the working memory of long transactions, such as Lua heaps, which is not counted.
     pub(crate) long_rehearsals: Semaphore,
 }
@@ -41,7 +41,7 @@ impl Budget {
     pub(crate) fn new(capacity: usize, grace: Duration) -> Arc<Self> {
         Arc::new(Self {
             capacity,
-            ledger: Mutex::new(Ledger::new(capacity, grace)),
+            ledger: Mutex::new(MemoryLedger::new(capacity, grace)),
             long_rehearsals: Semaphore::new(MAX_LONG_REHEARSALS),
         })
     }
@@ -76,7 +76,7 @@ impl Account {
         self.id.is_some()
     }
 
-    fn with<T>(&mut self, change: impl FnOnce(&mut Ledger, u64) -> T) -> T {
+    fn with<T>(&mut self, change: impl FnOnce(&mut MemoryLedger, u64) -> T) -> T {
         let mut ledger = self.budget.ledger.lock();
         let id = *self.id.get_or_insert_with(|| ledger.open());
         change(&mut ledger, id)

@@ -36,7 +36,7 @@ pub enum Failure<E> {
 
 /// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict<E> {
+pub enum CommitOutcome<E> {
     /// The reads are confirmed and the writes committed, so clients may get their replies.
     Committed,
     /// Nothing has changed, and another attempt may succeed.
@@ -74,9 +74,9 @@ pub struct Commit<S, E> {
     slots: Vec<Point>,
     /// The slots of each FINISH in the current round.
     finishing: Vec<Vec<Point>>,
-    /// Whether COMMIT got no response, and there has been no verdict since.
+    /// Whether COMMIT got no response, and there has been no outcome since.
     is_in_doubt: bool,
-    verdict: Option<Verdict<E>>,
+    outcome: Option<CommitOutcome<E>>,
     retries: u32,
 }
 
@@ -114,14 +114,14 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
     }
 
     /// Releases the locks, and the places in queues, of an attempt that has not begun to commit.
-    /// There is no verdict.
+    /// There is no outcome.
     pub fn abort(shards: Vec<S>) -> Self {
         let phase = Phase::Finishing(Outcome::Aborted);
         Self { holders: shards, ..Self::starting(phase, Point::MIN, Vec::new()) }
     }
 
     /// Completes an [abandoned](crate::Abandoned) attempt if it has committed, and otherwise
-    /// discards its intents in `slots`. There is no verdict.
+    /// discards its intents in `slots`. There is no outcome.
     pub fn recover(home: Point, slots: Vec<Point>) -> Self {
         if planted::is(Bug::IntentsTimeOut) && !slots.is_empty() {
             return Self::starting(Phase::Finishing(Outcome::Aborted), home, slots);
@@ -139,14 +139,14 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             slots,
             finishing: Vec::new(),
             is_in_doubt: false,
-            verdict: None,
+            outcome: None,
             retries: 0,
         }
     }
 
-    /// Returns the verdict once, as soon as it is known. Requests may remain.
-    pub fn take_verdict(&mut self) -> Option<Verdict<E>> {
-        self.verdict.take()
+    /// Returns the outcome once, as soon as it is known. Requests may remain.
+    pub fn take_outcome(&mut self) -> Option<CommitOutcome<E>> {
+        self.outcome.take()
     }
 
     /// How often the next round has failed already. Back off unless this is 0.
@@ -209,21 +209,27 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             // COMMIT will never be sent, so it does not matter what became of a PREPARE.
             self.commit = None;
             return self.conclude(match results.into_iter().find_map(Result::err) {
-                Some(Failure::Refused(error) | Failure::Unknown(error)) => Verdict::Failed(error),
-                None => Verdict::Conflict,
+                Some(Failure::Refused(error) | Failure::Unknown(error)) => {
+                    CommitOutcome::Failed(error)
+                }
+                None => CommitOutcome::Conflict,
             });
         }
-        if self.commit.is_some() { Phase::Committing } else { self.conclude(Verdict::Committed) }
+        if self.commit.is_some() {
+            Phase::Committing
+        } else {
+            self.conclude(CommitOutcome::Committed)
+        }
     }
 
     fn after_commit(&mut self, result: Option<Result<Response, Failure<E>>>) -> Phase {
         match result {
-            Some(Ok(Response::Done)) => self.conclude(Verdict::Committed),
+            Some(Ok(Response::Done)) => self.conclude(CommitOutcome::Committed),
             Some(Ok(Response::Revoked)) => {
                 self.holders.clear();
-                self.conclude(Verdict::Conflict)
+                self.conclude(CommitOutcome::Conflict)
             }
-            Some(Err(Failure::Refused(error))) => self.conclude(Verdict::Failed(error)),
+            Some(Err(Failure::Refused(error))) => self.conclude(CommitOutcome::Failed(error)),
             // Without intents there is no decision to ask for.
             _ if self.slots.is_empty() => self.conclude(unknown()),
             _ => {
@@ -234,25 +240,25 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
         }
     }
 
-    /// Records the verdict, and returns the phase that cleans up after it.
-    fn conclude(&mut self, verdict: Verdict<E>) -> Phase {
-        if !matches!(self.verdict.insert(verdict), Verdict::Committed) {
+    /// Records the outcome, and returns the phase that cleans up after it.
+    fn conclude(&mut self, outcome: CommitOutcome<E>) -> Phase {
+        if !matches!(self.outcome.insert(outcome), CommitOutcome::Committed) {
             return Phase::Finishing(Outcome::Aborted);
         }
         self.holders.clear();
         if self.slots.is_empty() { Phase::Done } else { Phase::Finishing(Outcome::Committed) }
     }
 
-    fn end_doubt(&mut self, verdict: Verdict<E>) {
+    fn end_doubt(&mut self, outcome: CommitOutcome<E>) {
         if mem::take(&mut self.is_in_doubt) {
-            self.verdict = Some(verdict);
+            self.outcome = Some(outcome);
         }
     }
 
     fn after_resolve(&mut self, response: Option<Response>) -> Phase {
         match response {
             Some(Response::Decided(slots)) => {
-                self.end_doubt(Verdict::Committed);
+                self.end_doubt(CommitOutcome::Committed);
                 self.slots = slots;
                 Phase::Finishing(Outcome::Committed)
             }
@@ -271,7 +277,7 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
             match results.get(index) {
                 Some(Ok(Response::Done)) => {}
                 // A decision would have outlived this intent, so there never was one.
-                Some(Ok(Response::Discarded)) => self.end_doubt(Verdict::Conflict),
+                Some(Ok(Response::Discarded)) => self.end_doubt(CommitOutcome::Conflict),
                 _ if planted::is(Bug::DecisionForgottenEarly) => {}
                 _ => self.slots.extend(slots),
             }
@@ -287,6 +293,10 @@ impl<S: Clone + PartialEq, E> Commit<S, E> {
     }
 }
 
-fn unknown<E>() -> Verdict<E> {
-    if planted::is(Bug::RetryUnknownCommit) { Verdict::Conflict } else { Verdict::Unknown }
+fn unknown<E>() -> CommitOutcome<E> {
+    if planted::is(Bug::RetryUnknownCommit) {
+        CommitOutcome::Conflict
+    } else {
+        CommitOutcome::Unknown
+    }
 }

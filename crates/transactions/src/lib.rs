@@ -15,7 +15,7 @@ mod records;
 mod wire;
 
 pub use codec::MAX_ITEMS;
-pub use commit::{Commit, Failure, Part, Verdict};
+pub use commit::{Commit, CommitOutcome, Failure, Part};
 pub use locks::{
     Admission, LOCK_BYTES, MAX_RESERVATION, POLL_INTERVAL, RENEW_INTERVAL, TICKET_LIFETIME, Wake,
 };

@@ -82,7 +82,7 @@ impl<W> Claim<W> {
 
 /// What an attempt holds and awaits on this shard.
 #[derive(Debug)]
-pub(crate) struct Attempt<W> {
+pub(crate) struct LockOwner<W> {
     rank: Rank,
     pub(crate) mode: LockMode,
     /// `None` until the first grant.
@@ -102,7 +102,7 @@ pub(crate) struct Attempt<W> {
 pub(crate) struct LockTable<W> {
     /// No list is empty. The map is never iterated, because its order is random.
     keys: HashMap<Point, Vec<Claim<W>>>,
-    attempts: BTreeMap<TransactionId, Attempt<W>>,
+    attempts: BTreeMap<TransactionId, LockOwner<W>>,
     /// The number of keys that the attempts hold or await.
     n_locks: usize,
     /// The keys whose waiters may be able to proceed.
@@ -142,7 +142,7 @@ impl<W: Copy + Eq> LockTable<W> {
         (self.attempts.len() + self.n_locks) * LOCK_BYTES
     }
 
-    pub(crate) fn attempt(&mut self, id: TransactionId) -> Option<&mut Attempt<W>> {
+    pub(crate) fn attempt(&mut self, id: TransactionId) -> Option<&mut LockOwner<W>> {
         self.attempts.get_mut(&id)
     }
 
@@ -195,7 +195,7 @@ impl<W: Copy + Eq> LockTable<W> {
         fresh: Ticket,
         now: Duration,
     ) -> Admission {
-        let mut attempt = self.attempts.remove(&id).unwrap_or_else(|| Attempt {
+        let mut attempt = self.attempts.remove(&id).unwrap_or_else(|| LockOwner {
             rank: Rank { priority: lock.priority, id },
             mode: lock.mode,
             ticket: None,
@@ -235,14 +235,14 @@ impl<W: Copy + Eq> LockTable<W> {
         admission
     }
 
-    fn is_paused_for(&self, attempt: &Attempt<W>) -> bool {
+    fn is_paused_for(&self, attempt: &LockOwner<W>) -> bool {
         self.paused_until.is_some()
             && attempt.mode == LockMode::Exclusive
             && attempt.ticket.is_none()
     }
 
     /// The first of `points` for which the attempt must wait.
-    fn obstacle(&self, attempt: &Attempt<W>, points: &[Point]) -> Option<Point> {
+    fn obstacle(&self, attempt: &LockOwner<W>, points: &[Point]) -> Option<Point> {
         points.iter().copied().find(|point| {
             let claims = self.claims(*point);
             let is_locked = claims.iter().any(Claim::excludes);
@@ -261,7 +261,7 @@ impl<W: Copy + Eq> LockTable<W> {
         })
     }
 
-    fn grant(&mut self, attempt: &mut Attempt<W>, mut points: Vec<Point>) {
+    fn grant(&mut self, attempt: &mut LockOwner<W>, mut points: Vec<Point>) {
         let mode = attempt.mode;
         for point in &points {
             while mode == LockMode::Exclusive
@@ -287,7 +287,7 @@ impl<W: Copy + Eq> LockTable<W> {
         self.attempts.get(&id).map_or(0, |attempt| attempt.awaited.len())
     }
 
-    fn leave_queues(&mut self, attempt: &mut Attempt<W>) {
+    fn leave_queues(&mut self, attempt: &mut LockOwner<W>) {
         let id = attempt.rank.id;
         attempt.waiter = None;
         self.n_locks -= attempt.awaited.len();
@@ -296,7 +296,7 @@ impl<W: Copy + Eq> LockTable<W> {
         }
     }
 
-    fn release(&mut self, mut attempt: Attempt<W>) {
+    fn release(&mut self, mut attempt: LockOwner<W>) {
         let id = attempt.rank.id;
         self.wakes.extend(attempt.waiter.map(|waiter| (waiter, Wake::Attempt(id))));
         self.leave_queues(&mut attempt);
@@ -313,7 +313,7 @@ impl<W: Copy + Eq> LockTable<W> {
         }
     }
 
-    fn end_where(&mut self, is_ended: impl Fn(&Attempt<W>) -> bool) {
+    fn end_where(&mut self, is_ended: impl Fn(&LockOwner<W>) -> bool) {
         let ended = self.attempts.values().filter(|attempt| is_ended(attempt));
         let ended: Vec<TransactionId> = ended.map(|attempt| attempt.rank.id).collect();
         ended.into_iter().for_each(|id| self.end(id));

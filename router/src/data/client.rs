@@ -30,6 +30,7 @@ use crate::routing::wait_reason::WaitReason;
 
 mod activity;
 mod connection;
+mod entry;
 mod in_flight;
 mod memory;
 mod outcome;
@@ -37,22 +38,21 @@ mod pipeline;
 mod replies;
 mod reply_mode;
 mod retry;
-mod slot;
 mod submitted;
 
 use activity::Activity;
 use connection::Connection;
 pub(crate) use connection::Sink;
+pub(crate) use entry::{
+    DeferredReply, PipelineEntry, Scope, TaskStage, Timing, Work, tag_with_database,
+};
 use in_flight::InFlight;
 use memory::Memory;
 use pipeline::Pipeline;
 use replies::Arrivals;
-pub(crate) use replies::{Delay, Dropped, Piece, SHORT_REPLY_BYTES, Verdict};
+pub(crate) use replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
-pub(crate) use slot::{
-    DeferredReply, PipelineSlot, Scope, TaskStage, Timing, Work, tag_with_database,
-};
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
 
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
@@ -276,7 +276,7 @@ impl Client {
             return;
         }
         let position = state.pipeline.position_of(sequence);
-        let Some(command) = state.pipeline.slot(position).and_then(|slot| slot.command()) else {
+        let Some(command) = state.pipeline.entry(position).and_then(|entry| entry.command()) else {
             return;
         };
         let finished_at = Duration::from_millis(state.thread.clock.unix_ms());
@@ -317,8 +317,8 @@ impl Client {
 impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        let PipelineSlot { timing: Timing { command, read_at_micros }, drops_reply, .. } = *slot;
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        let PipelineEntry { timing: Timing { command, read_at_micros }, drops_reply, .. } = *entry;
         let counters = &self.thread.counters;
         if let Some(command) = command {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
@@ -341,9 +341,9 @@ impl ClientState {
 
     /// Like [`Self::complete`], but encodes the reply in the command's protocol.
     pub(crate) fn complete_with(&mut self, position: usize, reply: &Reply) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
+        let Some(entry) = self.pipeline.entry(position) else { return };
         let mut out = BytesMut::new();
-        reply.encode(&mut out, slot.protocol);
+        reply.encode(&mut out, entry.protocol);
         self.complete(position, out.freeze().into());
     }
 

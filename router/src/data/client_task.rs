@@ -33,7 +33,9 @@ pub(crate) async fn serve(stream: Stream, worker: &Rc<Worker>) {
     plaintext_clients.fetch_add(is_plaintext.into(), Relaxed);
     run(&client, worker).await;
     plaintext_clients.fetch_sub(is_plaintext.into(), Relaxed);
-    ending.inspect(|task| task.abort());
+    if let Some(task) = ending {
+        task.abort();
+    }
 }
 
 /// Ends a plaintext client once TLS is required. The commands that were received in full still get

@@ -141,40 +141,40 @@ impl ClientState {
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
     /// command instead if it has waited too long, or if the cluster is being restored.
     fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
-        let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
-        if let Work::Gather(gather) = &slot.work
+        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        if let Work::Gather(gather) = &entry.work
             && gather.is_atomic()
             && gather.in_flight() == 0
             // A dropped read has a place in the queue for memory, which only `repeat` gives up.
-            && slot.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
+            && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
             && !ctx.worker.has_one_owner(gather.points())
         {
-            slot.widen(None);
+            entry.widen(None);
         }
         let needs_transaction =
-            slot.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it));
-        let is_exclusive = needs_transaction || slot.is_exclusive();
+            entry.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it));
+        let is_exclusive = needs_transaction || entry.is_exclusive();
         // An exclusive command runs alone, so it stalls later commands even after it is sent.
         let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
-        if !slot.has_unsent_parts() {
+        if !entry.has_unsent_parts() {
             return once_sent;
         }
-        if let Work::Blocking(_) = slot.work {
+        if let Work::Blocking(_) = entry.work {
             return self.step_blocking(position, ctx);
         }
-        if let Some(n_bytes @ 1..) = slot.wait.as_ref().map(|wait| wait.dropped_bytes) {
+        if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
             return self.repeat(position, n_bytes, ctx);
         }
         // Checking here also covers a command that arrived before the first routing table. The
         // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
         let error = if self.thread.is_restoring.get()
             && !self.connection.is_pipeline()
-            && slot.database != MARKER_DATABASE
-            && !matches!(slot.work, Work::Deferred(_))
+            && entry.database != MARKER_DATABASE
+            && !matches!(entry.work, Work::Deferred(_))
         {
             Some(RESTORING.to_owned())
-        } else if let Some(wait) = &slot.wait
-            && wait.since + slot.timeout(self.thread.retry_timeout()) <= ctx.now
+        } else if let Some(wait) = &entry.wait
+            && wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
         {
             Some(wait.reason.error(ctx.now - wait.since))
         } else {
@@ -183,11 +183,11 @@ impl ClientState {
         if let Some(error) = error {
             return self.give_up(position, error);
         }
-        let is_subscription = matches!(slot.work, Work::Subscription(..));
-        let may_publish = matches!(slot.work, Work::One { scope, .. } if scope != Scope::Key);
+        let is_subscription = matches!(entry.work, Work::Subscription(..));
+        let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
         if self.in_flight.count() > 0
             && (is_exclusive
-                || slot.has_conflict(&self.in_flight)
+                || entry.has_conflict(&self.in_flight)
                 || may_publish && self.pipeline.delays_publishing(position))
         {
             return SendResult::Stalled;
@@ -209,8 +209,8 @@ impl ClientState {
         } else {
             self.retry.not_sent(ctx.now);
         }
-        if let Some(slot) = self.pipeline.slot(position) {
-            slot.record_wait(why, ctx.now);
+        if let Some(entry) = self.pipeline.entry(position) {
+            entry.record_wait(why, ctx.now);
         }
         SendResult::Stalled
     }
@@ -218,8 +218,8 @@ impl ClientState {
     /// Fails the unsent parts of the command at this position.
     #[cold]
     fn give_up(&mut self, position: usize, error: String) -> SendResult {
-        let Some(slot) = self.pipeline.slot(position) else { return SendResult::Sent };
-        let failed = slot.fail(error, &mut self.session);
+        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        let failed = entry.fail(error, &mut self.session);
         self.retry.reset_backoff();
         if self.connection.write_failed() && failed.is_some() {
             // The client is gone, and each of its remaining commands could wait just as long.
@@ -237,7 +237,7 @@ impl ClientState {
     fn repeat(&mut self, position: usize, n_bytes: usize, ctx: &DispatchContext) -> SendResult {
         if self.connection.write_failed()
             && !self.memory.delays_repeat()
-            && self.pipeline.slot(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
+            && self.pipeline.entry(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
         {
             // The client has gone.
             self.complete(position, Bytes::new().into());
@@ -247,7 +247,7 @@ impl ClientState {
             return SendResult::Stalled;
         }
         // Waiting for memory does not count toward the timeout.
-        if let Some(wait) = self.pipeline.slot(position).and_then(|slot| slot.wait.as_mut()) {
+        if let Some(wait) = self.pipeline.entry(position).and_then(|entry| entry.wait.as_mut()) {
             wait.dropped_bytes = 0;
             wait.since = ctx.now;
         }
@@ -424,10 +424,10 @@ impl ClientState {
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
         self.activity.last_command = command;
         if self.reply_mode.drops_next()
-            && let Some(slot) = self.pipeline.slot(self.pipeline.len() - 1)
+            && let Some(entry) = self.pipeline.entry(self.pipeline.len() - 1)
         {
             // Confirmations are messages, not replies.
-            slot.drops_reply = !matches!(slot.work, Work::Subscription(..));
+            entry.drops_reply = !matches!(entry.work, Work::Subscription(..));
         }
         if self.is_collecting {
             self.collect(self.pipeline.len() - 1, ctx);
@@ -440,11 +440,11 @@ impl ClientState {
 
     /// Leaves the command at this position unsent, because it may belong to a run.
     fn collect(&mut self, position: usize, ctx: &DispatchContext) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        match slot.work {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        match entry.work {
             Work::Spanning(_) => {}
             // The meaning of the next command may depend on its reply, as after WATCH.
-            _ if slot.is_exclusive() => {
+            _ if entry.is_exclusive() => {
                 self.is_collecting = false;
                 self.retry.stall();
             }

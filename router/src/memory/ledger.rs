@@ -117,7 +117,7 @@ struct Queue {
 
 /// The usage of all clients that hold more than a little, and those that wait for more.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct MemoryLedger {
     capacity: usize,
     grace: Duration,
     used: Usage,
@@ -127,7 +127,7 @@ pub(super) struct Ledger {
     searched_at: Option<Instant>,
 }
 
-impl Ledger {
+impl MemoryLedger {
     pub(super) fn new(capacity: usize, grace: Duration) -> Self {
         Self {
             capacity,
@@ -213,7 +213,9 @@ impl Ledger {
         };
         let is_first = lane.is_some_and(|lane| self.first(lane) == Some(id));
         if !is_first && self.fits_out_of_turn(id, &usage, need, n_bytes) {
-            lane.inspect(|lane| self.leave(id, *lane));
+            if let Some(lane) = lane {
+                self.leave(id, lane);
+            }
         } else if let Some(lane) = lane
             && self.join(id, lane)
         {

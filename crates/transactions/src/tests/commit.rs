@@ -1,4 +1,4 @@
-//! The rounds that a router sends, and its verdicts.
+//! The rounds that a router sends, and its outcomes.
 
 use commands::Growth;
 use resp::Command;
@@ -40,7 +40,7 @@ fn prepared() -> TestCommit {
     let parts = vec![part(1, &[10, 11]), part(2, &[20]), part(3, &[30])];
     let mut commit = Commit::new(parts, Vec::new());
     round(&mut commit, "prepare 2, prepare 3", &[DONE, DONE]);
-    assert_eq!(commit.take_verdict(), None);
+    assert_eq!(commit.take_outcome(), None);
     commit
 }
 
@@ -48,23 +48,24 @@ fn prepared() -> TestCommit {
 fn the_decision_is_forgotten_only_after_every_slot_has_finished() {
     let mut commit = prepared();
     round(&mut commit, "commit 1", &[DONE]);
-    assert_eq!(commit.take_verdict(), Some(Verdict::Committed));
+    assert_eq!(commit.take_outcome(), Some(CommitOutcome::Committed));
     round(&mut commit, "apply 2, apply 3", &[DONE, LOST]);
     assert_eq!(commit.retries(), 1);
     round(&mut commit, "apply 3", &[DONE]);
     assert_eq!(commit.retries(), 0);
     round(&mut commit, "forget 1", &[DONE]);
     round(&mut commit, "", &[]);
-    assert_eq!(commit.take_verdict(), None);
+    assert_eq!(commit.take_outcome(), None);
 }
 
 #[test]
 fn reads_are_confirmed_in_one_round() {
-    for (reply, verdict) in [(DONE, Verdict::Committed), (Ok(Response::Revoked), Verdict::Conflict)]
+    for (reply, outcome) in
+        [(DONE, CommitOutcome::Committed), (Ok(Response::Revoked), CommitOutcome::Conflict)]
     {
         let mut commit = Commit::new(vec![part(1, &[]), part(2, &[])], Vec::new());
         round(&mut commit, "prepare 1, prepare 2", &[DONE, reply]);
-        assert_eq!(commit.take_verdict(), Some(verdict));
+        assert_eq!(commit.take_outcome(), Some(outcome));
         round(&mut commit, "", &[]);
     }
 }
@@ -73,14 +74,14 @@ fn reads_are_confirmed_in_one_round() {
 fn messages_need_a_commit_even_without_writes() {
     let mut commit = Commit::new(vec![part(1, &[])], vec![Command::new(&["PUBLISH", "a", "b"])]);
     round(&mut commit, "commit 1", &[LOST]);
-    assert_eq!(commit.take_verdict(), Some(Verdict::Unknown));
+    assert_eq!(commit.take_outcome(), Some(CommitOutcome::Unknown));
 }
 
 #[test]
 fn an_unanswered_prepare_aborts() {
     let mut commit = Commit::new(vec![part(1, &[10]), part(2, &[20])], Vec::new());
     round(&mut commit, "prepare 1", &[LOST]);
-    assert_eq!(commit.take_verdict(), Some(Verdict::Failed("lost")));
+    assert_eq!(commit.take_outcome(), Some(CommitOutcome::Failed("lost")));
     round(&mut commit, "abort 1, abort 2", &[DONE, LOST]);
     round(&mut commit, "", &[]);
 }
@@ -91,18 +92,19 @@ fn a_decision_proves_that_an_unanswered_commit_succeeded() {
     round(&mut commit, "commit 1", &[LOST]);
     round(&mut commit, "resolve 1", &[LOST]);
     round(&mut commit, "resolve 1", &[Ok(Response::Decided(vec![point(20), point(30)]))]);
-    assert_eq!(commit.take_verdict(), Some(Verdict::Committed));
+    assert_eq!(commit.take_outcome(), Some(CommitOutcome::Committed));
 }
 
 #[test]
 fn only_a_remaining_intent_proves_that_an_unanswered_commit_failed() {
-    for (reply, verdict) in [(DONE, Verdict::Unknown), (Ok(Response::Discarded), Verdict::Conflict)]
+    for (reply, outcome) in
+        [(DONE, CommitOutcome::Unknown), (Ok(Response::Discarded), CommitOutcome::Conflict)]
     {
         let mut commit = prepared();
         round(&mut commit, "commit 1", &[LOST]);
         round(&mut commit, "resolve 1", &[Ok(Response::Undecided)]);
         round(&mut commit, "abort 2, abort 3", &[DONE, reply]);
-        assert_eq!(commit.take_verdict(), Some(verdict));
+        assert_eq!(commit.take_outcome(), Some(outcome));
     }
 }
 

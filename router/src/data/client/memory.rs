@@ -6,7 +6,7 @@ use std::time::Duration;
 use resp::{Command, PIECE_BYTES, encode};
 use tokio::time::Instant;
 
-use super::pipeline::SLOT_BYTES;
+use super::pipeline::ENTRY_BYTES;
 use super::{ClientState, Disconnected};
 use crate::commands::footprint::{footprint, is_forwarded_unchanged};
 use crate::error_replies::MORE_MEMORY;
@@ -90,8 +90,11 @@ impl ClientState {
     pub(super) fn usage(&self) -> Usage {
         // Whoever submits commands without a socket has reserved the memory for them.
         let is_stream = self.connection.is_stream();
-        let requests =
-            if is_stream { self.pipeline.memory_bytes() } else { self.pipeline.len() * SLOT_BYTES };
+        let requests = if is_stream {
+            self.pipeline.memory_bytes()
+        } else {
+            self.pipeline.len() * ENTRY_BYTES
+        };
         Usage {
             partial_requests: self.connection.input_bytes() + self.transaction_bytes(),
             backlog: self.connection.ahead_bytes() + self.session.subscriptions.n_bytes(),
@@ -243,7 +246,7 @@ impl ClientState {
     /// waiting, so the caller refuses them otherwise.
     pub(crate) fn admit_subscriptions(&mut self, command: &Command) -> bool {
         let usage = self.usage();
-        let n_bytes = command.raw().len() + command.len() * SLOT_BYTES;
+        let n_bytes = command.raw().len() + command.len() * ENTRY_BYTES;
         usage.backlog + n_bytes <= self.thread.allowance.get()
             || self.memory.account.ask(usage, Need::Backlog, n_bytes).is_ok()
     }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use resp::{PIECE_BYTES, Rope};
 
+use super::entry::{Scope, Work};
 use super::replies::SHORT_REPLY_BYTES;
-use super::slot::{Scope, Work};
 use super::{ClientState, RequestOutcome};
 use crate::commands::blocking::Path;
 use crate::commands::spanning::Stage;
@@ -32,7 +32,7 @@ impl ClientState {
             RequestOutcome::Retry(WaitReason::Escaped)
                 if self
                     .pipeline
-                    .slot(position)
+                    .entry(position)
                     .is_some_and(|it| it.add_libraries(self.thread.now())) =>
             {
                 self.requeue(position, part, WaitReason::Escaped);
@@ -41,25 +41,25 @@ impl ClientState {
                 if self.thread.supports_transactions.get()
                     && self
                         .pipeline
-                        .slot(position)
+                        .entry(position)
                         .is_some_and(|it| matches!(it.work, Work::One { .. })) =>
             {
                 self.widen(position);
             }
             RequestOutcome::Retry(reason) => self.requeue(position, part, reason),
             RequestOutcome::Dropped(n_bytes) => {
-                let Some(slot) = self.pipeline.slot(position) else { return };
-                slot.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
+                let Some(entry) = self.pipeline.entry(position) else { return };
+                entry.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
                 self.requeue(position, part, WaitReason::Memory);
             }
             RequestOutcome::Crashed { shard, connected_at } => {
-                let Some(slot) = self.pipeline.slot(position) else { return };
+                let Some(entry) = self.pipeline.entry(position) else { return };
                 let now = self.thread.now();
-                let wait = slot.record_wait(WaitReason::ConnectionLost, now);
+                let wait = entry.record_wait(WaitReason::ConnectionLost, now);
                 // Connections that were open at the first crash may have ended for the same reason.
                 if *wait.crashed_at.get_or_insert(now) >= connected_at {
                     self.requeue(position, part, WaitReason::ConnectionLost);
-                } else if let Work::Blocking(_) = slot.work {
+                } else if let Work::Blocking(_) = entry.work {
                     self.complete(position, may_have_crashed(&shard).into());
                 } else {
                     self.apply_reply(position, part, may_have_crashed(&shard).into());
@@ -71,7 +71,7 @@ impl ClientState {
     #[inline]
     fn apply_reply(&mut self, position: usize, part: u32, mut reply: Rope) {
         if position > 0
-            && let Some(first) = self.pipeline.slot(0)
+            && let Some(first) = self.pipeline.entry(0)
             && first.timing.read_at_micros + DETACH_AFTER_MICROS
                 < self.thread.stall_clock.elapsed_micros()
             && let Rope::Whole(bytes) = &mut reply
@@ -79,24 +79,24 @@ impl ClientState {
         {
             *bytes = Bytes::copy_from_slice(bytes);
         }
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        let writes = slot.writes();
-        let is_kept = matches!(slot.work, Work::Gather(_) | Work::Walk(_))
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        let writes = entry.writes();
+        let is_kept = matches!(entry.work, Work::Gather(_) | Work::Walk(_))
             && reply.n_bytes() > SHORT_REPLY_BYTES;
         let kept_bytes = if is_kept {
-            reply.pieces().iter().map(|piece| piece.len() + slot.tree_bytes(piece)).sum()
+            reply.pieces().iter().map(|piece| piece.len() + entry.tree_bytes(piece)).sum()
         } else {
             0
         };
-        let reply = slot.on_reply(part, reply, &mut self.session);
-        if let Some(wait) = slot.take_wait_record(reply.is_some()) {
+        let reply = entry.on_reply(part, reply, &mut self.session);
+        if let Some(wait) = entry.take_wait_record(reply.is_some()) {
             self.retry.reset_backoff();
             if wait.includes_handoff && writes {
                 self.thread.router.metrics.record_write_pause(wait.last_sent_at - wait.since);
             }
         }
         let history = &self.thread.script_history;
-        match (&slot.work, &reply) {
+        match (&entry.work, &reply) {
             // A script that has failed may not have reached its other keys.
             (Work::One { scope: Scope::Trial(script), .. }, Some(reply))
                 if !reply.start().starts_with(b"-") =>
@@ -104,7 +104,7 @@ impl ClientState {
                 history.borrow_mut().record_stay(*script);
             }
             (Work::Spanning(spanning), None) if let Some(script) = spanning.script => {
-                let has_escaped = !slot.add_libraries(self.thread.now());
+                let has_escaped = !entry.add_libraries(self.thread.now());
                 if has_escaped {
                     history.borrow_mut().record_escape(script);
                 }
@@ -124,29 +124,29 @@ impl ClientState {
     }
 
     fn requeue(&mut self, position: usize, part: u32, reason: WaitReason) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        if let Work::Blocking(blocking) = &mut slot.work {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        if let Work::Blocking(blocking) = &mut entry.work {
             return blocking.on_failure(reason);
         }
         let now = self.thread.now();
-        if let Work::Gather(gather) = &slot.work
+        if let Work::Gather(gather) = &entry.work
             && gather.is_atomic()
             && !gather.writes()
         {
             self.in_flight.repeated_keys.extend(gather.points());
         }
-        if let Some(reply) = slot.requeue(part, &mut self.session) {
+        if let Some(reply) = entry.requeue(part, &mut self.session) {
             return self.complete(position, reply);
         }
         if reason == WaitReason::Locked {
-            let wait = slot.record_wait(reason, now);
+            let wait = entry.record_wait(reason, now);
             wait.lock_refusals += u32::from(self.thread.supports_transactions.get());
             return self.retry.wait_for_lock(now);
         }
-        slot.record_wait(reason, now);
+        entry.record_wait(reason, now);
         // A command that runs exclusively keeps its client stalled throughout, but must still back
         // off between retries.
-        if !self.retry.is_stalled() || slot.is_exclusive() {
+        if !self.retry.is_stalled() || entry.is_exclusive() {
             self.retry.refused(now);
         }
     }
@@ -156,7 +156,8 @@ impl ClientState {
     #[cold]
     fn has_overtaken_read(&mut self, position: usize) -> bool {
         let is_repeated = |point| self.in_flight.repeated_keys.contains(&point);
-        match self.pipeline.slot(position).filter(|slot| !slot.writes()).map(|slot| &slot.work) {
+        match self.pipeline.entry(position).filter(|entry| !entry.writes()).map(|entry| &entry.work)
+        {
             Some(Work::One { point, scope: Scope::Key, .. }) => is_repeated(*point),
             Some(Work::Gather(gather)) => gather.is_atomic() && gather.points().any(is_repeated),
             _ => false,
@@ -166,23 +167,23 @@ impl ClientState {
     /// Prepares to rerun a script that has left its slot.
     #[cold]
     fn widen(&mut self, position: usize) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        let script = match slot.work {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        let script = match entry.work {
             Work::One { scope: Scope::Script(script) | Scope::Trial(script), .. } => Some(script),
             _ => None,
         };
         if let Some(script) = script {
             self.thread.script_history.borrow_mut().record_escape(script);
         }
-        slot.widen(script);
+        entry.widen(script);
         self.retry.stall();
     }
 
     /// Takes back a request that the transaction service has not run.
     #[cold]
     fn take_back(&mut self, position: usize, too_large: Option<Bytes>) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
-        match (&mut slot.work, too_large) {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        match (&mut entry.work, too_large) {
             (Work::Blocking(_), Some(error)) => self.complete(position, error.into()),
             (Work::Blocking(blocking), None) => blocking.on_failure(WaitReason::Memory),
             (Work::Spanning(spanning), Some(error)) => {
@@ -194,7 +195,7 @@ impl ClientState {
             (Work::One { sent, .. }, Some(_)) => {
                 *sent = false;
                 // A command that has waited goes to its shard before it joins again.
-                slot.record_wait(WaitReason::Locked, self.thread.now());
+                entry.record_wait(WaitReason::Locked, self.thread.now());
             }
             _ => {}
         }

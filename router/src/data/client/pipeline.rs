@@ -7,35 +7,35 @@ use resp::commands::Id;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
 
-use super::slot::{PipelineSlot, Timing, Work};
+use super::entry::{PipelineEntry, Timing, Work};
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
 
 /// The memory that a command takes in this queue and in that of its shard, besides its frame.
-pub(super) const SLOT_BYTES: usize = 256;
-/// The low bits of a point that [`PipelineSlot::ran_at`] omits.
+pub(super) const ENTRY_BYTES: usize = 256;
+/// The low bits of a point that [`PipelineEntry::ran_at`] omits.
 const OMITTED_BITS: u32 = u128::BITS - u32::BITS;
 
 /// The commands whose replies have not reached the output buffer. A command's *sequence* number
 /// never changes; its *position* is its index from the front of the queue.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    slots: VecDeque<PipelineSlot>,
-    /// The sequence number of the first slot.
+    entries: VecDeque<PipelineEntry>,
+    /// The sequence number of the first entry.
     first_sequence: u64,
     command_bytes: usize,
     reply_bytes: usize,
-    /// The sequence number of the last slot that published messages must not overtake.
+    /// The sequence number of the last entry that published messages must not overtake.
     messages_behind: Option<u64>,
 }
 
 impl Pipeline {
     pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+        self.entries.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.entries.is_empty()
     }
 
     /// Total size of the queued commands, in bytes.
@@ -45,30 +45,30 @@ impl Pipeline {
 
     /// The memory that the queued commands take, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.command_bytes + self.slots.len() * SLOT_BYTES
+        self.command_bytes + self.entries.len() * ENTRY_BYTES
     }
 
     /// Replaces `old` bytes of the partial reply at this position with `new` bytes.
     pub(super) fn resize_partial(&mut self, position: usize, old: usize, new: usize) {
-        if let Some(slot) = self.slots.get_mut(position) {
-            slot.partial_bytes = slot.partial_bytes - old + new;
+        if let Some(entry) = self.entries.get_mut(position) {
+            entry.partial_bytes = entry.partial_bytes - old + new;
             self.reply_bytes = self.reply_bytes - old + new;
         }
     }
 
     /// Whether a command before this position is in flight.
     pub(super) fn awaits_reply_before(&self, position: usize) -> bool {
-        self.slots.iter().take(position).any(|slot| slot.awaited_replies() > 0)
+        self.entries.iter().take(position).any(|entry| entry.awaited_replies() > 0)
     }
 
     /// Whether an unfinished command at or after this position writes.
     pub(super) fn writes_from(&self, position: usize) -> bool {
-        self.slots.iter().skip(position).any(PipelineSlot::writes)
+        self.entries.iter().skip(position).any(PipelineEntry::writes)
     }
 
     /// Frees the capacity that a deep pipeline has left behind, beyond `n_bytes`.
     pub(super) fn shrink_to(&mut self, n_bytes: usize) {
-        self.slots.shrink_to(n_bytes / SLOT_BYTES);
+        self.entries.shrink_to(n_bytes / ENTRY_BYTES);
     }
 
     /// Total size of the replies that are partial or wait for an earlier command, in bytes.
@@ -85,13 +85,13 @@ impl Pipeline {
         self.first_sequence + position as u64
     }
 
-    pub(crate) fn slot(&mut self, position: usize) -> Option<&mut PipelineSlot> {
-        self.slots.get_mut(position)
+    pub(crate) fn entry(&mut self, position: usize) -> Option<&mut PipelineEntry> {
+        self.entries.get_mut(position)
     }
 
     /// The command at this position, if it is a blocking one.
     pub(crate) fn blocking_command(&mut self, position: usize) -> Option<&mut BlockingCommand> {
-        if let Work::Blocking(blocking) = &mut self.slot(position)?.work {
+        if let Work::Blocking(blocking) = &mut self.entry(position)?.work {
             Some(blocking)
         } else {
             None
@@ -104,9 +104,9 @@ impl Pipeline {
     /// the shard sends its message at once, without waiting for their writes to be committed.
     pub(crate) fn delays_publishing(&self, position: usize) -> bool {
         let publisher = |position: usize| {
-            let slot = self.slots.get(position)?;
-            let is_plain = matches!(slot.timing.command, Some(Id::Publish | Id::SPublish));
-            Some((slot.publishing_point()?.slot(), is_plain))
+            let entry = self.entries.get(position)?;
+            let is_plain = matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
+            Some((entry.publishing_point()?.slot(), is_plain))
         };
         let Some((slot, is_plain)) = publisher(position) else { return false };
         let previous = position.checked_sub(1).and_then(publisher);
@@ -117,8 +117,8 @@ impl Pipeline {
     /// point of its slot of the ring.
     pub(crate) fn overtakers(&self) -> Vec<(usize, Point)> {
         let start = |high_bits: u32| Point(u128::from(high_bits) << OMITTED_BITS).slot().start();
-        let slots = self.slots.iter().enumerate();
-        slots.filter_map(|(position, slot)| Some((position, start(slot.ran_at?)))).collect()
+        let entries = self.entries.iter().enumerate();
+        entries.filter_map(|(position, entry)| Some((position, start(entry.ran_at?)))).collect()
     }
 
     /// Keeps messages from overtaking the reply at this position.
@@ -138,22 +138,22 @@ impl Pipeline {
     /// Moves an invalidation to `output`, or queues it behind the pending replies, which may hold
     /// the outdated value. It does not wait for a blocking command.
     pub(super) fn push_invalidation(&mut self, message: &Rope, output: &mut Output) {
-        let is_blocking = |slot: &PipelineSlot| matches!(slot.work, Work::Blocking(_));
-        let position = self.slots.iter().position(is_blocking).unwrap_or(self.len());
+        let is_blocking = |entry: &PipelineEntry| matches!(entry.work, Work::Blocking(_));
+        let position = self.entries.iter().position(is_blocking).unwrap_or(self.len());
         if position == 0 || planted::is(Bug::InvalidationOvertakesReply) {
             return output.push_rope(message);
         }
         self.push_reply(Protocol::Resp3, message.clone());
         // A blocking command is sent only from the front, so nothing refers to its sequence number.
-        if let Some(slot) = self.slots.pop_back() {
-            self.slots.insert(position, slot);
+        if let Some(entry) = self.entries.pop_back() {
+            self.entries.insert(position, entry);
         }
         let inserted = self.sequence_of(position);
         self.messages_behind = self.messages_behind.map(|last| last + u64::from(last >= inserted));
     }
 
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
-        self.slots.iter_mut().for_each(|slot| slot.rehash(hash));
+        self.entries.iter_mut().for_each(|entry| entry.rehash(hash));
     }
 
     /// Appends a command of `len` bytes.
@@ -166,7 +166,7 @@ impl Pipeline {
         timing: Timing,
     ) {
         self.command_bytes += len;
-        self.slots.push_back(PipelineSlot {
+        self.entries.push_back(PipelineEntry {
             protocol,
             database,
             len,
@@ -189,26 +189,26 @@ impl Pipeline {
     pub(super) fn complete(&mut self, position: usize, reply: Rope, output: &mut Output) {
         if position > 0 {
             self.reply_bytes += reply.n_bytes();
-            if let Some(slot) = self.slots.get_mut(position) {
-                self.reply_bytes -= std::mem::take(&mut slot.partial_bytes);
-                if let Work::One { point, .. } = slot.work {
-                    slot.ran_at = Some((point.0 >> OMITTED_BITS) as u32);
+            if let Some(entry) = self.entries.get_mut(position) {
+                self.reply_bytes -= std::mem::take(&mut entry.partial_bytes);
+                if let Work::One { point, .. } = entry.work {
+                    entry.ran_at = Some((point.0 >> OMITTED_BITS) as u32);
                 }
-                slot.work = Work::Done(reply);
+                entry.work = Work::Done(reply);
             }
             return;
         }
-        if let Some(slot) = self.slots.pop_front() {
+        if let Some(entry) = self.entries.pop_front() {
             self.first_sequence += 1;
-            self.command_bytes -= slot.len;
-            self.reply_bytes -= slot.partial_bytes;
+            self.command_bytes -= entry.len;
+            self.reply_bytes -= entry.partial_bytes;
         }
         output.push_rope(&reply);
-        while let Some(PipelineSlot { work: Work::Done(reply), len, .. }) = self.slots.front() {
+        while let Some(PipelineEntry { work: Work::Done(reply), len, .. }) = self.entries.front() {
             self.reply_bytes -= reply.n_bytes();
             self.command_bytes -= len;
             output.push_rope(reply);
-            self.slots.pop_front();
+            self.entries.pop_front();
             self.first_sequence += 1;
         }
     }
@@ -216,7 +216,7 @@ impl Pipeline {
 
 #[cfg(test)]
 mod tests {
-    use super::super::slot::Scope;
+    use super::super::entry::Scope;
     use super::*;
 
     /// Whether the second of two commands that may publish in one slot waits for the first.

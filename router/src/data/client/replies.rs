@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::ClientState;
+use super::entry::Work;
 use super::memory::Repeat;
-use super::slot::Work;
 use crate::error_replies::{no_memory_for_reply, reply_too_large};
 use crate::memory::{Lane, Need};
 
@@ -46,7 +46,7 @@ pub(crate) struct Delay {
 }
 
 /// What to do with a piece of a reply.
-pub(crate) enum Verdict {
+pub(crate) enum ReplyAdmission {
     /// Keep it. This many bytes are charged until [`ClientState::release_reply`].
     Keep(usize),
     Wait,
@@ -85,59 +85,64 @@ impl ClientState {
     }
 
     /// Decides on a piece of a reply. `delay` is `None` on the first try.
-    pub(crate) fn admit_reply(&mut self, piece: &Piece, delay: Option<Delay>) -> Verdict {
+    pub(crate) fn admit_reply(&mut self, piece: &Piece, delay: Option<Delay>) -> ReplyAdmission {
         self.arrivals.waiting.retain(|it| *it != (piece.sequence, piece.part));
         let position = self.pipeline.position_of(piece.sequence);
-        // A closed client has no slots.
-        let Some(slot) = self.pipeline.slot(position) else {
-            return Verdict::Drop(Dropped::Repeat);
+        // A closed client has no entries.
+        let Some(entry) = self.pipeline.entry(position) else {
+            return ReplyAdmission::Drop(Dropped::Repeat);
         };
-        let n_bytes = piece.n_bytes.saturating_add(slot.tree_bytes(piece.elements));
-        let total = n_bytes.saturating_add(slot.partial_bytes);
+        let n_bytes = piece.n_bytes.saturating_add(entry.tree_bytes(piece.elements));
+        let total = n_bytes.saturating_add(entry.partial_bytes);
         let limit = self.arrivals.reserved_bytes.unwrap_or(self.thread.config.reply_bytes_max());
-        let verdict = match &self.arrivals.failed {
+        let admission = match &self.arrivals.failed {
             Some((sequence, error)) if *sequence == piece.sequence => {
-                Verdict::Drop(Dropped::Error(error.clone()))
+                ReplyAdmission::Drop(Dropped::Error(error.clone()))
             }
             _ if total > limit => {
                 self.arrivals.exceeding_bytes = Some(total);
-                Verdict::Drop(Dropped::Error(reply_too_large(limit, slot.writes())))
+                ReplyAdmission::Drop(Dropped::Error(reply_too_large(limit, entry.writes())))
             }
-            _ if self.arrivals.reserved_bytes.is_some() => Verdict::Keep(0),
+            _ if self.arrivals.reserved_bytes.is_some() => ReplyAdmission::Keep(0),
             _ => self.ask_for_reply(piece.sequence, n_bytes, delay),
         };
-        match &verdict {
-            Verdict::Keep(n_bytes) => self.pipeline.resize_partial(position, 0, *n_bytes),
-            Verdict::Wait => self.arrivals.waiting.push((piece.sequence, piece.part)),
-            Verdict::Drop(Dropped::Error(error)) => {
+        match &admission {
+            ReplyAdmission::Keep(n_bytes) => self.pipeline.resize_partial(position, 0, *n_bytes),
+            ReplyAdmission::Wait => self.arrivals.waiting.push((piece.sequence, piece.part)),
+            ReplyAdmission::Drop(Dropped::Error(error)) => {
                 self.arrivals.failed = Some((piece.sequence, error.clone()));
             }
-            Verdict::Drop(Dropped::Repeat) => {}
+            ReplyAdmission::Drop(Dropped::Repeat) => {}
         }
-        verdict
+        admission
     }
 
-    fn ask_for_reply(&mut self, sequence: u64, n_bytes: usize, delay: Option<Delay>) -> Verdict {
+    fn ask_for_reply(
+        &mut self,
+        sequence: u64,
+        n_bytes: usize,
+        delay: Option<Delay>,
+    ) -> ReplyAdmission {
         let grace = self.thread.config.slow_client_grace;
         let position = self.pipeline.position_of(sequence);
         let may_drop = self.may_drop(position);
-        let Some(slot) = self.pipeline.slot(position) else {
-            return Verdict::Drop(Dropped::Repeat);
+        let Some(entry) = self.pipeline.entry(position) else {
+            return ReplyAdmission::Drop(Dropped::Repeat);
         };
-        let writes = slot.writes();
-        let is_single = matches!(slot.work, Work::One { .. });
+        let writes = entry.writes();
+        let is_single = matches!(entry.work, Work::One { .. });
         if is_single && self.connection.write_failed() {
             // The client has gone, so it needs no reply, not even an error.
-            return Verdict::Drop(Dropped::Error(Bytes::new()));
+            return ReplyAdmission::Drop(Dropped::Error(Bytes::new()));
         }
-        if may_drop && slot.wait.as_ref().is_some_and(|wait| wait.dropped_bytes > 0) {
+        if may_drop && entry.wait.as_ref().is_some_and(|wait| wait.dropped_bytes > 0) {
             // This part would hold memory while another part waits to be repeated.
-            return Verdict::Drop(Dropped::Repeat);
+            return ReplyAdmission::Drop(Dropped::Repeat);
         }
         // The first in the queue must not depend on a reply that is stuck behind a waiting one.
         let n_waiting = self.arrivals.waiting.iter().filter(|(it, _)| *it == sequence).count();
-        let is_independent =
-            n_waiting + 1 >= slot.awaited_replies() && !self.pipeline.awaits_reply_before(position);
+        let is_independent = n_waiting + 1 >= entry.awaited_replies()
+            && !self.pipeline.awaits_reply_before(position);
         let waited = delay.map_or(Duration::ZERO, |delay| delay.waited);
         let others_waited = delay.and_then(|delay| delay.others_waited);
         let may_queue = self.memory.queued_reply == Some(sequence)
@@ -157,29 +162,29 @@ impl ClientState {
                 if may_queue && (position > 0 || !is_single) {
                     self.arrivals.first_droppable = self.arrivals.first_droppable.max(sequence + 1);
                 }
-                return Verdict::Keep(n_bytes);
+                return ReplyAdmission::Keep(n_bytes);
             }
         }
         if may_drop && waited.max(others_waited.unwrap_or_default()) >= MAX_READ_DELAY {
-            return Verdict::Drop(Dropped::Repeat);
+            return ReplyAdmission::Drop(Dropped::Repeat);
         }
-        delay.map_or(Verdict::Wait, |delay| self.limit_wait(delay, writes))
+        delay.map_or(ReplyAdmission::Wait, |delay| self.limit_wait(delay, writes))
     }
 
     /// Lets a reply wait on, unless it or its client has delayed the connection for too long.
-    fn limit_wait(&mut self, delay: Delay, writes: bool) -> Verdict {
+    fn limit_wait(&mut self, delay: Delay, writes: bool) -> ReplyAdmission {
         let grace = self.thread.config.slow_client_grace;
         if delay.others_waited.is_some() && self.has_unread_backlog() {
             self.arrivals.delay_caused += delay.since_last_try;
         }
         if self.arrivals.delay_caused > grace * MAX_DELAY_CAUSED {
             self.evict("its unread replies keep delaying other clients");
-            return Verdict::Drop(Dropped::Repeat);
+            return ReplyAdmission::Drop(Dropped::Repeat);
         }
         if delay.waited > grace * if writes { MAX_WRITE_WAIT } else { MAX_READ_WAIT } {
-            return Verdict::Drop(Dropped::Error(no_memory_for_reply(writes)));
+            return ReplyAdmission::Drop(Dropped::Error(no_memory_for_reply(writes)));
         }
-        Verdict::Wait
+        ReplyAdmission::Wait
     }
 
     /// Whether the command at this position can lose its reply and be repeated. It must not
@@ -189,8 +194,8 @@ impl ClientState {
         let is_repeatable = sequence >= self.arrivals.first_droppable
             && self
                 .pipeline
-                .slot(position)
-                .is_some_and(|slot| matches!(slot.work, Work::One { .. } | Work::Gather(_)));
+                .entry(position)
+                .is_some_and(|entry| matches!(entry.work, Work::One { .. } | Work::Gather(_)));
         let is_repeated =
             matches!(self.memory.repeat, Repeat::Sent { last, .. } if sequence <= last);
         is_repeatable && !is_repeated && !self.pipeline.writes_from(position)
@@ -213,7 +218,7 @@ impl ClientState {
             return;
         }
         let position = self.pipeline.position_of(sequence);
-        if is_retried || self.pipeline.slot(position).is_none_or(|it| it.awaited_replies() == 0) {
+        if is_retried || self.pipeline.entry(position).is_none_or(|it| it.awaited_replies() == 0) {
             self.memory.queued_reply = None;
             let usage = self.usage();
             self.memory.account.leave(Lane::Reply, usage);

@@ -15,7 +15,7 @@ use crate::commands::request::ClientRequest;
 use crate::commands::route::Route;
 use crate::commands::script_history::{Behavior, Fingerprint};
 use crate::commands::walk::Walk;
-use crate::data::client::{ClientState, PipelineSlot, Scope, TaskStage, Work, tag_with_database};
+use crate::data::client::{ClientState, PipelineEntry, Scope, TaskStage, Work, tag_with_database};
 use crate::data::worker::Worker;
 
 /// A client that sends more unknown scripts than this in a row probably generates them. Running
@@ -56,7 +56,7 @@ impl ClientState {
     /// If the lookup at this position has finished, replaces it with the original command or
     /// that command's reply, and returns true.
     pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
-        let lookup = self.pipeline.slot(position).and_then(PipelineSlot::take_lookup);
+        let lookup = self.pipeline.entry(position).and_then(PipelineEntry::take_lookup);
         let Some((gather, then)) = lookup else { return false };
         let planned = match gather {
             Some(gather) => {
@@ -73,13 +73,13 @@ impl ClientState {
     }
 
     pub(super) fn replace_work(&mut self, position: usize, database: u8, mut work: Work) {
-        let Some(slot) = self.pipeline.slot(position) else { return };
+        let Some(entry) = self.pipeline.entry(position) else { return };
         if let Work::One { frame, .. } = &mut work {
             tag_with_database(frame, database);
         }
-        slot.database = database;
-        slot.work = work;
-        slot.wait = None;
+        entry.database = database;
+        entry.work = work;
+        entry.wait = None;
     }
 
     /// Returns the database and the work for the shards, or `Err` with an immediate reply.

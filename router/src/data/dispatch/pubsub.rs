@@ -68,10 +68,10 @@ impl ClientState {
             return Ok(SendResult::Advanced);
         }
         let sequence = self.pipeline.sequence_of(position);
-        let Some(slot) = self.pipeline.slot(position) else { return Ok(SendResult::Sent) };
-        let Work::Subscription(id, command) = &mut slot.work else { return Ok(SendResult::Sent) };
+        let Some(entry) = self.pipeline.entry(position) else { return Ok(SendResult::Sent) };
+        let Work::Subscription(id, command) = &mut entry.work else { return Ok(SendResult::Sent) };
         let (id, Some(command)) = (*id, command.take()) else { return Ok(SendResult::Sent) };
-        match self.session.subscriptions.execute(id, &command, slot.protocol) {
+        match self.session.subscriptions.execute(id, &command, entry.protocol) {
             Err(error) => self.complete_with(position, &Reply::Error(error.into())),
             Ok(change) if change.topics.is_empty() => self.complete(position, change.reply.into()),
             Ok(change) => {

@@ -13,7 +13,7 @@ use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::walk::Walk;
 use crate::data::client::{
-    ClientState, DeferredReply, PipelineSlot, RequestOutcome, Scope, TaskStage, Work,
+    ClientState, DeferredReply, PipelineEntry, RequestOutcome, Scope, TaskStage, Work,
     tag_with_database,
 };
 use crate::data::upstream::{Destination, Upstream};
@@ -31,11 +31,11 @@ impl ClientState {
         let &DispatchContext { client, worker, now } = ctx;
         let trust_table = self.retry.trusts_table();
         let sequence = self.pipeline.sequence_of(position);
-        let Some(slot) = self.pipeline.slot(position) else { return Ok(()) };
-        let for_reads = self.in_flight.choose_read_connections(slot.writes());
+        let Some(entry) = self.pipeline.entry(position) else { return Ok(()) };
+        let for_reads = self.in_flight.choose_read_connections(entry.writes());
         let is_independent = self.in_flight.count() == 0;
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let PipelineSlot { work, wait, database, protocol, .. } = slot;
+        let PipelineEntry { work, wait, database, protocol, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
         }
@@ -100,7 +100,7 @@ impl ClientState {
         let sequence = self.pipeline.sequence_of(position);
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
         let is_independent = self.in_flight.count() == 0;
-        let Some(PipelineSlot { work, database, .. }) = self.pipeline.slot(position) else {
+        let Some(PipelineEntry { work, database, .. }) = self.pipeline.entry(position) else {
             return Ok(());
         };
         let (Work::Gather(gather) | Work::Lookup { gather, .. }) = work else { return Ok(()) };
@@ -132,7 +132,7 @@ impl ClientState {
         let trust_table = self.retry.trusts_table();
         let sequence = self.pipeline.sequence_of(position);
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let Some(PipelineSlot { work, database, .. }) = self.pipeline.slot(position) else {
+        let Some(PipelineEntry { work, database, .. }) = self.pipeline.entry(position) else {
             return Ok(());
         };
         let Work::Walk(walk) = work else { return Ok(()) };

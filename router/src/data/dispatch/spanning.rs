@@ -84,8 +84,8 @@ impl ClientState {
             } else if is_single && self.offer_to_shard(position, &request, ctx) {
                 break;
             }
-            if let Some(slot) = self.pipeline.slot(position) {
-                slot.enter_transaction();
+            if let Some(entry) = self.pipeline.entry(position) {
+                entry.enter_transaction();
             }
             self.submit(position, request, ctx);
         }
@@ -106,14 +106,14 @@ impl ClientState {
         let mut last = first;
         let mut n_plain = 0;
         for position in first + 1.. {
-            let Some(slot) = self.pipeline.slot(position) else { break };
-            if matches!(slot.work, Work::Done(_)) {
+            let Some(entry) = self.pipeline.entry(position) else { break };
+            if matches!(entry.work, Work::Done(_)) {
                 continue;
             }
-            if slot.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it)) {
+            if entry.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it)) {
                 last = position;
                 n_plain = 0;
-            } else if n_plain < MAX_PLAIN_COMMANDS && slot.may_join_transaction(self.key_hash) {
+            } else if n_plain < MAX_PLAIN_COMMANDS && entry.may_join_transaction(self.key_hash) {
                 n_plain += 1;
             } else {
                 break;
@@ -123,12 +123,12 @@ impl ClientState {
     }
 
     fn request_at(&mut self, position: usize, ctx: &DispatchContext) -> Option<Request> {
-        let slot = self.pipeline.slot(position)?;
-        let body = match slot.request()? {
+        let entry = self.pipeline.entry(position)?;
+        let body = match entry.request()? {
             ClientRequest::Command(command) => Body::Command(command),
             ClientRequest::Transaction(transaction) => Body::Exec(transaction),
         };
-        let hash = KeyHash { database: slot.database, ..self.key_hash };
+        let hash = KeyHash { database: entry.database, ..self.key_hash };
         let request = ctx.worker.transactions.request(hash, body);
         Some(request.with_catalog(|| self.thread.scripts.functions.catalog()))
     }
@@ -143,8 +143,8 @@ impl ClientState {
     ) -> bool {
         let &DispatchContext { client, worker, now } = ctx;
         let sequence = self.pipeline.sequence_of(position);
-        let Some(slot) = self.pipeline.slot(position) else { return false };
-        let Work::Spanning(spanning) = &mut slot.work else { return false };
+        let Some(entry) = self.pipeline.entry(position) else { return false };
+        let Work::Spanning(spanning) = &mut entry.work else { return false };
         let points = || request.keys().iter().map(|key| key.point());
         if spanning.stage != Stage::New || !worker.has_one_owner(points()) {
             return false;
@@ -163,12 +163,12 @@ impl ClientState {
         if !upstream.is_connected() || upstream.check(point, client, true).is_err() {
             return false;
         }
-        let frame = if slot.wait.as_ref().is_some_and(|wait| wait.needs_libraries) {
+        let frame = if entry.wait.as_ref().is_some_and(|wait| wait.needs_libraries) {
             self.thread.scripts.frame_with_libraries(spanning.request.clone())
         } else {
             spanning.request.frame()
         };
-        let frame = alone::frame(&frame, slot.database);
+        let frame = alone::frame(&frame, entry.database);
         let to = Destination { client: Rc::clone(client), sequence, part: 0 };
         upstream.mark_independent();
         upstream.send(&frame, to, spanning.writes, now);
@@ -180,13 +180,13 @@ impl ClientState {
     /// Handles a request that cannot be a transaction: it is too large, or was accepted before the
     /// router learned that the cluster has none. Returns `None` for any other request.
     fn fall_back(&mut self, position: usize, ctx: &DispatchContext) -> Option<SendResult> {
-        let slot = self.pipeline.slot(position)?;
-        let Work::Spanning(spanning) = &slot.work else { return None };
+        let entry = self.pipeline.entry(position)?;
+        let Work::Spanning(spanning) = &entry.work else { return None };
         let too_large = spanning.too_large.clone();
         if too_large.is_none() && self.thread.supports_transactions.get() {
             return None;
         }
-        let hash = KeyHash { database: slot.database, ..self.key_hash };
+        let hash = KeyHash { database: entry.database, ..self.key_hash };
         match (split(&spanning.request, hash), too_large) {
             (Ok(work), None) => self.replace_work(position, hash.database, work),
             (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
@@ -212,7 +212,7 @@ impl ClientState {
 
     /// Zero for a command that is not timed.
     fn time_since_read(&mut self, sequence: u64) -> Duration {
-        let timing = self.pipeline.slot(self.pipeline.position_of(sequence)).map(|it| it.timing);
+        let timing = self.pipeline.entry(self.pipeline.position_of(sequence)).map(|it| it.timing);
         let Some(Timing { command: Some(_), read_at_micros }) = timing else {
             return Duration::ZERO;
         };

@@ -77,7 +77,9 @@ impl Caches {
 
     /// Records that a client is about to learn that tracking is on.
     pub(crate) fn confirm(&self, id: u64) {
-        self.cache(id).inspect(|cache| cache.is_confirmed.set(true));
+        if let Some(cache) = self.cache(id) {
+            cache.is_confirmed.set(true);
+        }
     }
 
     /// The prefixes of the keys whose writes the shards must report.
@@ -92,7 +94,9 @@ impl Caches {
         let mut interests = self.interests.borrow_mut();
         for key in keys {
             if interests.n_entries() >= self.max_entries(&interests) {
-                self.cache(id).inspect(|cache| cache.must_flush.set(true));
+                if let Some(cache) = self.cache(id) {
+                    cache.must_flush.set(true);
+                }
                 return;
             }
             interests.add_key(id, key);

@@ -43,7 +43,7 @@ const MAX_YIELDS: u32 = 4;
 
 /// Why an attempt has ended without any effect.
 #[derive(Debug)]
-pub(super) enum Setback {
+pub(super) enum AbortReason {
     /// All requests can try again.
     Retry(Cause),
     /// The requests with these ascending indexes must wait for a key. Without a cause, another
@@ -59,7 +59,7 @@ pub(super) enum Setback {
     Error(Bytes),
 }
 
-impl From<Fault> for Setback {
+impl From<Fault> for AbortReason {
     fn from(fault: Fault) -> Self {
         match fault {
             Fault::Transient(cause, _) => Self::Retry(cause),
@@ -164,7 +164,7 @@ impl<'a> Attempt<'a> {
     pub(super) async fn rehearse(
         &self,
         memory: &mut Reservation,
-    ) -> Result<(Vec<Verdict>, Commit), Setback> {
+    ) -> Result<(Vec<Verdict>, Commit), AbortReason> {
         let Transactions { thread, hints, scripts, .. } = self.service;
         let budget = memory::budget(&thread.config);
         let requests = self.jobs().map(|job| Arc::clone(&job.request)).collect();
@@ -173,7 +173,7 @@ impl<'a> Attempt<'a> {
         let max_keys = budget.max_fetched_bytes / KEY_BYTES;
         if needs.keys.len() + needs.watched.len() > max_keys {
             let text = format!("ERR transaction is over the limit of {max_keys} keys; split it");
-            return Err(Setback::Error(error_reply(&text)));
+            return Err(AbortReason::Error(error_reply(&text)));
         }
         loop {
             let mut locks = self.divide(needs, &rehearsal)?;
@@ -211,14 +211,17 @@ impl<'a> Attempt<'a> {
     }
 
     /// Continues a rehearsal that takes too long for a thread that serves clients.
-    async fn run_on_thread(&self, mut slow: Rehearsal) -> Result<(Rehearsal, Progress), Setback> {
+    async fn run_on_thread(
+        &self,
+        mut slow: Rehearsal,
+    ) -> Result<(Rehearsal, Progress), AbortReason> {
         if self.batch.is_mixed {
-            return Err(Setback::Slow);
+            return Err(AbortReason::Slow);
         }
         let thread = &self.service.thread;
         let turn = thread.router.budget.long_rehearsals.acquire();
         let turn = timeout(thread.retry_timeout(), turn).await;
-        let _permit = turn.map_err(|_| Setback::Retry(Cause::Overloaded))?;
+        let _permit = turn.map_err(|_| AbortReason::Retry(Cause::Overloaded))?;
         let running = shell::blocking::run(move || {
             let progress = slow.run(&mut Scripts::default());
             (slow, progress)
@@ -227,23 +230,23 @@ impl<'a> Attempt<'a> {
     }
 
     /// Claims the undeclared keys. If another batch has one, it is better to join its successor.
-    fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), Setback> {
+    fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), AbortReason> {
         let mut scheduler = self.service.scheduler.borrow_mut();
         for (key, _) in needs.keys.iter().filter(|_| self.batch.is_exclusive) {
             if !scheduler.claim(self.holder, key.point()) && self.may_yield() {
                 let requests = rehearsal.needing(|point| point == key.point());
-                return Err(Setback::Blocked { key: key.clone(), cause: None, requests });
+                return Err(AbortReason::Blocked { key: key.clone(), cause: None, requests });
             }
         }
         Ok(())
     }
 
     /// Divides what a round needs among the shards.
-    fn divide(&self, needs: Needs, rehearsal: &Rehearsal) -> Result<Locks, Setback> {
+    fn divide(&self, needs: Needs, rehearsal: &Rehearsal) -> Result<Locks, AbortReason> {
         let mut locks = Locks::new();
         let new_lock = |shard: &ShardIndex| self.new_lock(*shard);
         let owner = |key: &RecordKey| {
-            self.routes.index(key.point()).ok_or_else(|| Setback::Blocked {
+            self.routes.index(key.point()).ok_or_else(|| AbortReason::Blocked {
                 key: key.clone(),
                 cause: Some(self.routes.unowned(key.point())),
                 requests: rehearsal.needing(|point| self.routes.index(point).is_none()),
@@ -265,9 +268,9 @@ impl<'a> Attempt<'a> {
     }
 
     /// The shard that tells the time to a batch without keys. If it is down, a retry draws again.
-    fn random_shard(&self) -> Result<ShardIndex, Setback> {
+    fn random_shard(&self) -> Result<ShardIndex, AbortReason> {
         let point = Point(u128::from(self.service.random()) << u64::BITS);
-        self.routes.index(point).ok_or_else(|| Setback::Retry(self.routes.unowned(point)))
+        self.routes.index(point).ok_or_else(|| AbortReason::Retry(self.routes.unowned(point)))
     }
 
     /// Limits the responses to what is expected, plus `spare_bytes`. Returns their total.
@@ -286,7 +289,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Runs one round. It locks nothing if one of its shards is known to be unavailable.
-    async fn lock(&self, locks: Locks, rehearsal: &mut Rehearsal) -> Result<(), Setback> {
+    async fn lock(&self, locks: Locks, rehearsal: &mut Rehearsal) -> Result<(), AbortReason> {
         let patience = self.patience() + PATIENCE_PER_MIB * (rehearsal.n_bytes() >> 20) as u32;
         let now = self.service.thread.now();
         for (shard, lock) in &locks {
@@ -321,7 +324,7 @@ impl<'a> Attempt<'a> {
         shard: ShardIndex,
         lock: &Lock,
         rehearsal: &Rehearsal,
-    ) -> Result<Grant, Setback> {
+    ) -> Result<Grant, AbortReason> {
         let standing = &self.standings[shard as usize];
         standing.set(Standing::Locking);
         let sent = self.routes.peers[shard as usize].locks.send(self.id, lock.encode(self.id));
@@ -334,7 +337,7 @@ impl<'a> Attempt<'a> {
                 standing.set(Standing::Locked(grant.ticket));
                 Ok(grant)
             }
-            Ok(_) => Err(Setback::Retry(Cause::Conflicts)),
+            Ok(_) => Err(AbortReason::Retry(Cause::Conflicts)),
             Err(Failure::Refused(fault) | Failure::Unknown(fault)) => {
                 Err(self.blame(shard, lock, fault, rehearsal))
             }
@@ -348,13 +351,13 @@ impl<'a> Attempt<'a> {
         lock: &Lock,
         fault: Fault,
         rehearsal: &Rehearsal,
-    ) -> Setback {
+    ) -> AbortReason {
         let Fault::Transient(cause, range) = fault else { return fault.into() };
         let requests = rehearsal
             .needing(|point| range.contains(point) && self.routes.index(point) == Some(shard));
         match keys_in(lock, range).next().filter(|_| !requests.is_empty()) {
-            Some(key) => Setback::Blocked { key: key.clone(), cause: Some(cause), requests },
-            None => Setback::Retry(cause),
+            Some(key) => AbortReason::Blocked { key: key.clone(), cause: Some(cause), requests },
+            None => AbortReason::Retry(cause),
         }
     }
 }
@@ -367,11 +370,11 @@ fn keys_in(lock: &Lock, range: RingRange) -> impl Iterator<Item = &RecordKey> {
     keys_of(lock).filter(move |key| range.contains(key.point()))
 }
 
-fn reserve(memory: &mut Reservation, n_bytes: usize) -> Result<(), Setback> {
-    if memory.try_grow(n_bytes) { Ok(()) } else { Err(Setback::Memory(n_bytes)) }
+fn reserve(memory: &mut Reservation, n_bytes: usize) -> Result<(), AbortReason> {
+    if memory.try_grow(n_bytes) { Ok(()) } else { Err(AbortReason::Memory(n_bytes)) }
 }
 
-fn internal_error() -> Setback {
+fn internal_error() -> AbortReason {
     let text = "ERR the router has failed to run the transaction; nothing was applied; report this";
-    Setback::Error(error_reply(text))
+    AbortReason::Error(error_reply(text))
 }

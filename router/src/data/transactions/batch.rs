@@ -10,9 +10,9 @@ use ring::KeyHash;
 use runner::Verdict;
 use shell::backoff::Backoff;
 use tokio::time::{sleep, timeout};
-use transactions::Priority;
+use transactions::{CommitOutcome, Priority};
 
-use super::attempt::{Attempt, Setback};
+use super::attempt::{AbortReason, Attempt};
 use super::cause::Cause;
 use super::commit::Committer;
 use super::memory::Reservation;
@@ -28,11 +28,11 @@ const IMMEDIATE_RETRIES: u32 = 2;
 type Completions = Vec<Option<Completion>>;
 
 /// How an attempt has ended.
-enum Ending {
+enum AttemptOutcome {
     Committed(Vec<Verdict>),
     /// The batch may have committed with these results.
     Unknown(Vec<Verdict>),
-    Aborted(Setback),
+    Aborted(AbortReason),
 }
 
 pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: Batch<Job>) {
@@ -49,7 +49,7 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
         let completions = batch.entries.iter().map(|entry| returned(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
     }
-    let (ending, mut committer) = {
+    let (outcome, mut committer) = {
         let attempt = Attempt::new(&service, holder, &batch, priority);
         tokio::select! {
             biased;
@@ -61,15 +61,15 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
     let cleaning_up = committer.clean_up();
     let mut entries = batch.entries;
     let mut obstacle = None;
-    let completions = match ending {
-        Ending::Committed(verdicts) => after_commit(&service, verdicts, priority),
-        Ending::Unknown(verdicts) => {
+    let completions = match outcome {
+        AttemptOutcome::Committed(verdicts) => after_commit(&service, verdicts, priority),
+        AttemptOutcome::Unknown(verdicts) => {
             in_doubt(&service, &entries, &verdicts, home.as_deref().unwrap_or_default())
         }
-        Ending::Aborted(setback) => {
-            tracing::trace!(?setback, n_requests = entries.len(), "an attempt has failed");
-            let completions = after_setback(&service, &mut entries, &setback);
-            if let Setback::Blocked { key, cause: Some(cause), .. } = setback {
+        AttemptOutcome::Aborted(reason) => {
+            tracing::trace!(?reason, n_requests = entries.len(), "an attempt has failed");
+            let completions = after_abort(&service, &mut entries, &reason);
+            if let AbortReason::Blocked { key, cause: Some(cause), .. } = reason {
                 obstacle = Some((key, cause));
             }
             completions
@@ -116,24 +116,24 @@ async fn execute<'a>(
     service: &'a Transactions,
     attempt: &Attempt<'_>,
     memory: &mut Reservation,
-) -> (Ending, Committer<'a>) {
+) -> (AttemptOutcome, Committer<'a>) {
     let committer = |commit| Committer::new(service, attempt.id, commit);
     let (verdicts, commit) = match attempt.rehearse(memory).await {
         Ok(rehearsed) => rehearsed,
-        Err(setback) => return (Ending::Aborted(setback), committer(attempt.abort())),
+        Err(reason) => return (AttemptOutcome::Aborted(reason), committer(attempt.abort())),
     };
     // A blocked client that has left during the wait for locks would lose what it pops.
     if attempt.may_yield() && attempt.jobs().any(|job| is_obsolete(service, job)) {
-        return (Ending::Aborted(Setback::Obsolete), committer(attempt.abort()));
+        return (AttemptOutcome::Aborted(AbortReason::Obsolete), committer(attempt.abort()));
     }
     let mut committer = committer(commit);
-    let ending = match committer.decide().await {
-        transactions::Verdict::Committed => Ending::Committed(verdicts),
-        transactions::Verdict::Conflict => Ending::Aborted(Setback::Retry(Cause::Conflicts)),
-        transactions::Verdict::Failed(fault) => Ending::Aborted(fault.into()),
-        transactions::Verdict::Unknown => Ending::Unknown(verdicts),
+    let outcome = match committer.decide().await {
+        CommitOutcome::Committed => AttemptOutcome::Committed(verdicts),
+        CommitOutcome::Conflict => AttemptOutcome::Aborted(AbortReason::Retry(Cause::Conflicts)),
+        CommitOutcome::Failed(fault) => AttemptOutcome::Aborted(fault.into()),
+        CommitOutcome::Unknown => AttemptOutcome::Unknown(verdicts),
     };
-    (ending, committer)
+    (outcome, committer)
 }
 
 fn after_commit(service: &Transactions, verdicts: Vec<Verdict>, priority: Priority) -> Completions {
@@ -179,24 +179,24 @@ fn in_doubt(
 }
 
 /// Prepares the requests for their next attempt, and fails those that get none.
-fn after_setback(
+fn after_abort(
     service: &Transactions,
     entries: &mut [Entry<Job>],
-    setback: &Setback,
+    reason: &AbortReason,
 ) -> Completions {
-    if let (Setback::Error(error), [_]) = (setback, &*entries) {
+    if let (AbortReason::Error(error), [_]) = (reason, &*entries) {
         return vec![Some(match ErrorKind::of_frame(error) {
             Some(ErrorKind::InvalidArgument) => Completion::TooLarge(error.clone()),
             _ => Completion::Failed(error.clone()),
         })];
     }
     service.thread.counters.transactions.retries.add(1);
-    if let Setback::Retry(Cause::Conflicts) = setback {
+    if let AbortReason::Retry(Cause::Conflicts) = reason {
         service.record_conflict(entries.iter().flat_map(|entry| entry.job.request.keys()));
     }
     let now = service.thread.now();
     let completion = |(index, entry): (usize, &mut Entry<Job>)| {
-        let cause = adapt(entry, index, setback)?;
+        let cause = adapt(entry, index, reason)?;
         entry.job.n_failures += 1;
         let waited = now - *entry.delayed_since.get_or_insert(now);
         (waited >= service.timeout(cause)).then(|| Completion::Failed(cause.error(waited)))
@@ -204,29 +204,29 @@ fn after_setback(
     entries.iter_mut().enumerate().map(completion).collect()
 }
 
-/// Changes a request so that it avoids the same setback. Returns what delays it, if anything does.
-fn adapt<'a>(entry: &mut Entry<Job>, index: usize, setback: &'a Setback) -> Option<&'a Cause> {
-    let cause = match setback {
-        Setback::Retry(cause) => cause,
-        Setback::Blocked { key, cause, requests } => {
+/// Changes a request to avoid another such abort. Returns what delays it, if anything does.
+fn adapt<'a>(entry: &mut Entry<Job>, index: usize, reason: &'a AbortReason) -> Option<&'a Cause> {
+    let cause = match reason {
+        AbortReason::Retry(cause) => cause,
+        AbortReason::Blocked { key, cause, requests } => {
             requests.binary_search(&index).ok()?;
             entry.points.push(key.point());
             cause.as_ref().unwrap_or(&Cause::Conflicts)
         }
-        Setback::Memory(n_bytes) => {
+        AbortReason::Memory(n_bytes) => {
             // Later rounds are likely to need more.
             entry.job.reserved_bytes = n_bytes.saturating_mul(2);
             &Cause::Memory
         }
-        Setback::Slow => {
+        AbortReason::Slow => {
             entry.sharing = Sharing::Related;
             return None;
         }
-        Setback::Obsolete => {
+        AbortReason::Obsolete => {
             entry.job.n_failures += 1;
             return None;
         }
-        Setback::Error(_) => {
+        AbortReason::Error(_) => {
             entry.sharing = Sharing::Nobody;
             return None;
         }

@@ -11,7 +11,7 @@ use futures_util::future::OptionFuture;
 use shard_api::router_protocol::AbandonedTransaction;
 use shell::backoff::Backoff;
 use tokio::time::sleep;
-use transactions::{ABANDONED_AFTER, Failure, Request, Response, TransactionId, Verdict};
+use transactions::{ABANDONED_AFTER, CommitOutcome, Failure, Request, Response, TransactionId};
 
 use super::Transactions;
 use super::cause::Cause;
@@ -45,18 +45,18 @@ impl<'a> Committer<'a> {
     }
 
     /// Runs until the outcome is known, or the home shard has been unavailable for too long.
-    pub(super) async fn decide(&mut self) -> Verdict<Fault> {
+    pub(super) async fn decide(&mut self) -> CommitOutcome<Fault> {
         let thread = &self.service.thread;
         let started = thread.now();
         loop {
-            if let Some(verdict) = self.commit.take_verdict() {
-                return verdict;
+            if let Some(outcome) = self.commit.take_outcome() {
+                return outcome;
             }
             if self.commit.retries() > 0 && started + thread.retry_timeout() <= thread.now() {
-                return Verdict::Unknown;
+                return CommitOutcome::Unknown;
             }
             self.back_off().await;
-            let Some(round) = self.send_round() else { return Verdict::Unknown };
+            let Some(round) = self.send_round() else { return CommitOutcome::Unknown };
             self.commit.advance(round.await);
         }
     }

@@ -7,7 +7,7 @@ use resp::{PIECE_BYTES, ProtocolError, ReplyDecoder, Rope};
 use tokio::time::Instant;
 
 use super::queue::{Destination, Queue};
-use crate::data::client::{Delay, Dropped, Piece, RequestOutcome, Verdict};
+use crate::data::client::{Delay, Dropped, Piece, ReplyAdmission, RequestOutcome};
 use crate::shard_connection::{SPARE_BYTES, reallocate};
 
 /// The reply that is arriving on a connection.
@@ -154,18 +154,18 @@ impl Incoming {
             }),
             _ => None,
         };
-        let verdict = client.state.borrow_mut().admit_reply(&piece, delay);
-        match verdict {
-            Verdict::Keep(n_bytes) => {
+        let admission = client.state.borrow_mut().admit_reply(&piece, delay);
+        match admission {
+            ReplyAdmission::Keep(n_bytes) => {
                 self.charged_bytes += n_bytes;
                 self.state = State::Collecting;
                 return true;
             }
-            Verdict::Wait => {
+            ReplyAdmission::Wait => {
                 let since = delay.map_or(now, |delay| now - delay.waited);
                 self.state = State::Waiting { since, tried_at: now };
             }
-            Verdict::Drop(dropped) => {
+            ReplyAdmission::Drop(dropped) => {
                 if let Dropped::Repeat = dropped {
                     queue.drop_replies(&client);
                     // The reply may take long to end, and a write must not be sent behind it.

@@ -7,13 +7,13 @@ const GRACE: Duration = Duration::from_secs(1);
 const REPLY: Need = Need::Reply { may_queue: true, is_urgent: false };
 
 struct Case {
-    ledger: Ledger,
+    ledger: MemoryLedger,
     now: Instant,
 }
 
 impl Case {
     fn new() -> Self {
-        Self { ledger: Ledger::new(CAPACITY, GRACE), now: Instant::now() }
+        Self { ledger: MemoryLedger::new(CAPACITY, GRACE), now: Instant::now() }
     }
 
     fn holding(&mut self, usage: Usage) -> u64 {

@@ -30,7 +30,7 @@ const MAX_LOCK_REFUSALS: u32 = 3;
 const MAX_JOINING_BYTES: usize = 128 << 10;
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
-pub(crate) struct PipelineSlot {
+pub(crate) struct PipelineEntry {
     pub(crate) protocol: Protocol,
     pub(crate) database: u8,
     /// Size of the command, in bytes.
@@ -43,14 +43,14 @@ pub(crate) struct PipelineSlot {
     pub(crate) drops_reply: bool,
     /// The high bits of the point of a command that has finished before an earlier one.
     pub(super) ran_at: Option<u32>,
-    /// Boxed to keep slots cheap to move, since most commands never wait.
+    /// Boxed to keep entries cheap to move, since most commands never wait.
     pub(crate) wait: Option<Box<WaitRecord>>,
 }
 
 /// What is needed to record a command's latency.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Timing {
-    /// `None` if the slot is not timed.
+    /// `None` if the entry is not timed.
     pub(crate) command: Option<Id>,
     /// When the command was read, in microseconds since the thread started.
     pub(crate) read_at_micros: u64,
@@ -150,7 +150,7 @@ pub(crate) fn tag_with_database(frame: &mut Bytes, database: u8) {
     }
 }
 
-impl PipelineSlot {
+impl PipelineEntry {
     /// Recomputes the points of the keys after the hash function has changed.
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
         let hash = KeyHash { database: self.database, ..hash };
