@@ -7,8 +7,8 @@ use std::time::Duration;
 use commands::{Change, Growth};
 use planted::Bug;
 use transactions::{
-    Commit, Extent, Failure, Fetched, Lock, LockMode, POLL_INTERVAL, Part, Priority, Request,
-    Response, Ticket, TransactionId, Verdict, Write,
+    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, POLL_INTERVAL, Part, Priority,
+    Request, Response, Ticket, TransactionId, Write,
 };
 
 use super::history::{Cell, Cells, History, Operation};
@@ -33,7 +33,7 @@ pub(super) struct Transaction {
 #[derive(Default)]
 pub(super) struct Task {
     pub(super) id: u64,
-    /// Present until the verdict.
+    /// Present until the outcome.
     pub(super) transaction: Option<Transaction>,
     /// The transaction, if it needs another attempt.
     pub(super) retry: Option<Transaction>,
@@ -84,8 +84,8 @@ impl Task {
             }
             self.commit = self.start_commit(history, millis(now));
         }
-        if let Some(verdict) = self.commit.as_mut()?.take_verdict() {
-            self.conclude(&verdict, history);
+        if let Some(outcome) = self.commit.as_mut()?.take_outcome() {
+            self.conclude(&outcome, history);
         }
         Some(self.commit.as_mut()?.requests(|slot| owners[slot_number(slot)]))
     }
@@ -162,21 +162,21 @@ impl Task {
         Some(Commit::new(parts.collect(), Vec::new()))
     }
 
-    fn conclude(&mut self, verdict: &Verdict<()>, history: &mut History) {
-        history.reached.insert(match verdict {
-            Verdict::Committed => "a commit",
-            Verdict::Conflict => "a conflict",
-            Verdict::Failed(()) => "a failed step",
-            Verdict::Unknown => "an unknown outcome",
+    fn conclude(&mut self, outcome: &CommitOutcome<()>, history: &mut History) {
+        history.reached.insert(match outcome {
+            CommitOutcome::Committed => "a commit",
+            CommitOutcome::Conflict => "a conflict",
+            CommitOutcome::Failed(()) => "a failed step",
+            CommitOutcome::Unknown => "an unknown outcome",
         });
         let transaction = self.transaction.take();
-        match verdict {
-            Verdict::Committed => history.acknowledged.extend([self.id]),
-            Verdict::Conflict | Verdict::Failed(()) => {
+        match outcome {
+            CommitOutcome::Committed => history.acknowledged.extend([self.id]),
+            CommitOutcome::Conflict | CommitOutcome::Failed(()) => {
                 history.aborted.insert(self.id);
                 self.retry = transaction;
             }
-            Verdict::Unknown => {}
+            CommitOutcome::Unknown => {}
         }
     }
 }
