@@ -14,6 +14,7 @@ use std::mem;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use invariant::invariant;
 use planted::Bug;
 use ring::Point;
 
@@ -163,15 +164,18 @@ impl<W: Copy + Eq> LockTable<W> {
         self.keys.entry(point).or_insert_with(|| Vec::with_capacity(1)).push(claim);
     }
 
-    fn remove(&mut self, point: Point, is_removed: impl Fn(&Claim<W>) -> bool) {
-        let Entry::Occupied(mut claims) = self.keys.entry(point) else { return };
+    /// Returns the number of claims that were removed.
+    fn remove(&mut self, point: Point, is_removed: impl Fn(&Claim<W>) -> bool) -> usize {
+        let Entry::Occupied(mut claims) = self.keys.entry(point) else { return 0 };
         let n_before = claims.get().len();
         claims.get_mut().retain(|claim| !is_removed(claim));
+        let n_removed = n_before - claims.get().len();
         if claims.get().is_empty() {
             claims.remove();
-        } else if claims.get().len() < n_before {
+        } else if n_removed > 0 {
             self.changed.push(point);
         }
+        n_removed
     }
 
     /// The distinct keys of a request that its attempt does not hold yet.
@@ -267,8 +271,15 @@ impl<W: Copy + Eq> LockTable<W> {
             while mode == LockMode::Exclusive
                 && let Some(wounded) = self.claims(*point).iter().find_map(Claim::holder)
             {
+                invariant!(
+                    self.attempts.get(&wounded).is_some_and(
+                        |holder| holder.mode == LockMode::Soft || holder.rank > attempt.rank
+                    ),
+                    "only a soft or a younger holder is wounded"
+                );
                 self.end(wounded);
             }
+            invariant!(!self.is_locked(*point), "a granted key has no intent or exclusive holder");
             self.add(*point, Claim::Held { rank: attempt.rank, mode, fetched_at_ms: None });
         }
         points.append(&mut attempt.held);
@@ -292,7 +303,11 @@ impl<W: Copy + Eq> LockTable<W> {
         attempt.waiter = None;
         self.n_locks -= attempt.awaited.len();
         for point in mem::take(&mut attempt.awaited) {
-            self.remove(point, |it| matches!(it, Claim::Awaited { rank, .. } if rank.id == id));
+            let n_removed = self.remove(
+                point,
+                |claim| matches!(claim, Claim::Awaited { rank, .. } if rank.id == id),
+            );
+            invariant!(n_removed == 1, "an attempt is queued once for each key that it awaits");
         }
     }
 
@@ -302,7 +317,8 @@ impl<W: Copy + Eq> LockTable<W> {
         self.leave_queues(&mut attempt);
         self.n_locks -= attempt.held.len();
         for point in attempt.held {
-            self.remove(point, |claim| claim.holder() == Some(id));
+            let n_removed = self.remove(point, |claim| claim.holder() == Some(id));
+            invariant!(n_removed == 1, "an attempt has one claim on each key that it holds");
         }
     }
 
@@ -406,6 +422,10 @@ impl<W: Copy + Eq> LockTable<W> {
         }
     }
 
+    fn count_locks(&self) -> usize {
+        self.attempts.values().map(|attempt| attempt.held.len() + attempt.awaited.len()).sum()
+    }
+
     fn expire(&mut self, now: Duration) {
         let is_due = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
         while let Some(&(until, point)) = self.reservations.front()
@@ -421,6 +441,7 @@ impl<W: Copy + Eq> LockTable<W> {
             self.end_where(|attempt| attempt.expires_at <= now);
             self.sweep_at = self.attempts.values().map(|attempt| attempt.expires_at).min();
             self.keys.shrink_to(RETAINED_KEYS);
+            invariant!(self.n_locks == self.count_locks(), "each lock is charged once");
         }
         if is_due(self.paused_until) {
             self.resume();

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
 use std::time::Duration;
 
+use invariant::invariant;
 use tokio::time::Instant;
 
 /// When the first in a queue asks again.
@@ -125,6 +126,8 @@ pub(super) struct MemoryLedger {
     holders: BTreeMap<u64, Holder>,
     queues: [Queue; 3],
     searched_at: Option<Instant>,
+    /// How many holders have left since the invariants were last checked.
+    n_unchecked_closes: usize,
 }
 
 impl MemoryLedger {
@@ -137,6 +140,7 @@ impl MemoryLedger {
             holders: BTreeMap::new(),
             queues: Default::default(),
             searched_at: None,
+            n_unchecked_closes: 0,
         }
     }
 
@@ -159,9 +163,28 @@ impl MemoryLedger {
         for lane in [Lane::Request, Lane::Reply, Lane::Repeat] {
             self.leave(id, lane);
         }
+        // A check visits every holder, so this keeps its amortized cost low.
+        self.n_unchecked_closes += 1;
+        if invariant::is_enabled() && self.n_unchecked_closes > self.holders.len() {
+            self.n_unchecked_closes = 0;
+            self.check_invariants();
+        }
+    }
+
+    fn check_invariants(&self) {
+        let mut sum = Usage::default();
+        for holder in self.holders.values() {
+            sum.replace(&Usage::default(), &holder.usage);
+        }
+        invariant!(self.used == sum, "{:?} is the sum over all holders, {sum:?}", self.used);
+        for Queue { ids, starved_since } in &self.queues {
+            invariant!(ids.iter().all(|id| self.holders.contains_key(id)), "only holders queue");
+            invariant!(starved_since.is_none() || !ids.is_empty(), "an empty queue is not starved");
+        }
     }
 
     pub(super) fn set_usage(&mut self, id: u64, usage: Usage) {
+        invariant!(self.holders.contains_key(&id), "only an open account is charged");
         if let Some(holder) = self.holders.get_mut(&id) {
             self.used.replace(&holder.usage, &usage);
             holder.usage = usage;
@@ -240,6 +263,10 @@ impl MemoryLedger {
             }
         }
         self.set_usage(id, usage);
+        invariant!(
+            need == Need::Repeat || self.used.total() <= self.overdraft_limit(),
+            "a grant for {need:?} stays within the overdraft limit"
+        );
         Ok(())
     }
 
@@ -259,6 +286,11 @@ impl MemoryLedger {
     /// The bytes that partial requests, and likewise partial replies, may take out of turn.
     const fn shared_bytes(&self) -> usize {
         self.capacity / 8
+    }
+
+    /// The most bytes that may be in use after a grant.
+    const fn overdraft_limit(&self) -> usize {
+        self.capacity.saturating_add(self.capacity / 4)
     }
 
     const fn has_room(&self, n_bytes: usize) -> bool {
@@ -322,7 +354,7 @@ impl MemoryLedger {
         // A request may then exceed the half, and the rest may be waiting for this very work.
         let may_overdraw = waited >= self.grace
             && self.used.replies <= self.shared_bytes()
-            && self.used.total() + n_bytes <= self.capacity.saturating_add(self.capacity / 4);
+            && self.used.total() + n_bytes <= self.overdraft_limit();
         let fits = match lane {
             Lane::Request if has_few_requests => self.has_room(n_bytes) || may_overdraw,
             Lane::Request => self.has_room(n_bytes) && self.has_room_for_input(n_bytes),
