@@ -11,6 +11,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const MAX_SCRIPTS: usize = 4_096;
 /// How often a script that has escaped runs as a transaction before a shard may try it again.
 const SKIPPED_TRIES: u8 = 32;
+/// A client that sends more unknown scripts than this in a row probably generates them. Running
+/// each one alone would teach nothing, so they are pipelined.
+pub(crate) const MAX_TRIALS_IN_A_ROW: u8 = 32;
 
 /// Identifies the scripts of a request, and the way in which they are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +46,21 @@ pub(crate) enum Behavior {
     Stayed,
     /// It has left its slot or its shard, and skips its shard this many more times.
     Escaped(u8),
+}
+
+/// Limits how many of one client's scripts run alone because their behavior is unknown.
+#[derive(Debug, Default)]
+pub(crate) struct Trials {
+    /// How many of the client's latest scripts were all unknown.
+    n_in_a_row: u8,
+}
+
+impl Trials {
+    /// Records the client's next script, and returns whether it should run alone.
+    pub(crate) const fn record(&mut self, is_known: bool) -> bool {
+        self.n_in_a_row = if is_known { 0 } else { self.n_in_a_row.saturating_add(1) };
+        !is_known && self.n_in_a_row <= MAX_TRIALS_IN_A_ROW
+    }
 }
 
 /// The behavior of the scripts that a data thread has seen.

@@ -15,45 +15,49 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::Rope;
-use resp::redis::{DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, SlowCommand};
-use ring::KeyHash;
+use resp::redis::{
+    ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, SlowCommand,
+};
 use shard_api::Users;
 use shard_api::router_protocol::MARKER_DATABASE;
-use shard_api::router_protocol::attempt::WaiterId;
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
+use crate::commands::script_history::Trials;
 use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
-use crate::memory::Usage;
 use crate::routing::wait_reason::WaitReason;
 
 mod activity;
+mod buffers;
 mod connection;
 mod entry;
 mod in_flight;
 mod memory;
 mod outcome;
 mod pipeline;
-mod replies;
 mod reply_mode;
 mod retry;
+mod routing;
 mod submitted;
+mod task;
+mod waiter;
 
 use activity::Activity;
-use connection::Connection;
-pub(crate) use connection::Sink;
-pub(crate) use entry::{
-    DeferredReply, PipelineEntry, Scope, TaskStage, Timing, Work, tag_with_database,
-};
-use in_flight::InFlight;
+use buffers::Buffers;
+pub(crate) use connection::{Connection, Sink};
+pub(crate) use entry::{PipelineEntry, Scope, Timing, Work, tag_with_database};
+pub(crate) use in_flight::InFlight;
 use memory::Memory;
-use pipeline::Pipeline;
-use replies::Arrivals;
-pub(crate) use replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
+pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
+pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
+pub(crate) use pipeline::Pipeline;
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
+pub(crate) use routing::Routing;
 pub(crate) use submitted::{RepliesTooLarge, SubmittedPipeline};
+pub(crate) use task::{Action, DeferredReply};
+pub(crate) use waiter::Waiter;
 
 /// Output size at which a flush also wakes the client's task, which may have paused because of that
 /// output.
@@ -80,51 +84,32 @@ pub(crate) enum RequestOutcome {
 
 /// A client served by one data thread.
 pub(crate) struct Client {
-    pub(crate) state: RefCell<ClientState>,
-    pub(crate) waker: RefCell<Waker>,
+    pub(super) state: RefCell<ClientState>,
+    pub(super) waker: RefCell<Waker>,
     /// Whether the client is already queued for a flush.
     is_flush_queued: Cell<bool>,
 }
 
-/// The state of a client. The methods that send its commands are in [`crate::data::dispatch`].
+/// The parts of a client. Its own methods only coordinate them: those that accept and send commands
+/// are in [`crate::data::dispatch`].
 pub(crate) struct ClientState {
-    pub(crate) thread: Rc<Thread>,
-    pub(crate) session: Session,
-    pub(crate) discovery: Discovery,
-    pub(crate) connection: Connection,
-    pub(crate) pipeline: Pipeline,
-    pub(crate) in_flight: InFlight,
-    pub(crate) retry: Retry,
-    /// The generation of the table that routed the commands in flight.
-    pub(crate) generation: u64,
-    /// The hash function that placed the commands in the pipeline, for database 0.
-    pub(crate) key_hash: KeyHash,
-    /// Whether this client may send to a range that is refused for other clients. Set for a rename
-    /// step, which must not queue behind the commands that are waiting for that rename.
-    pub(crate) bypasses_refusals: bool,
-    /// Whether new commands are queued without being sent, to find more for the same transaction.
-    pub(crate) is_collecting: bool,
-    /// How many of the client's latest scripts were all new to this thread.
-    pub(crate) n_unknown_scripts: u8,
+    pub(super) thread: Rc<Thread>,
+    pub(super) session: Session,
+    pub(super) discovery: Discovery,
+    pub(super) connection: Connection,
+    pub(super) pipeline: Pipeline,
+    pub(super) in_flight: InFlight,
+    pub(super) retry: Retry,
+    pub(super) routing: Routing,
+    pub(super) trials: Trials,
     /// Set from the first attempt of a blocking command until its reply.
-    pub(crate) waiter: Option<Waiter>,
-    pub(crate) memory: Memory,
-    pub(crate) arrivals: Arrivals,
-    pub(crate) activity: Activity,
+    pub(super) waiter: Option<Waiter>,
+    pub(super) memory: Memory,
+    pub(super) activity: Activity,
     /// Set while CLIENT TRACKING is on.
-    pub(crate) tracking: Option<Box<Tracking>>,
-    pub(crate) reply_mode: ReplyMode,
+    pub(super) tracking: Option<Box<Tracking>>,
+    pub(super) reply_mode: ReplyMode,
 }
-
-/// Where a blocked client is registered.
-pub(crate) struct Waiter {
-    pub(crate) id: WaiterId,
-    /// The shards that may have registered it.
-    pub(crate) shards: Vec<Arc<str>>,
-}
-
-/// The client was disconnected because it used too much memory.
-pub(crate) struct Disconnected;
 
 impl Client {
     pub(crate) fn new(sink: Sink, thread: &Rc<Thread>) -> Rc<Self> {
@@ -148,14 +133,10 @@ impl Client {
             pipeline: Pipeline::default(),
             in_flight: InFlight::default(),
             retry: Retry::default(),
-            generation: thread.routing_generation(),
-            key_hash: thread.key_hash.get(),
-            bypasses_refusals: false,
-            is_collecting: false,
-            n_unknown_scripts: 0,
+            routing: Routing::new(thread.routing_generation(), thread.key_hash.get()),
+            trials: Trials::default(),
             waiter: None,
             memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
-            arrivals: Arrivals::default(),
             tracking: None,
             activity: Activity::new(thread.now()),
             reply_mode: ReplyMode::On,
@@ -178,17 +159,17 @@ impl Client {
     /// flush.
     pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: RequestOutcome) -> bool {
         let mut state = self.state.borrow_mut();
-        let was_full = state.is_at_limit();
+        let was_full = state.buffers().is_at_limit();
         state.in_flight.remove();
         if state.connection.is_closed() {
             return false;
         }
         let is_retried = !matches!(outcome, RequestOutcome::Reply(_));
         state.apply_outcome(sequence, part, outcome);
-        if state.memory.account.is_counted() {
-            state.finish_reply(sequence, is_retried);
+        if state.memory.is_counted() {
+            state.accounting().finish_reply(sequence, is_retried);
         }
-        let has_room = was_full && !state.is_at_limit();
+        let has_room = was_full && !state.buffers().is_at_limit();
         let has_output = !state.connection.output.is_empty();
         // After a dropped reply there is no flush, which would notice that the client is finished.
         if state.may_retry() || has_room || (!has_output && state.pipeline.is_empty()) {
@@ -215,7 +196,9 @@ impl Client {
         if !state.connection.is_open() {
             return;
         }
-        if state.reply_bytes() > MAX_SUBSCRIBER_BYTES.min(state.thread.config.reply_bytes_max()) {
+        if state.buffers().reply_bytes()
+            > MAX_SUBSCRIBER_BYTES.min(state.thread.config.reply_bytes_max())
+        {
             let client = state.session.client_address();
             tracing::warn!(client, "disconnected a subscriber that reads its messages too slowly");
             state.thread.counters.clients_disconnected.add(1);
@@ -304,17 +287,46 @@ impl Client {
         state.flush(&mut Context::from_waker(&waker));
         let is_ending = !state.connection.is_open() || state.thread.is_draining.get();
         let is_finished = is_ending && state.pipeline.is_empty();
-        if state.connection.is_closed()
-            || is_large
-            || is_finished
-            || state.memory.account.is_counted()
-        {
+        if state.connection.is_closed() || is_large || is_finished || state.memory.is_counted() {
             waker.wake_by_ref();
         }
     }
 }
 
 impl ClientState {
+    #[inline]
+    pub(crate) fn buffers(&self) -> Buffers<'_> {
+        Buffers::new(&self.thread.config, &self.connection, &self.pipeline)
+    }
+
+    #[inline]
+    pub(crate) fn accounting(&mut self) -> Accounting<'_> {
+        let Self { memory, connection, pipeline, session, retry, in_flight, thread, .. } = self;
+        Accounting { memory, connection, pipeline, session, retry, in_flight, thread }
+    }
+
+    /// The client's line in CLIENT LIST.
+    pub(crate) fn describe(&self) -> String {
+        let status = ConnectionStatus {
+            idle: self.activity.idle_time(self.thread.now()),
+            command: self.activity.last_command(),
+            subcommand: self.activity.last_subcommand(),
+            is_blocked: self.waiter.is_some(),
+            redirect: self.tracking.as_ref().map(|tracking| tracking.redirect.unwrap_or(0)),
+            is_monitor: self.activity.is_monitor(),
+            input_bytes: self.connection.input_bytes() + self.connection.ahead_bytes(),
+            command_bytes: self.pipeline.command_bytes(),
+            output_bytes: self.buffers().reply_bytes(),
+        };
+        self.session.describe(self.thread.clock.unix_ms(), &status)
+    }
+
+    /// Whether the output may wait for a reply in flight, because nobody needs its memory.
+    pub(crate) fn may_hold_back_output(&self) -> bool {
+        self.in_flight.count() > 0
+            && self.connection.output.memory_bytes() <= self.thread.allowance.get()
+    }
+
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
@@ -336,7 +348,7 @@ impl ClientState {
 
     /// Whether the commands are the cluster's own, so that no application sees their replies.
     fn is_internal(&self) -> bool {
-        self.bypasses_refusals || self.session.database() >= DATABASES
+        self.routing.bypasses_refusals() || self.session.database() >= DATABASES
     }
 
     /// Like [`Self::complete`], but encodes the reply in the command's protocol.
@@ -382,15 +394,7 @@ impl ClientState {
 
     /// Disconnects the client, and drops its commands and replies.
     pub(crate) fn close(&mut self) {
-        let requests = if self.in_flight.count() > 0 { self.usage().requests } else { 0 };
-        self.connection.close();
-        self.pipeline = Pipeline::default();
-        self.session.reject_command();
-        self.memory.account.release();
-        self.memory.abandoned_bytes = requests;
-        if requests > 0 {
-            self.memory.account.set(Usage { requests, ..Usage::default() });
-        }
+        self.accounting().close();
     }
 
     /// Whether the requests in flight should no longer start. In particular, a blocking command
@@ -405,7 +409,7 @@ impl ClientState {
     pub(crate) fn is_finished(&self) -> bool {
         !self.connection.is_open()
             && !self.retry.is_stalled()
-            && self.memory.denied.is_none()
+            && !self.memory.is_waiting()
             && self.pipeline.is_empty()
             && self.connection.is_flushed()
     }
@@ -423,22 +427,12 @@ impl ClientState {
     /// Whether a limit keeps the client from accepting another command.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        self.is_at_limit()
-            || self.pipeline.memory_bytes() + self.reply_bytes() >= self.memory.pipeline_window
-    }
-
-    /// Whether the client would be full even with memory to spare.
-    #[inline]
-    pub(crate) fn is_at_limit(&self) -> bool {
-        let config = &self.thread.config;
-        self.pipeline.len() >= config.pipeline_commands_max
-            || self.pipeline.command_bytes() >= config.pipeline_bytes_max
-            || self.reply_bytes() >= config.output_bytes_pause
+        self.memory.is_full(self.buffers())
     }
 
     /// Whether newly read input must wait before it is decoded.
     pub(crate) fn is_paused(&self) -> bool {
-        self.retry.is_stalled() || self.is_full() || self.memory.delays_request()
+        self.retry.is_stalled() || self.memory.pauses_input(self.buffers())
     }
 
     /// Whether to read from the socket. A backlog of unread replies pauses execution, but the
@@ -446,24 +440,10 @@ impl ClientState {
     /// reply. It also reads ahead during a blocking command, to notice a disconnection.
     pub(crate) fn may_read(&self) -> bool {
         let may_read_ahead = || {
-            let awaits_memory = self.memory.denied.is_some() && !self.connection.output.is_empty();
-            (self.has_unread_backlog() || awaits_memory || self.waiter.is_some())
-                && !self.is_read_ahead_full()
+            let awaits_memory = self.memory.is_waiting() && !self.connection.output.is_empty();
+            (self.buffers().has_unread_backlog() || awaits_memory || self.waiter.is_some())
+                && !self.buffers().is_read_ahead_full()
         };
         self.connection.is_open() && (!self.is_paused() || may_read_ahead())
-    }
-
-    pub(crate) fn has_unread_backlog(&self) -> bool {
-        self.connection.output.len() >= self.thread.config.output_bytes_pause
-    }
-
-    fn is_read_ahead_full(&self) -> bool {
-        let config = &self.thread.config;
-        self.connection.ahead_bytes() >= config.ahead_bytes_max.min(config.request_bytes_max())
-    }
-
-    /// Bytes of the replies that have not been written.
-    fn reply_bytes(&self) -> usize {
-        self.connection.output.len() + self.pipeline.reply_bytes()
     }
 }

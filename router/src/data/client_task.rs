@@ -86,7 +86,7 @@ pub(crate) async fn submit_step(
     worker: &Rc<Worker>,
 ) -> (Option<Bytes>, Option<usize>) {
     let accept = |state: &mut ClientState, ctx: &DispatchContext| {
-        state.arrivals.reserved_bytes = Some(reserved_bytes);
+        state.memory.set_reserved_reply_bytes(reserved_bytes);
         state.accept_step(request, ctx);
     };
     run_once(request.rename.database, worker, accept).await
@@ -106,7 +106,7 @@ async fn run_once(
         accept(&mut state, &DispatchContext { client: &client, worker, now: worker.thread.now() });
     }
     run(&client, worker).await;
-    let exceeding_bytes = client.state.borrow().arrivals.exceeding_bytes;
+    let exceeding_bytes = client.state.borrow().memory.exceeding_reply_bytes();
     (reply.await.ok(), exceeding_bytes)
 }
 
@@ -122,9 +122,7 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     let stream = client.state.borrow_mut().connection.take_stream();
     client.state.borrow_mut().close();
     worker.transactions.cancel(id);
-    client.state.borrow_mut().unsubscribe_all(worker);
-    client.state.borrow_mut().set_tracking(None, client, worker);
-    client.state.borrow_mut().stop_waiting(worker);
+    client.state.borrow_mut().unregister(client, worker);
     if let Some((stream, final_bytes)) = stream {
         close(stream, final_bytes).await;
     }
@@ -147,18 +145,18 @@ fn poll(
         let state = &mut *client.state.borrow_mut();
         state.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {
-            state.activity.last_input_at = now;
+            state.activity.record_input(now);
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
         let was_full = state.is_full();
-        let was_at_limit = was_full && state.is_at_limit();
+        let was_at_limit = was_full && state.buffers().is_at_limit();
         if !state.connection.awaits_exec {
             state.flush(cx);
         }
         if state.connection.is_closed() {
             return Poll::Ready(true);
         }
-        if (was_full && !state.is_full()) || (was_at_limit && !state.is_at_limit()) {
+        if (was_full && !state.is_full()) || (was_at_limit && !state.buffers().is_at_limit()) {
             // Buffered commands may have been waiting for this room.
             continue;
         }
@@ -166,7 +164,7 @@ fn poll(
             return Poll::Ready(true);
         }
         let is_paused = state.is_paused();
-        if state.may_read() && (!is_paused || state.admit_read_ahead()) {
+        if state.may_read() && (!is_paused || state.accounting().admit_read_ahead()) {
             let Thread { allowance, counters, .. } = &*state.thread;
             if state.connection.poll_read(is_paused, allowance.get(), counters, cx).is_ready() {
                 (has_read, *has_yielded) = (true, false);
@@ -179,13 +177,13 @@ fn poll(
                 return Poll::Ready(*has_yielded);
             }
         }
-        match state.check_memory(now, cx) {
+        match state.accounting().check_memory(now, cx) {
             Err(Disconnected) => return Poll::Ready(true),
             Ok(until) if !poll_timer(state, until, timer, cx) => return Poll::Pending,
             Ok(_) => {}
         }
     }
-    if client.state.borrow_mut().check_memory(worker.thread.now(), cx).is_err() {
+    if client.state.borrow_mut().accounting().check_memory(worker.thread.now(), cx).is_err() {
         return Poll::Ready(true);
     }
     cx.waker().wake_by_ref();
@@ -201,7 +199,7 @@ fn poll_timer(
 ) -> bool {
     let may_retry = state.may_retry();
     if may_retry
-        && (state.generation != state.thread.routing_generation()
+        && (state.routing.is_behind(state.thread.routing_generation())
             || state.retry.retry_at().is_none())
     {
         return true;

@@ -1,32 +1,39 @@
-//! Shell. Dispatches a client's commands in order: executes them locally or sends them to shards.
+//! Shell. Accepts a client's commands: executes them locally, or plans them and queues their work.
 //! A client is *stalled* while it has a command that must be sent or finish before any new one.
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-use planted::Bug;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
-use resp::redis::{Blocking, DATABASES, RESTORING, Reply, Transaction};
-use resp::{Command, Decoded, encode};
+use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
+use resp::redis::{Blocking, DATABASES, Reply, Transaction};
+use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{MARKER_DATABASE, in_database_from};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
+use self::order::SendResult;
+use self::plan::Planner;
+use self::pubsub::check_messaging;
+use self::scripts::ScriptResolver;
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::KEY_BYTES;
 use crate::commands::request::ClientRequest;
 use crate::commands::route::{Route, route};
-use crate::data::client::{Client, ClientState, Scope, Timing, Work, tag_with_database};
+use crate::commands::tracking::invalidation;
+use crate::data::client::{
+    Action, Client, ClientState, CommandAdmission, PipelineEntry, Scope, Timing, Work,
+    needs_admission, tag_with_database,
+};
+use crate::data::thread::Thread;
 use crate::data::worker::Worker;
-use crate::routing::wait_reason::WaitReason;
 
-mod blocking;
 mod diagnostics;
 mod local;
+mod order;
 mod plan;
 mod pubsub;
+mod scripts;
 mod send;
 mod spanning;
 mod tracking;
@@ -49,11 +56,10 @@ impl ClientState {
         self.memory.start_round();
         loop {
             self.accept_input(ctx);
-            if !std::mem::take(&mut self.is_collecting) {
+            if !self.retry.is_collecting() {
                 break;
             }
-            // A stalled client sends its waiting commands first.
-            self.retry.stall();
+            self.retry.stop_collecting();
         }
         self.connection.awaits_exec = self.connection.awaits_exec && self.may_hold_back_output();
     }
@@ -62,18 +68,27 @@ impl ClientState {
     fn accept_input(&mut self, ctx: &DispatchContext) {
         while !self.connection.is_closed()
             && self.retry_waiting(ctx)
-            && (!self.is_full() || self.widen_pipeline())
+            && (!self.is_full() || self.accounting().widen_pipeline())
         {
             match self.connection.decode(self.thread.allowance.get()) {
-                Ok(None) if self.grow_input() => {}
-                Ok(None) => break,
-                Ok(Some(Decoded::Command(command))) if self.needs_admission(&command) => {
-                    match self.admit(command) {
-                        Some(command) => self.accept(command, ctx),
-                        None if self.memory.delays_request() => break,
-                        None => {}
+                Ok(None) => {
+                    let wanted = self.connection.wanted_bytes(self.thread.allowance.get());
+                    if !wanted.is_some_and(|n_bytes| self.accounting().grow_input(n_bytes)) {
+                        break;
                     }
-                    self.finish_request();
+                }
+                Ok(Some(Decoded::Command(command)))
+                    if needs_admission(&command, &self.session, &self.connection) =>
+                {
+                    match self.accounting().admit(command) {
+                        CommandAdmission::Granted(command) => self.accept(command, ctx),
+                        CommandAdmission::Denied if self.memory.delays_request() => break,
+                        CommandAdmission::Denied => {}
+                        CommandAdmission::TooLarge(error) => {
+                            self.push_reply(|out| encode::error(out, &error));
+                        }
+                    }
+                    self.accounting().finish_request();
                 }
                 Ok(Some(Decoded::Command(command))) => self.accept(command, ctx),
                 Ok(Some(Decoded::Rejected(refusal))) => {
@@ -91,167 +106,11 @@ impl ClientState {
 
     /// Queues one step of a rename, which may overtake the commands that wait for that rename.
     pub(crate) fn accept_step(&mut self, request: &Request, ctx: &DispatchContext) {
-        self.bypasses_refusals = true;
+        self.routing.bypass_refusals();
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, scope: Scope::Key, sent: false };
         self.enqueue(None, hash.database, 0, work, ctx);
-    }
-
-    /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
-    fn retry_waiting(&mut self, ctx: &DispatchContext) -> bool {
-        let routing_changed = self.generation != self.thread.routing_generation();
-        if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
-            self.retry.stall();
-            return false;
-        }
-        self.generation = self.thread.routing_generation();
-        if routing_changed {
-            self.retry.reset_backoff();
-            let hash = self.thread.key_hash.get();
-            if std::mem::replace(&mut self.key_hash, hash) != hash {
-                self.pipeline.rehash(hash);
-            }
-        }
-        if !self.retry.is_stalled() {
-            return true;
-        }
-        // A blocking command keeps its own schedule, and also reacts to other events.
-        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now)
-            || self.waiter.is_some()
-            || self.memory.delays_repeat();
-        if !is_due && !routing_changed {
-            return false;
-        }
-        self.in_flight.repeated_keys.clear();
-        let mut position = 0;
-        while position < self.pipeline.len() {
-            match self.try_send(position, ctx) {
-                SendResult::Sent => position += 1,
-                // Completing a command may have shifted the queue, so start over.
-                SendResult::Advanced => position = 0,
-                SendResult::Stalled => return false,
-            }
-        }
-        self.stop_waiting(ctx.worker);
-        self.retry.resume();
-        true
-    }
-
-    /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
-    /// command instead if it has waited too long, or if the cluster is being restored.
-    fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
-        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
-        if let Work::Gather(gather) = &entry.work
-            && gather.is_atomic()
-            && gather.in_flight() == 0
-            // A dropped read has a place in the queue for memory, which only `repeat` gives up.
-            && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
-            && !ctx.worker.has_one_owner(gather.points())
-        {
-            entry.widen(None);
-        }
-        let needs_transaction =
-            entry.needs_transaction(self.key_hash, |it| ctx.worker.transactions.is_queued(it));
-        let is_exclusive = needs_transaction || entry.is_exclusive();
-        // An exclusive command runs alone, so it stalls later commands even after it is sent.
-        let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
-        if !entry.has_unsent_parts() {
-            return once_sent;
-        }
-        if let Work::Blocking(_) = entry.work {
-            return self.step_blocking(position, ctx);
-        }
-        if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
-            return self.repeat(position, n_bytes, ctx);
-        }
-        // Checking here also covers a command that arrived before the first routing table. The
-        // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
-        let error = if self.thread.is_restoring.get()
-            && !self.connection.is_pipeline()
-            && entry.database != MARKER_DATABASE
-            && !matches!(entry.work, Work::Deferred(_))
-        {
-            Some(RESTORING.to_owned())
-        } else if let Some(wait) = &entry.wait
-            && wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
-        {
-            Some(wait.reason.error(ctx.now - wait.since))
-        } else {
-            None
-        };
-        if let Some(error) = error {
-            return self.give_up(position, error);
-        }
-        let is_subscription = matches!(entry.work, Work::Subscription(..));
-        let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
-        if self.in_flight.count() > 0
-            && (is_exclusive
-                || entry.has_conflict(&self.in_flight)
-                || may_publish && self.pipeline.delays_publishing(position))
-        {
-            return SendResult::Stalled;
-        }
-        let sent = if needs_transaction {
-            self.start_run(position, ctx)
-        } else if is_subscription {
-            self.change_subscriptions(position, ctx)
-        } else {
-            self.send(position, ctx).map(|()| once_sent)
-        };
-        sent.unwrap_or_else(|reason| self.postpone(position, reason, ctx))
-    }
-
-    /// Schedules another attempt to send the command at this position.
-    fn postpone(&mut self, position: usize, why: WaitReason, ctx: &DispatchContext) -> SendResult {
-        if why == WaitReason::Locked {
-            self.retry.wait_for_lock(ctx.now);
-        } else {
-            self.retry.not_sent(ctx.now);
-        }
-        if let Some(entry) = self.pipeline.entry(position) {
-            entry.record_wait(why, ctx.now);
-        }
-        SendResult::Stalled
-    }
-
-    /// Fails the unsent parts of the command at this position.
-    #[cold]
-    fn give_up(&mut self, position: usize, error: String) -> SendResult {
-        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
-        let failed = entry.fail(error, &mut self.session);
-        self.retry.reset_backoff();
-        if self.connection.write_failed() && failed.is_some() {
-            // The client is gone, and each of its remaining commands could wait just as long.
-            self.connection.discard_input();
-        }
-        match failed {
-            Some(reply) => self.complete(position, reply),
-            None if self.continue_after_lookup(position) => {}
-            None => return SendResult::Sent,
-        }
-        SendResult::Advanced
-    }
-
-    /// Sends a read again once there is room for its reply of `n_bytes`, which was dropped.
-    fn repeat(&mut self, position: usize, n_bytes: usize, ctx: &DispatchContext) -> SendResult {
-        if self.connection.write_failed()
-            && !self.memory.delays_repeat()
-            && self.pipeline.entry(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
-        {
-            // The client has gone.
-            self.complete(position, Bytes::new().into());
-            return SendResult::Advanced;
-        }
-        if !self.admit_repeat(position, n_bytes, ctx.now) {
-            return SendResult::Stalled;
-        }
-        // Waiting for memory does not count toward the timeout.
-        if let Some(wait) = self.pipeline.entry(position).and_then(|entry| entry.wait.as_mut()) {
-            wait.dropped_bytes = 0;
-            wait.since = ctx.now;
-        }
-        self.try_send(position, ctx)
     }
 
     #[inline]
@@ -260,6 +119,18 @@ impl ClientState {
             self.accept_tracked(command, ctx);
         } else {
             self.dispatch(command, ctx);
+        }
+    }
+
+    /// Accepts a tracking client's command. The invalidation for its own write follows the reply
+    /// at once, because client libraries rely on that to read their own writes.
+    #[cold]
+    fn accept_tracked(&mut self, command: Command, ctx: &DispatchContext) {
+        let track = |current| tracking::track(current, &self.session, &command, ctx.worker);
+        let outdated = self.tracking.as_deref_mut().map(track).unwrap_or_default();
+        self.dispatch(command, ctx);
+        if !outdated.is_empty() {
+            self.push_invalidation(&invalidation(Some(&outdated), Protocol::Resp3).into());
         }
     }
 
@@ -273,7 +144,7 @@ impl ClientState {
         let (len, hash) = (command.raw().len(), self.key_hash());
         let needs_databases =
             |spec: &CommandSpec| matches!(spec.id, Id::Select | Id::Move | Id::Copy);
-        let (id, work) = match self.route(&command) {
+        let (id, work) = match route_command(&self.thread, &command, self.session.role(), hash) {
             Route::Local(spec) | Route::One { spec, .. }
                 if needs_databases(spec)
                     && !self.thread.supports_databases.get()
@@ -310,7 +181,7 @@ impl ClientState {
                 )
             }
             Route::Spanning(spec) if !spec.is_script() => {
-                match self.plan_spanning(ClientRequest::Command(command)) {
+                match planner(&self.thread, hash).spanning(ClientRequest::Command(command)) {
                     Ok(work) => (spec.id, work),
                     Err(error) => return self.push_reply(|out| encode::error(out, &error)),
                 }
@@ -319,7 +190,9 @@ impl ClientState {
                 let request = ClientRequest::Command(command);
                 return self.accept_script_request(spec.id, request, Some(route), ctx);
             }
-            Route::Gather(spec) => (spec.id, self.plan_gather(spec, command, ctx.worker)),
+            Route::Gather(spec) => {
+                (spec.id, planner(&self.thread, hash).gather(spec, command, &ctx.worker.table()))
+            }
             Route::Walk(id, mut walk) => {
                 if !self.thread.supports_databases.get() {
                     walk.restrict_to_one_database();
@@ -346,7 +219,7 @@ impl ClientState {
 
     fn accept_exec(&mut self, transaction: Transaction, ctx: &DispatchContext) {
         let is_pubsub = |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
-        if let Err(reply) = self.check_messaging(ctx.worker)
+        if let Err(reply) = check_messaging(ctx.worker)
             && transaction.commands.iter().any(is_pubsub)
         {
             return self.reply_with(&reply, false);
@@ -355,7 +228,60 @@ impl ClientState {
             self.thread.counters.calls.record_untimed(spec.id);
         }
         self.accept_script_request(Id::Exec, ClientRequest::Transaction(transaction), None, ctx);
-        self.connection.awaits_exec = self.is_collecting || self.in_flight.count() > 0;
+        self.connection.awaits_exec = self.retry.is_collecting() || self.in_flight.count() > 0;
+    }
+
+    /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
+    /// `route` is that of a single command.
+    fn accept_script_request(
+        &mut self,
+        id: Id,
+        mut request: ClientRequest,
+        route: Option<Route>,
+        ctx: &DispatchContext,
+    ) {
+        local::answer_info(&mut request, self.session.database(), ctx.worker);
+        let len = request.n_bytes();
+        match self.script_resolver().look_up_or_plan(request, route) {
+            Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
+            Err(reply) => self.reply_with(&reply, false),
+        }
+    }
+
+    /// If the lookup at this position has finished, replaces it with the original command or
+    /// that command's reply, and returns true.
+    pub(crate) fn continue_after_lookup(&mut self, position: usize) -> bool {
+        let lookup = self.pipeline.entry(position).and_then(PipelineEntry::take_lookup);
+        let Some((gather, then)) = lookup else { return false };
+        let planned = match gather {
+            Some(gather) => {
+                self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
+                self.script_resolver().plan(then, None)
+            }
+            None => self.script_resolver().plan_calls(then, None),
+        };
+        match planned {
+            Ok((database, work)) => self.pipeline.replace_work(position, database, work),
+            Err(reply) => self.complete_with(position, &reply),
+        }
+        true
+    }
+
+    fn accept_pubsub(&mut self, spec: &CommandSpec, command: Command, ctx: &DispatchContext) {
+        let len = command.raw().len();
+        let is_stream = self.connection.is_stream();
+        match pubsub::plan(spec, command, is_stream, &mut self.accounting(), ctx.worker) {
+            // Channels belong to no database.
+            Ok(work) => self.enqueue(Some(spec.id), 0, len, work, ctx),
+            Err(reply) => self.reply_with(&reply, false),
+        }
+    }
+
+    /// Ends the subscriptions, the tracking and the wait of `client`, which is this client.
+    pub(crate) fn unregister(&mut self, client: &Rc<Client>, worker: &Worker) {
+        pubsub::unsubscribe_all(&mut self.session, worker);
+        self.set_tracking(None, client, worker);
+        self.stop_waiting(worker);
     }
 
     /// Answers a command that may not run with an error.
@@ -367,15 +293,13 @@ impl ClientState {
         self.push_reply(|out| encode::error(out, error));
     }
 
-    fn route(&self, command: &Command) -> Route {
-        let max_keys_bytes = self.thread.config.keys_reply_bytes_max;
-        let role = self.session.role();
-        route(command, role, self.key_hash(), || Point(OsRng.next_u128()), max_keys_bytes)
+    fn script_resolver(&mut self) -> ScriptResolver<'_> {
+        ScriptResolver::new(&self.thread, self.session.role(), self.key_hash(), &mut self.trials)
     }
 
     /// The hash function for the keys of the next command.
     fn key_hash(&self) -> KeyHash {
-        KeyHash { database: self.session.database(), ..self.key_hash }
+        self.routing.key_hash(self.session.database())
     }
 
     /// Like [`Self::enqueue`], but only counts the call.
@@ -389,7 +313,7 @@ impl ClientState {
     ) {
         self.thread.counters.calls.record_untimed(command);
         self.enqueue(None, database, len, work, ctx);
-        self.activity.last_command = Some(command);
+        self.activity.record_command(Some(command));
     }
 
     /// Appends work to the pipeline and tries to send it. Its latency counts for `command`.
@@ -402,7 +326,9 @@ impl ClientState {
         ctx: &DispatchContext,
     ) {
         if let Work::One { frame, point, writes, .. } = &mut work {
-            self.is_collecting |= ctx.worker.transactions.is_queued(*point);
+            if ctx.worker.transactions.is_queued(*point) {
+                self.retry.start_collecting();
+            }
             let is_no_loop = self.tracking.as_ref().is_some_and(|tracking| tracking.is_no_loop);
             if is_no_loop && *writes && !matches!(command, Some(Id::Publish | Id::SPublish)) {
                 *frame = in_database_from(frame, database, self.session.id());
@@ -416,40 +342,26 @@ impl ClientState {
             len = 2 * len + gather.unsent().len() * KEY_BYTES;
         } else if let Work::Spanning(spanning) = &work {
             len = spanning.memory_bytes();
-            self.is_collecting = true;
+            self.retry.start_collecting();
         }
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
         self.pipeline.push(self.session.protocol(), database, len, work, timing);
-        self.activity.last_command = command;
+        self.activity.record_command(command);
         if self.reply_mode.drops_next()
             && let Some(entry) = self.pipeline.entry(self.pipeline.len() - 1)
         {
             // Confirmations are messages, not replies.
-            entry.drops_reply = !matches!(entry.work, Work::Subscription(..));
+            entry.drops_reply =
+                !matches!(entry.work.pending_action(), Some(Action::Subscription(..)));
         }
-        if self.is_collecting {
+        if self.retry.is_collecting() {
             self.collect(self.pipeline.len() - 1, ctx);
         } else if let SendResult::Stalled | SendResult::Advanced =
             self.try_send(self.pipeline.len() - 1, ctx)
         {
             self.retry.stall();
-        }
-    }
-
-    /// Leaves the command at this position unsent, because it may belong to a run.
-    fn collect(&mut self, position: usize, ctx: &DispatchContext) {
-        let Some(entry) = self.pipeline.entry(position) else { return };
-        match entry.work {
-            Work::Spanning(_) => {}
-            // The meaning of the next command may depend on its reply, as after WATCH.
-            _ if entry.is_exclusive() => {
-                self.is_collecting = false;
-                self.retry.stall();
-            }
-            _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
-            _ => {}
         }
     }
 
@@ -463,12 +375,17 @@ impl ClientState {
     }
 }
 
-/// The result of trying to send one command of a pipeline.
-enum SendResult {
-    /// The command has nothing left to send.
-    Sent,
-    /// The command failed or finished its script lookup, so the pipeline has changed.
-    Advanced,
-    /// The command, or the commands behind it, cannot be sent yet.
-    Stalled,
+#[inline]
+fn route_command(thread: &Thread, command: &Command, role: Role, hash: KeyHash) -> Route {
+    route(command, role, hash, || Point(OsRng.next_u128()), thread.config.keys_reply_bytes_max)
+}
+
+/// A planner with the thread's current settings.
+fn planner(thread: &Thread, hash: KeyHash) -> Planner {
+    Planner {
+        hash,
+        supports_transactions: thread.supports_transactions.get(),
+        split_multi_key: thread.config.split_multi_key,
+        is_restoring: thread.is_restoring.get(),
+    }
 }

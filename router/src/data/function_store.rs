@@ -44,7 +44,7 @@ pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker
         reply.encode(&mut out, Protocol::Resp3WithResp2Nulls);
         let outcome = RequestOutcome::Reply(out.freeze().into());
         let needs_flush = to.client.complete(to.sequence, to.part, outcome);
-        to.client.state.borrow_mut().charge_replies();
+        to.client.state.borrow_mut().accounting().charge_replies();
         if needs_flush {
             to.client.flush();
         }

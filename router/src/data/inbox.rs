@@ -61,7 +61,7 @@ fn accept(client: &Client, message: &ClientMessage, worker: &Worker) -> bool {
             worker.thread.router.blocked_clients.unblock(id, *is_error)
         }
         ClientMessage::MonitorLines(lines) => {
-            let is_monitor = client.state.borrow().activity.monitor.is_some();
+            let is_monitor = client.state.borrow().activity.is_monitor();
             let may_monitor = is_monitor && client.state.borrow().session.role() == Role::Admin;
             if may_monitor {
                 client.deliver(&Bytes::copy_from_slice(lines.as_bytes()).into());

@@ -1,6 +1,6 @@
 //! Shell. A data thread's worker, which installs routing tables and resolves keys to connections.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -106,16 +106,9 @@ impl Worker {
         Err(WaitReason::Unowned(expected))
     }
 
-    /// Whether the table has the same shard for all points. Stops at the first that differs.
-    pub(crate) fn has_one_owner(&self, mut points: impl Iterator<Item = Point>) -> bool {
-        let table = self.table.borrow();
-        let shard = |point| match table.owners.get(point)? {
-            Owner::Claimed { shard, .. } | Owner::Expected(shard) => Some(*shard),
-        };
-        let Some(first) = points.next() else { return true };
-        let slot = first.slot();
-        let owner = shard(first);
-        points.all(|point| table.shards.len() == 1 || slot.contains(point) || shard(point) == owner)
+    /// The current routing table. It must not be held across an `await`.
+    pub(crate) fn table(&self) -> Ref<'_, Table> {
+        Ref::map(self.table.borrow(), Arc::as_ref)
     }
 
     /// The ranges that a shard claims, if all shards accept several ranges in one flush.

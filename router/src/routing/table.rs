@@ -163,6 +163,17 @@ impl Table {
         KeyHash { hash_tags: self.hash_tags, colocated: self.colocated, database: 0 }
     }
 
+    /// Whether the table has the same shard for all points. Stops at the first that differs.
+    pub(crate) fn has_one_owner(&self, mut points: impl Iterator<Item = Point>) -> bool {
+        let shard = |point| match self.owners.get(point)? {
+            Owner::Claimed { shard, .. } | Owner::Expected(shard) => Some(*shard),
+        };
+        let Some(first) = points.next() else { return true };
+        let slot = first.slot();
+        let owner = shard(first);
+        points.all(|point| self.shards.len() == 1 || slot.contains(point) || shard(point) == owner)
+    }
+
     pub(crate) fn shard(&self, index: ShardIndex) -> Option<&ShardInfo> {
         self.shards.get(index as usize)
     }

@@ -1,21 +1,21 @@
 //! Shell. What a client has been doing, as CLIENT LIST and CLIENT INFO show it.
 
+use std::time::Duration;
+
 use resp::Command;
 use resp::commands::{COMMANDS, CommandSpec, Id};
-use resp::redis::ConnectionStatus;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ClientState;
-
 /// The part of a client's state that only diagnostics use.
 pub(crate) struct Activity {
-    pub(crate) last_input_at: Instant,
-    pub(crate) last_command: Option<Id>,
+    last_input_at: Instant,
+    last_command: Option<Id>,
     /// The latest subcommand, which is shown while its command is the last one.
     last_subcommand: Option<(Id, &'static str)>,
     /// If the client is a monitor, the task that renews its leases.
-    pub(crate) monitor: Option<AbortOnDropHandle<()>>,
+    monitor: Option<AbortOnDropHandle<()>>,
 }
 
 impl Activity {
@@ -29,24 +29,39 @@ impl Activity {
         self.last_command = Some(spec.id);
         self.last_subcommand = known.find(|it| command.arg_is(1, it)).map(|it| (spec.id, *it));
     }
-}
 
-impl ClientState {
-    /// The client's line in CLIENT LIST.
-    pub(crate) fn describe(&self) -> String {
-        let Activity { last_input_at, last_command, last_subcommand, monitor } = &self.activity;
-        let subcommand = last_subcommand.filter(|(id, _)| Some(*id) == *last_command);
-        let status = ConnectionStatus {
-            idle: self.thread.now().saturating_duration_since(*last_input_at),
-            command: last_command.and_then(|id| COMMANDS.get(id as usize)).map(|spec| spec.name),
-            subcommand: subcommand.map(|(_, name)| name),
-            is_blocked: self.waiter.is_some(),
-            redirect: self.tracking.as_ref().map(|tracking| tracking.redirect.unwrap_or(0)),
-            is_monitor: monitor.is_some(),
-            input_bytes: self.connection.input_bytes() + self.connection.ahead_bytes(),
-            command_bytes: self.pipeline.command_bytes(),
-            output_bytes: self.reply_bytes(),
-        };
-        self.session.describe(self.thread.clock.unix_ms(), &status)
+    /// Records a command. `None` stands for one that is not shown.
+    pub(crate) const fn record_command(&mut self, command: Option<Id>) {
+        self.last_command = command;
+    }
+
+    pub(crate) const fn record_input(&mut self, now: Instant) {
+        self.last_input_at = now;
+    }
+
+    pub(super) fn idle_time(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.last_input_at)
+    }
+
+    pub(super) fn last_command(&self) -> Option<&'static str> {
+        COMMANDS.get(self.last_command? as usize).map(|spec| spec.name)
+    }
+
+    pub(super) fn last_subcommand(&self) -> Option<&'static str> {
+        let (id, name) = self.last_subcommand?;
+        (self.last_command == Some(id)).then_some(name)
+    }
+
+    /// Makes the client a monitor. The task `renewal` is aborted when that ends.
+    pub(crate) fn start_monitoring(&mut self, renewal: JoinHandle<()>) {
+        self.monitor = Some(AbortOnDropHandle::new(renewal));
+    }
+
+    pub(crate) fn stop_monitoring(&mut self) {
+        self.monitor = None;
+    }
+
+    pub(crate) const fn is_monitor(&self) -> bool {
+        self.monitor.is_some()
     }
 }

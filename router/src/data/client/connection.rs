@@ -189,7 +189,7 @@ impl Connection {
 
     /// The size of the buffer that the incomplete command needs, if it has outgrown its own.
     #[inline]
-    pub(super) fn wanted_bytes(&self, allowance: usize) -> Option<usize> {
+    pub(crate) fn wanted_bytes(&self, allowance: usize) -> Option<usize> {
         if self.input.is_empty() {
             return None;
         }

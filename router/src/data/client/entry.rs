@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use resp::commands::{COMMANDS, Id, Kind};
-use resp::redis::{CommandResult, SCRIPT_DATABASE, Session};
+use resp::redis::{SCRIPT_DATABASE, Session};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{alone, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::in_flight::InFlight;
+use super::routing::Routing;
+use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
@@ -88,10 +89,7 @@ pub(crate) enum Scope {
     Trial(Fingerprint),
 }
 
-/// Computes a reply in a task of its own. It starts once all earlier commands have their replies,
-/// and later commands and messages wait for it. It must end within a bounded time.
-pub(crate) type DeferredReply = LocalBoxFuture<'static, CommandResult>;
-
+/// What remains to be done for a command.
 pub(crate) enum Work {
     Done(Rope),
     /// A request for one shard.
@@ -108,36 +106,35 @@ pub(crate) enum Work {
     Spanning(Box<Spanning>),
     /// A command such as SCAN, which covers the whole ring in chunks.
     Walk(Box<Walk>),
-    /// A RENAME that takes the steps of `renaming`. Holds `None` once the rename has started.
-    Rename(Option<Box<Command>>),
     /// A command such as BLPOP, which may take many attempts.
     Blocking(Box<BlockingCommand>),
-    /// A command such as SUBSCRIBE. Holds `None` while the shards are being told.
-    Subscription(Id, Option<Box<Command>>),
-    /// A command such as CLIENT LIST, which involves other workers. Holds `None` once started.
-    Deferred(Option<DeferredReply>),
+    /// A command such as SUBSCRIBE or FUNCTION, which runs alone.
+    Task(Box<Task>),
     /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
         then: Box<ClientRequest>,
     },
-    /// A FUNCTION command, or a request that calls functions and first needs a valid catalog.
-    Catalog {
-        request: Box<ClientRequest>,
-        stage: TaskStage,
-    },
-}
-
-/// The progress of the task that serves [`Work::Catalog`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TaskStage {
-    New,
-    Running,
-    /// The catalog is valid, so the request can be planned.
-    Refreshed,
 }
 
 impl Work {
+    pub(crate) fn task(action: Action) -> Self {
+        Self::Task(Box::new(Task::new(action, None)))
+    }
+
+    /// The work for a FUNCTION command, or for a request that first needs a valid catalog.
+    pub(crate) fn catalog(request: ClientRequest) -> Self {
+        match request.function_command() {
+            Some(command) => Self::task(Action::Function(command.clone())),
+            None => Self::Task(Box::new(Task::new(Action::RefreshCatalog, Some(request)))),
+        }
+    }
+
+    /// The action of a task that has not started.
+    pub(crate) fn pending_action(&self) -> Option<&Action> {
+        if let Self::Task(task) = self { task.pending_action() } else { None }
+    }
+
     pub(crate) fn spanning(request: ClientRequest, script: Option<Fingerprint>) -> Self {
         Self::Spanning(Box::new(Spanning::new(request, script)))
     }
@@ -164,32 +161,35 @@ impl PipelineEntry {
             }
             Work::Walk(walk) => walk.rehash(),
             Work::Blocking(blocking) => blocking.rehash(hash),
-            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Spanning(_) => {}
-            Work::Deferred(_) | Work::Catalog { .. } => {}
+            Work::Done(_) | Work::Task(_) | Work::Spanning(_) => {}
         }
     }
 
     /// Whether the command spans slots, or should queue for its key: because this thread's
     /// transactions hold that key, or because the command keeps meeting locks.
     #[inline]
-    pub(crate) fn needs_transaction(&self, hash: KeyHash, is_held: impl Fn(Point) -> bool) -> bool {
+    pub(crate) fn needs_transaction(
+        &self,
+        routing: &Routing,
+        is_held: impl Fn(Point) -> bool,
+    ) -> bool {
         let is_locked = match (&self.work, &self.wait) {
             (Work::Spanning(_), _) => return true,
             (_, Some(wait)) if wait.lock_refusals >= MAX_LOCK_REFUSALS => true,
             (Work::One { point, .. }, None) => is_held(*point),
             _ => false,
         };
-        is_locked && self.may_join_transaction(hash)
+        is_locked && self.may_join_transaction(routing)
     }
 
     /// Whether a transaction can run this plain command just as its shard would.
-    pub(crate) fn may_join_transaction(&self, hash: KeyHash) -> bool {
+    pub(crate) fn may_join_transaction(&self, routing: &Routing) -> bool {
         let Some(spec) = self.timing.command.and_then(|id| COMMANDS.get(id as usize)) else {
             return false;
         };
         // Only a shard can list a colocated database, or knows the version of a write.
-        let may_list =
-            (spec.is_script() || spec.id == Id::Exec) && hash.colocated.contains(self.database);
+        let may_list = (spec.is_script() || spec.id == Id::Exec)
+            && routing.key_hash(self.database).is_colocated();
         let needs_shard = may_list || spec.kind == Kind::PubSub || spec.name.starts_with("ringkv.");
         match &self.work {
             Work::One { frame, .. } => !needs_shard && frame.len() <= MAX_JOINING_BYTES,
@@ -274,8 +274,7 @@ impl PipelineEntry {
             Work::Spanning(spanning) => Some(spanning.command()),
             Work::Walk(walk) => Some(Command::new(&[walk.name()])),
             Work::Blocking(blocking) => Some(blocking.command.clone()),
-            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Lookup { .. } => None,
-            Work::Deferred(_) | Work::Catalog { .. } => None,
+            Work::Done(_) | Work::Task(_) | Work::Lookup { .. } => None,
         }
     }
 
@@ -292,9 +291,7 @@ impl PipelineEntry {
             Work::Spanning(spanning) => !spanning.is_sent(),
             Work::Gather(gather) | Work::Lookup { gather, .. } => !gather.unsent().is_empty(),
             Work::Walk(walk) => walk.next_start().is_some(),
-            Work::Rename(command) | Work::Subscription(_, command) => command.is_some(),
-            Work::Deferred(reply) => reply.is_some(),
-            Work::Catalog { stage, .. } => *stage == TaskStage::New,
+            Work::Task(task) => task.pending_action().is_some(),
             Work::Blocking(_) => true,
         }
     }
@@ -322,9 +319,8 @@ impl PipelineEntry {
     /// Whether the command must wait for earlier multi-key requests.
     pub(crate) fn has_conflict(&self, in_flight: &InFlight) -> bool {
         match &self.work {
-            Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
-            Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => false,
-            Work::Deferred(_) | Work::Catalog { .. } => false,
+            Work::Done(_) | Work::Walk(_) | Work::Task(_) | Work::Lookup { .. } => false,
+            Work::Blocking(_) | Work::Spanning(_) => false,
             Work::One { point, writes, scope: Scope::Key, .. } => {
                 in_flight.conflicts(*point, *writes)
             }
@@ -347,19 +343,19 @@ impl PipelineEntry {
             Work::One { scope: Scope::Trial(_), .. } | Work::Spanning(_) => true,
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),
-            Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } | Work::Catalog { .. } => true,
-            Work::Blocking(_) | Work::Subscription(..) | Work::Deferred(_) => true,
+            Work::Walk(_) | Work::Task(_) | Work::Lookup { .. } | Work::Blocking(_) => true,
         }
     }
 
     pub(crate) fn writes(&self) -> bool {
         match &self.work {
-            Work::Done(_) | Work::Subscription(..) | Work::Deferred(_) => false,
+            Work::Done(_) => false,
+            Work::Task(task) => task.writes(),
             Work::One { writes, .. } => *writes,
             Work::Spanning(spanning) => spanning.writes,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.writes(),
             Work::Walk(walk) => walk.writes(),
-            Work::Blocking(_) | Work::Rename(_) | Work::Catalog { .. } => true,
+            Work::Blocking(_) => true,
         }
     }
 
@@ -404,9 +400,7 @@ impl PipelineEntry {
         session: &mut Session,
     ) -> Option<Rope> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) | Work::Subscription(..) | Work::Deferred(_) => {
-                return Some(reply);
-            }
+            Work::Done(_) => return Some(reply),
             Work::Blocking(blocking) => {
                 // A reply that does not end the wait is one line, and so one piece.
                 blocking.on_reply(reply.pieces().first()?.clone())?;
@@ -417,12 +411,13 @@ impl PipelineEntry {
             {
                 spanning.stage = Stage::NeedsTransaction;
             }
-            Work::Catalog { request, stage }
-                if request.function_command().is_none() && !reply.start().starts_with(b"-") =>
-            {
-                *stage = TaskStage::Refreshed;
+            Work::Task(task) if task.needs_transcoding() => {
+                return Some(for_protocol(reply, self.protocol));
             }
-            Work::One { .. } | Work::Spanning(_) | Work::Catalog { .. } => {
+            Work::Task(task) => {
+                return task.finish(reply.start().starts_with(b"-")).then_some(reply);
+            }
+            Work::One { .. } | Work::Spanning(_) => {
                 return Some(for_protocol(reply, self.protocol));
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.on_reply(part, &reply),
@@ -436,8 +431,7 @@ impl PipelineEntry {
     /// failed and this was its last outstanding part.
     pub(crate) fn requeue(&mut self, part: u32, session: &mut Session) -> Option<Rope> {
         match &mut self.work {
-            Work::Done(_) | Work::Rename(_) | Work::Blocking(_) | Work::Subscription(..) => {}
-            Work::Deferred(_) | Work::Catalog { .. } => {}
+            Work::Done(_) | Work::Task(_) | Work::Blocking(_) => {}
             Work::One { sent, .. } => *sent = false,
             Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
@@ -458,9 +452,11 @@ impl PipelineEntry {
 
     /// Takes the request that was waiting for a finished lookup, and the lookup if of scripts.
     pub(crate) fn take_lookup(&mut self) -> Option<(Option<Gather>, ClientRequest)> {
+        if let Work::Task(task) = &mut self.work {
+            return Some((None, task.take_request()?));
+        }
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new().into())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((Some(*gather), *then)),
-            Work::Catalog { request, stage: TaskStage::Refreshed } => Some((None, *request)),
             other => {
                 self.work = other;
                 None

@@ -19,7 +19,7 @@ pub(crate) struct InFlight {
     /// The points of the keys of multi-key requests, and whether each may be written.
     keys: BTreeMap<Point, bool>,
     /// The points of the keys of the multi-key reads that are about to be sent again.
-    pub(crate) repeated_keys: BTreeSet<Point>,
+    repeated_keys: BTreeSet<Point>,
     /// The slot of the scripts in flight, or the whole ring if they have several.
     script_slot: Option<RingRange>,
     on_read_connections: bool,
@@ -71,6 +71,23 @@ impl InFlight {
 
     pub(super) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
+    }
+
+    /// Records the keys of a multi-key read that will be sent again.
+    pub(super) fn add_repeated_keys(&mut self, points: impl Iterator<Item = Point>) {
+        self.repeated_keys.extend(points);
+    }
+
+    pub(super) fn has_repeated_keys(&self) -> bool {
+        !self.repeated_keys.is_empty()
+    }
+
+    pub(super) fn is_repeated(&self, point: Point) -> bool {
+        self.repeated_keys.contains(&point)
+    }
+
+    pub(crate) fn clear_repeated_keys(&mut self) {
+        self.repeated_keys.clear();
     }
 
     /// Decides whether the next command uses the read connections, which spare reads the wait for

@@ -3,14 +3,22 @@
 use std::task::Context;
 use std::time::Duration;
 
-use resp::{Command, PIECE_BYTES, encode};
+use resp::redis::Session;
+use resp::{Command, PIECE_BYTES};
 use tokio::time::Instant;
 
-use super::pipeline::ENTRY_BYTES;
-use super::{ClientState, Disconnected};
+use self::replies::Arrivals;
+use super::buffers::Buffers;
+use super::connection::Connection;
+use super::in_flight::InFlight;
+use super::pipeline::{ENTRY_BYTES, Pipeline};
+use super::retry::Retry;
 use crate::commands::footprint::{footprint, is_forwarded_unchanged};
+use crate::data::thread::Thread;
 use crate::error_replies::MORE_MEMORY;
 use crate::memory::{Account, Denied, Evicted, Lane, Need, RETRY_DELAY, Usage};
+
+pub(super) mod replies;
 
 /// Commands and transactions up to this size are admitted without looking at them.
 const SHORT_COMMAND_BYTES: usize = 2 << 10;
@@ -21,29 +29,66 @@ const SHRINK_DELAY: Duration = Duration::from_millis(10);
 
 /// What a client has from the budget, and what it is waiting for.
 pub(crate) struct Memory {
-    pub(super) account: Account,
+    account: Account,
     /// The size up to which commands in flight and replies may grow without asking.
-    pub(super) pipeline_window: usize,
+    pipeline_window: usize,
     /// The size up to which replies may grow without asking.
-    pub(super) reply_window: usize,
+    reply_window: usize,
     /// What the client's task was denied in its latest round, and when it asks again.
-    pub(super) denied: Option<(Need, Duration)>,
+    denied: Option<(Need, Duration)>,
     /// Whether the client may have a place in the queue for requests.
     has_queued_request: bool,
     /// The command for whose reply the client may have a place in the queue for replies.
-    pub(super) queued_reply: Option<u64>,
-    pub(super) repeat: Repeat,
+    queued_reply: Option<u64>,
+    repeat: Repeat,
     /// The size of a closed client's commands, which the queues to the shards may still hold.
-    pub(super) abandoned_bytes: usize,
+    abandoned_bytes: usize,
     /// For a client that must read to go on, its unread bytes and when they last changed.
     unread: Option<(usize, Instant)>,
     /// When to free the buffers that a burst has enlarged.
     shrink_at: Option<Instant>,
+    arrivals: Arrivals,
+    reserved_reply_bytes: Option<usize>,
+    exceeding_reply_bytes: Option<usize>,
+}
+
+/// A client's [`Memory`], together with the parts of the client that it pays for or pauses.
+pub(crate) struct Accounting<'a> {
+    pub(super) memory: &'a mut Memory,
+    pub(super) connection: &'a mut Connection,
+    pub(super) pipeline: &'a mut Pipeline,
+    pub(super) session: &'a mut Session,
+    pub(super) retry: &'a mut Retry,
+    pub(super) in_flight: &'a InFlight,
+    pub(super) thread: &'a Thread,
+}
+
+/// Whether there is memory to dispatch a command.
+pub(crate) enum CommandAdmission {
+    Granted(Command),
+    /// The connection keeps the command for later, unless the client was disconnected.
+    Denied,
+    /// The command can never fit. Holds the text of its error reply.
+    TooLarge(String),
+}
+
+/// The client was disconnected because it used too much memory.
+pub(crate) struct Disconnected;
+
+/// Whether [`Accounting::admit`] has to see this command.
+#[inline]
+pub(crate) fn needs_admission(
+    command: &Command,
+    session: &Session,
+    connection: &Connection,
+) -> bool {
+    command.raw().len() + session.transaction().n_bytes() > SHORT_COMMAND_BYTES
+        && connection.is_stream()
 }
 
 /// The progress of repeating reads whose replies were dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repeat {
+enum Repeat {
     None,
     /// The client must first read its earlier replies.
     Blocked,
@@ -57,7 +102,7 @@ pub(super) enum Repeat {
 }
 
 impl Memory {
-    pub(super) const fn new(account: Account, allowance: usize) -> Self {
+    pub(super) fn new(account: Account, allowance: usize) -> Self {
         Self {
             account,
             pipeline_window: allowance,
@@ -69,12 +114,53 @@ impl Memory {
             abandoned_bytes: 0,
             unread: None,
             shrink_at: None,
+            arrivals: Arrivals::default(),
+            reserved_reply_bytes: None,
+            exceeding_reply_bytes: None,
         }
     }
 
     /// Forgets the last denial, because the client's task is about to try everything again.
     pub(crate) const fn start_round(&mut self) {
         self.denied = None;
+    }
+
+    /// Whether the budget knows of this client, which it does not within the allowance.
+    pub(super) const fn is_counted(&self) -> bool {
+        self.account.is_counted()
+    }
+
+    /// Whether the client's task was denied memory in its latest round.
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.denied.is_some()
+    }
+
+    /// Whether a limit keeps the client from accepting another command.
+    #[inline]
+    pub(super) fn is_full(&self, buffers: Buffers) -> bool {
+        buffers.is_at_limit() || buffers.pipeline_bytes() >= self.pipeline_window
+    }
+
+    /// Whether newly read input must wait before it is decoded.
+    #[inline]
+    pub(super) fn pauses_input(&self, buffers: Buffers) -> bool {
+        self.is_full(buffers) || self.delays_request()
+    }
+
+    /// Whether the client may take a reply of `n_bytes` without asking.
+    #[inline]
+    pub(crate) fn has_room_for_reply(&self, buffers: Buffers, n_bytes: usize) -> bool {
+        buffers.held_reply_bytes() + n_bytes <= self.reply_window
+    }
+
+    /// Records that the submitter has reserved `n_bytes` for the reply. A larger one fails.
+    pub(crate) const fn set_reserved_reply_bytes(&mut self, n_bytes: usize) {
+        self.reserved_reply_bytes = Some(n_bytes);
+    }
+
+    /// The size of a reply that has exceeded its limit, as far as it is known.
+    pub(crate) const fn exceeding_reply_bytes(&self) -> Option<usize> {
+        self.exceeding_reply_bytes
     }
 
     pub(crate) const fn delays_request(&self) -> bool {
@@ -86,8 +172,12 @@ impl Memory {
     }
 }
 
-impl ClientState {
-    pub(super) fn usage(&self) -> Usage {
+impl Accounting<'_> {
+    fn buffers(&self) -> Buffers<'_> {
+        Buffers::new(&self.thread.config, self.connection, self.pipeline)
+    }
+
+    fn usage(&self) -> Usage {
         // Whoever submits commands without a socket has reserved the memory for them.
         let is_stream = self.connection.is_stream();
         let requests = if is_stream {
@@ -127,19 +217,16 @@ impl ClientState {
     #[cold]
     pub(crate) fn widen_pipeline(&mut self) -> bool {
         let step = self.thread.allowance.get();
-        let is_granted = !self.is_at_limit() && self.ask(self.usage(), Need::Pipelining, step);
+        let is_granted =
+            !self.buffers().is_at_limit() && self.ask(self.usage(), Need::Pipelining, step);
         if is_granted {
-            self.memory.pipeline_window = self.pipeline.memory_bytes() + self.reply_bytes() + step;
+            self.memory.pipeline_window = self.buffers().pipeline_bytes() + step;
         }
         is_granted
     }
 
-    /// Gives an incomplete command a larger buffer. Returns false if it needs none, or must wait.
-    #[inline]
-    pub(crate) fn grow_input(&mut self) -> bool {
-        let Some(wanted) = self.connection.wanted_bytes(self.thread.allowance.get()) else {
-            return false;
-        };
+    /// Gives an incomplete command a buffer of `wanted` bytes. Returns false if it must wait.
+    pub(crate) fn grow_input(&mut self, wanted: usize) -> bool {
         // The decoder has refused every command that needs more.
         let n_bytes = wanted.min(self.thread.config.request_bytes_max() + 2 * PIECE_BYTES);
         let is_granted = self.ask(self.usage(), Need::Request, n_bytes);
@@ -149,16 +236,8 @@ impl ClientState {
         is_granted
     }
 
-    /// Whether [`Self::admit`] has to see this command.
-    #[inline]
-    pub(crate) fn needs_admission(&self, command: &Command) -> bool {
-        command.raw().len() + self.session.transaction().n_bytes() > SHORT_COMMAND_BYTES
-            && self.connection.is_stream()
-    }
-
-    /// Reserves the memory for dispatching a command. Returns `None` if it has to wait, or has got
-    /// an error because it can never fit.
-    pub(crate) fn admit(&mut self, command: Command) -> Option<Command> {
+    /// Reserves the memory for dispatching a command.
+    pub(crate) fn admit(&mut self, command: Command) -> CommandAdmission {
         let len = command.raw().len();
         let held = self.transaction_bytes() + len;
         let queued = &self.session.transaction().commands;
@@ -173,8 +252,7 @@ impl ClientState {
         let ends_transaction =
             ["DISCARD", "RESET", "QUIT", "UNWATCH"].iter().any(|it| command.name_is(it));
         if size > limit && !ends_transaction {
-            self.refuse(&command, limit);
-            return None;
+            return CommandAdmission::TooLarge(self.refuse(&command, limit));
         }
         let is_copied = self.session.database() != 0
             || self.session.is_restricted()
@@ -185,15 +263,15 @@ impl ClientState {
         let is_free = peak <= self.thread.allowance.get()
             || (!is_copied && peak - held <= SHORT_COMMAND_BYTES);
         if is_free || self.ask(usage, Need::Request, peak - held) {
-            return Some(command);
+            return CommandAdmission::Granted(command);
         }
         if !self.connection.is_closed() {
             self.connection.defer(command);
         }
-        None
+        CommandAdmission::Denied
     }
 
-    fn refuse(&mut self, command: &Command, limit: usize) {
+    fn refuse(&mut self, command: &Command, limit: usize) -> String {
         let subject = if self.session.end_transaction(command).is_some() {
             "EXECABORT Transaction discarded because it"
         } else if self.session.transaction().commands.is_empty() {
@@ -202,24 +280,17 @@ impl ClientState {
             "ERR transaction"
         };
         self.session.reject_command();
-        let text = format!(
+        format!(
             "{subject} is over the limit of {limit} bytes of memory; split it, or {MORE_MEMORY}"
-        );
-        self.push_reply(|out| encode::error(out, &text));
+        )
     }
 
     /// Charges the replies that a transaction has delivered without asking the budget.
     pub(crate) fn charge_replies(&mut self) {
-        if !self.has_room_for_reply(0) && !self.connection.is_closed() {
+        if !self.memory.has_room_for_reply(self.buffers(), 0) && !self.connection.is_closed() {
             let usage = self.usage();
             self.memory.account.set(usage);
         }
-    }
-
-    /// Whether the output may wait for a reply in flight, because nobody needs its memory.
-    pub(crate) fn may_hold_back_output(&self) -> bool {
-        self.in_flight.count() > 0
-            && self.connection.output.memory_bytes() <= self.thread.allowance.get()
     }
 
     /// Whether the client has begun a long command or a transaction.
@@ -265,7 +336,7 @@ impl ClientState {
         let batch = n_bytes.max(REPEAT_BATCH_ALLOWANCES * self.thread.allowance.get());
         let batch = batch.min(self.thread.config.reply_bytes_max());
         let usage = self.usage();
-        self.memory.repeat = if self.has_unread_backlog() {
+        self.memory.repeat = if self.buffers().has_unread_backlog() {
             self.memory.account.leave(Lane::Repeat, usage);
             Repeat::Blocked
         } else if self.ask(usage, Need::Repeat, batch) {
@@ -280,7 +351,7 @@ impl ClientState {
 
     /// Lets other clients repeat their reads, if this one's are no longer in flight.
     #[inline]
-    pub(super) fn finish_repeat(&mut self) {
+    fn finish_repeat(&mut self) {
         if let Repeat::Sent { last, .. } = self.memory.repeat
             && (self.in_flight.count() == 0 || self.pipeline.sequence_of(0) > last)
         {
@@ -312,8 +383,10 @@ impl ClientState {
         }
         self.finish_request();
         let awaits_peer = (usage.replies > 0 && !self.connection.awaits_exec)
-            || (self.is_assembling() && !self.is_paused());
-        let pipeline_bytes = self.pipeline.memory_bytes() + self.reply_bytes();
+            || (self.is_assembling()
+                && !self.retry.is_stalled()
+                && !self.memory.pauses_input(self.buffers()));
+        let pipeline_bytes = self.buffers().pipeline_bytes();
         let memory = &mut self.memory;
         memory.pipeline_window = memory.pipeline_window.min(pipeline_bytes + allowance);
         memory.reply_window =
@@ -343,14 +416,27 @@ impl ClientState {
 
     /// By when the client must read something, if nothing else lets it go on.
     fn read_deadline(&mut self, now: Instant) -> Option<Instant> {
-        let must_read = self.has_unread_backlog() && self.is_read_ahead_full();
+        let must_read = self.buffers().has_unread_backlog() && self.buffers().is_read_ahead_full();
         let n_bytes = self.connection.output.len();
         let unchanged = self.memory.unread.filter(|(known, _)| *known == n_bytes);
         self.memory.unread = must_read.then(|| unchanged.unwrap_or((n_bytes, now)));
         self.memory.unread.map(|(_, since)| since + self.thread.config.unread_timeout)
     }
 
-    pub(super) fn evict(&mut self, reason: &str) {
+    /// Disconnects the client. Only the commands that are in flight stay charged.
+    pub(super) fn close(&mut self) {
+        let requests = if self.in_flight.count() > 0 { self.usage().requests } else { 0 };
+        self.connection.close();
+        *self.pipeline = Pipeline::default();
+        self.session.reject_command();
+        self.memory.account.release();
+        self.memory.abandoned_bytes = requests;
+        if requests > 0 {
+            self.memory.account.set(Usage { requests, ..Usage::default() });
+        }
+    }
+
+    fn evict(&mut self, reason: &str) {
         let client = self.session.client_address();
         tracing::warn!(client, usage = ?self.usage(), reason, "disconnected a client");
         self.thread.counters.clients_disconnected.add(1);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use resp::{PIECE_BYTES, Rope};
 
 use super::entry::{Scope, Work};
-use super::replies::SHORT_REPLY_BYTES;
+use super::memory::replies::SHORT_REPLY_BYTES;
 use super::{ClientState, RequestOutcome};
 use crate::commands::blocking::Path;
 use crate::commands::spanning::Stage;
@@ -21,8 +21,7 @@ impl ClientState {
         let position = self.pipeline.position_of(sequence);
         match outcome {
             RequestOutcome::Reply(_)
-                if !self.in_flight.repeated_keys.is_empty()
-                    && self.has_overtaken_read(position) =>
+                if self.in_flight.has_repeated_keys() && self.has_overtaken_read(position) =>
             {
                 self.requeue(position, part, WaitReason::Frozen);
             }
@@ -109,9 +108,10 @@ impl ClientState {
                     history.borrow_mut().record_escape(script);
                 }
             }
-            // The shard that ends a wait also removes its waiter.
             (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {
-                self.waiter.iter_mut().for_each(|waiter| waiter.shards.clear());
+                if let Some(waiter) = &mut self.waiter {
+                    waiter.on_served();
+                }
             }
             _ => {}
         }
@@ -133,7 +133,7 @@ impl ClientState {
             && gather.is_atomic()
             && !gather.writes()
         {
-            self.in_flight.repeated_keys.extend(gather.points());
+            self.in_flight.add_repeated_keys(gather.points());
         }
         if let Some(reply) = entry.requeue(part, &mut self.session) {
             return self.complete(position, reply);
@@ -155,7 +155,7 @@ impl ClientState {
     /// because the client's later writes to its keys are still waiting.
     #[cold]
     fn has_overtaken_read(&mut self, position: usize) -> bool {
-        let is_repeated = |point| self.in_flight.repeated_keys.contains(&point);
+        let is_repeated = |point| self.in_flight.is_repeated(point);
         match self.pipeline.entry(position).filter(|entry| !entry.writes()).map(|entry| &entry.work)
         {
             Some(Work::One { point, scope: Scope::Key, .. }) => is_repeated(*point),

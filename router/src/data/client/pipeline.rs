@@ -7,7 +7,7 @@ use resp::commands::Id;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
 
-use super::entry::{PipelineEntry, Timing, Work};
+use super::entry::{PipelineEntry, Timing, Work, tag_with_database};
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
 
@@ -89,6 +89,16 @@ impl Pipeline {
         self.entries.get_mut(position)
     }
 
+    /// The command with this sequence number, unless it has left the queue.
+    pub(crate) fn find(&self, sequence: u64) -> Option<&PipelineEntry> {
+        self.entries.get(self.position_of(sequence))
+    }
+
+    /// The commands behind this position, each with its own position.
+    pub(crate) fn behind(&self, position: usize) -> impl Iterator<Item = (usize, &PipelineEntry)> {
+        self.entries.iter().enumerate().skip(position + 1)
+    }
+
     /// The command at this position, if it is a blocking one.
     pub(crate) fn blocking_command(&mut self, position: usize) -> Option<&mut BlockingCommand> {
         if let Work::Blocking(blocking) = &mut self.entry(position)?.work {
@@ -150,6 +160,17 @@ impl Pipeline {
         }
         let inserted = self.sequence_of(position);
         self.messages_behind = self.messages_behind.map(|last| last + u64::from(last >= inserted));
+    }
+
+    /// Gives the command at this position the work that a new plan has chosen.
+    pub(crate) fn replace_work(&mut self, position: usize, database: u8, mut work: Work) {
+        let Some(entry) = self.entry(position) else { return };
+        if let Work::One { frame, .. } = &mut work {
+            tag_with_database(frame, database);
+        }
+        entry.database = database;
+        entry.work = work;
+        entry.wait = None;
     }
 
     pub(crate) fn rehash(&mut self, hash: KeyHash) {

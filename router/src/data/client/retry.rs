@@ -17,6 +17,7 @@ const MAX_RETRIES_TRUSTING_TABLE: u32 = 4;
 #[derive(Default)]
 pub(crate) struct Retry {
     is_stalled: bool,
+    is_collecting: bool,
     /// When a stalled client retries. `None` means as soon as nothing is in flight.
     retry_at: Option<Instant>,
     /// Retries since the table changed or a waiting command got its reply.
@@ -40,6 +41,21 @@ impl Retry {
     /// Stalls without counting a retry.
     pub(crate) fn stall(&mut self) {
         self.is_stalled = true;
+    }
+
+    /// Whether new commands are queued without being sent, to find more for the same transaction.
+    pub(crate) fn is_collecting(&self) -> bool {
+        self.is_collecting
+    }
+
+    pub(crate) fn start_collecting(&mut self) {
+        self.is_collecting = true;
+    }
+
+    /// Stalls, so that the collected commands are sent before any new one.
+    pub(crate) fn stop_collecting(&mut self) {
+        self.is_collecting = false;
+        self.stall();
     }
 
     /// Records that a request came back unexecuted. Only the first retry is immediate.

@@ -6,12 +6,11 @@ use std::rc::{Rc, Weak};
 
 use resp::Command;
 use resp::commands::{Role, arity_error};
-use resp::redis::{NOT_AN_INTEGER, Reply, parse_integer};
+use resp::redis::{NOT_AN_INTEGER, Reply, Session, parse_integer};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::data::client::{Client, ClientState, DeferredReply};
+use crate::data::client::{Client, Connection, DeferredReply};
 use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
 use crate::peers::filter::ClientFilter;
@@ -23,86 +22,89 @@ const NOT_UPGRADED: &str = "other routers can be reached once every shard and ro
 /// The work that yields a command's reply, or the text of an immediate error.
 type Plan = Result<DeferredReply, Cow<'static, str>>;
 
-impl ClientState {
-    pub(super) fn list_clients(&self, command: &Command) -> Plan {
-        let filter = ClientFilter::of_list(command, &self.session)?;
-        let thread = Rc::clone(&self.thread);
-        Ok(Box::pin(async move {
-            let _turn = thread.client_list_turn.lock().await;
-            // A router that does not respond is left out, because applications depend on the rest.
-            let lines = thread.request(Request::List(filter)).await.lines;
-            lines.map(Reply::Verbatim).ok_or_else(|| {
-                format!("ERR the list is over the limit of {MAX_LIST_BYTES} bytes; use TYPE or ID")
-                    .into()
-            })
-        }))
-    }
+pub(super) fn list_clients(command: &Command, session: &Session, thread: &Rc<Thread>) -> Plan {
+    let filter = ClientFilter::of_list(command, session)?;
+    let thread = Rc::clone(thread);
+    Ok(Box::pin(async move {
+        let _turn = thread.client_list_turn.lock().await;
+        // A router that does not respond is left out, because applications depend on the rest.
+        let lines = thread.request(Request::List(filter)).await.lines;
+        lines.map(Reply::Verbatim).ok_or_else(|| {
+            format!("ERR the list is over the limit of {MAX_LIST_BYTES} bytes; use TYPE or ID")
+                .into()
+        })
+    }))
+}
 
-    pub(super) fn kill_clients(&self, command: &Command) -> Plan {
-        let filter = ClientFilter::of_kill(command, &self.session)?;
-        if let Some(user) = filter.user.as_deref()
-            && self.thread.accounts.existing(user.as_bytes()).is_none()
-        {
-            return Err(format!("ERR No such user '{}'", user.escape_debug()).into());
-        }
-        let is_old_form = command.len() == 3;
-        let is_unique = filter.is_unique();
-        let request = Request::Kill { filter, caller: self.session.id() };
-        let thread = Rc::clone(&self.thread);
-        Ok(Box::pin(async move {
-            let response = thread.request(request).await;
-            let count = response.count;
-            if response.is_partial && !(is_unique && count > 0) {
-                return Err(incomplete(&thread, &format!("killed at least {count} clients")));
-            }
-            match count {
-                0 if is_old_form => Err("ERR No such client".into()),
-                _ if is_old_form => Ok(Reply::Ok),
-                _ => Ok(Reply::count(count)),
-            }
-        }))
+pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thread>) -> Plan {
+    let filter = ClientFilter::of_kill(command, session)?;
+    if let Some(user) = filter.user.as_deref()
+        && thread.accounts.existing(user.as_bytes()).is_none()
+    {
+        return Err(format!("ERR No such user '{}'", user.escape_debug()).into());
     }
+    let is_old_form = command.len() == 3;
+    let is_unique = filter.is_unique();
+    let request = Request::Kill { filter, caller: session.id() };
+    let thread = Rc::clone(thread);
+    Ok(Box::pin(async move {
+        let response = thread.request(request).await;
+        let count = response.count;
+        if response.is_partial && !(is_unique && count > 0) {
+            return Err(incomplete(&thread, &format!("killed at least {count} clients")));
+        }
+        match count {
+            0 if is_old_form => Err("ERR No such client".into()),
+            _ if is_old_form => Ok(Reply::Ok),
+            _ => Ok(Reply::count(count)),
+        }
+    }))
+}
 
-    pub(super) fn unblock_client(&self, command: &Command) -> Plan {
-        let is_error = match command.len() {
-            3 => false,
-            4 if command.arg_is(3, "TIMEOUT") => false,
-            4 if command.arg_is(3, "ERROR") => true,
-            4 => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
-            _ => return Err(arity_error("client|unblock").into()),
-        };
-        let id = command.arg(2).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
-        let id = u64::try_from(id).unwrap_or_default();
-        let thread = Rc::clone(&self.thread);
-        Ok(Box::pin(async move {
-            match thread.deliver(id, ClientMessage::Unblock { is_error }).await {
-                Receipt::Unknown => Err(incomplete(&thread, "the client may still be blocked")),
-                receipt => Ok(Reply::flag(receipt == Receipt::Delivered)),
-            }
-        }))
-    }
+pub(super) fn unblock_client(command: &Command, thread: &Rc<Thread>) -> Plan {
+    let is_error = match command.len() {
+        3 => false,
+        4 if command.arg_is(3, "TIMEOUT") => false,
+        4 if command.arg_is(3, "ERROR") => true,
+        4 => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
+        _ => return Err(arity_error("client|unblock").into()),
+    };
+    let id = command.arg(2).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
+    let id = u64::try_from(id).unwrap_or_default();
+    let thread = Rc::clone(thread);
+    Ok(Box::pin(async move {
+        match thread.deliver(id, ClientMessage::Unblock { is_error }).await {
+            Receipt::Unknown => Err(incomplete(&thread, "the client may still be blocked")),
+            receipt => Ok(Reply::flag(receipt == Receipt::Delivered)),
+        }
+    }))
+}
 
-    /// The reply waits until the workers have started to send their commands.
-    pub(super) fn start_monitor(&self, client: &Rc<Client>) -> Plan {
-        if !self.connection.is_stream() {
-            return Err("ERR MONITOR needs a RESP connection; use a Redis client".into());
-        }
-        if !self.thread.supports_redis_7_4.get() {
-            return Err(format!("ERR MONITOR is not available yet: {NOT_UPGRADED}").into());
-        }
-        let id = self.session.id();
-        let thread = Rc::clone(&self.thread);
-        let client = Rc::clone(client);
-        Ok(Box::pin(async move {
-            let renewal = spawn_local(renew_leases(Rc::downgrade(&client), id, Rc::clone(&thread)));
-            client.state.borrow_mut().activity.monitor = Some(AbortOnDropHandle::new(renewal));
-            if thread.request(Request::Monitor { client: id }).await.count == 0 {
-                return Ok(Reply::Ok);
-            }
-            client.state.borrow_mut().activity.monitor = None;
-            Err(format!("ERR a cluster is limited to {MAX_MONITORS} monitors; close one").into())
-        }))
+/// The reply waits until the workers have started to send their commands.
+pub(super) fn start_monitor(
+    client: &Rc<Client>,
+    session: &Session,
+    connection: &Connection,
+    thread: &Rc<Thread>,
+) -> Plan {
+    if !connection.is_stream() {
+        return Err("ERR MONITOR needs a RESP connection; use a Redis client".into());
     }
+    if !thread.supports_redis_7_4.get() {
+        return Err(format!("ERR MONITOR is not available yet: {NOT_UPGRADED}").into());
+    }
+    let id = session.id();
+    let thread = Rc::clone(thread);
+    let client = Rc::clone(client);
+    Ok(Box::pin(async move {
+        let renewal = spawn_local(renew_leases(Rc::downgrade(&client), id, Rc::clone(&thread)));
+        client.state.borrow_mut().activity.start_monitoring(renewal);
+        if thread.request(Request::Monitor { client: id }).await.count == 0 {
+            return Ok(Reply::Ok);
+        }
+        client.state.borrow_mut().activity.stop_monitoring();
+        Err(format!("ERR a cluster is limited to {MAX_MONITORS} monitors; close one").into())
+    }))
 }
 
 /// Keeps a monitor's leases alive. Disconnects it once it has missed lines or lost its role.

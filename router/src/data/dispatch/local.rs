@@ -1,6 +1,7 @@
 //! Shell. Executes the commands that need no shard.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
@@ -9,8 +10,16 @@ use resp::redis::{
 };
 
 use super::DispatchContext;
-use super::tracking::{set_notifications, sets_notifications};
-use crate::data::client::{ClientState, DeferredReply, ReplyMode, Work};
+use super::diagnostics::{kill_clients, list_clients, start_monitor, unblock_client};
+use super::pubsub::unsubscribe_all;
+use super::tracking::{change_tracking, inspect_tracking, set_notifications, sets_notifications};
+use crate::commands::request::ClientRequest;
+use crate::commands::tracking::Tracking;
+use crate::data::client::{Action, Client, ClientState, DeferredReply, ReplyMode, Work};
+use crate::data::worker::Worker;
+
+/// Maximum number of INFO commands that are answered in one transaction.
+const MAX_QUEUED_INFOS: usize = 16;
 
 impl ClientState {
     pub(super) fn execute_locally(
@@ -22,7 +31,7 @@ impl ClientState {
         self.activity.record(spec, command);
         let outcome = match self.plan_deferred(spec.id, command, ctx) {
             Some(Ok(reply)) => {
-                let work = Work::Deferred(Some(reply));
+                let work = Work::task(Action::Deferred(reply));
                 return self.enqueue_untimed(spec.id, 0, command.raw().len(), work, ctx);
             }
             Some(Err(error)) => Err(error),
@@ -42,13 +51,16 @@ impl ClientState {
         command: &Command,
         ctx: &DispatchContext,
     ) -> Option<Result<DeferredReply, Cow<'static, str>>> {
+        let Self { session, connection, thread, tracking, .. } = self;
         Some(match id {
-            Id::Client if command.arg_is(1, "KILL") => self.kill_clients(command),
-            Id::Client if command.arg_is(1, "LIST") => self.list_clients(command),
-            Id::Client if command.arg_is(1, "UNBLOCK") => self.unblock_client(command),
-            Id::Client if command.arg_is(1, "TRACKING") => self.change_tracking(command, ctx),
+            Id::Client if command.arg_is(1, "KILL") => kill_clients(command, session, thread),
+            Id::Client if command.arg_is(1, "LIST") => list_clients(command, session, thread),
+            Id::Client if command.arg_is(1, "UNBLOCK") => unblock_client(command, thread),
+            Id::Client if command.arg_is(1, "TRACKING") => {
+                change_tracking(command, tracking.as_deref(), session, connection, ctx)
+            }
             Id::Config if sets_notifications(command) => set_notifications(command, ctx.worker),
-            Id::Monitor => self.start_monitor(ctx.client),
+            Id::Monitor => start_monitor(ctx.client, session, connection, thread),
             _ => return None,
         })
     }
@@ -61,14 +73,14 @@ impl ClientState {
     ) -> CommandResult {
         self.discovery.observe(spec.id, command);
         if spec.id == Id::Client
-            && let Some(outcome) = self.inspect_tracking(command)
+            && let Some(outcome) = inspect_tracking(self.tracking.as_deref_mut(), command)
         {
             return outcome;
         }
         if spec.id == Id::Reset {
             self.set_tracking(None, ctx.client, ctx.worker);
-            self.unsubscribe_all(ctx.worker);
-            self.activity.monitor = None;
+            unsubscribe_all(&mut self.session, ctx.worker);
+            self.activity.stop_monitoring();
             self.reply_mode = ReplyMode::On;
         }
         let metrics = &self.thread.router.metrics;
@@ -111,6 +123,23 @@ impl ClientState {
         }
     }
 
+    /// Turns tracking on or off. `client` is this client.
+    pub(super) fn set_tracking(
+        &mut self,
+        new: Option<Tracking>,
+        client: &Rc<Client>,
+        worker: &Worker,
+    ) {
+        if new.is_some() || self.tracking.is_some() {
+            worker.messaging.set_tracking(
+                self.session.id(),
+                client,
+                new.as_ref().map(|tracking| &tracking.mode),
+            );
+            self.tracking = new.map(Box::new);
+        }
+    }
+
     pub(super) fn handle_unlisted(&mut self, command: &Command) {
         match self.session.handle_unlisted(command) {
             Unlisted::Reply(reply) => self.reply_with(&reply, false),
@@ -143,5 +172,17 @@ impl ClientState {
             self.connection.set_limits(self.thread.limits_for(&self.session));
         }
         outcome
+    }
+}
+
+/// Replaces each INFO in a transaction with an ECHO of its reply, which only the router knows.
+pub(super) fn answer_info(request: &mut ClientRequest, database: u8, worker: &Worker) {
+    let infos = request.commands_mut().iter_mut().filter(|command| command.name_is("INFO"));
+    for command in infos.take(MAX_QUEUED_INFOS) {
+        let info = ServerInfo { database, ..worker.server_info() };
+        let reply = execute_server_command(Id::Info, command, &info);
+        if let Ok(Reply::Verbatim(text)) = reply {
+            *command = Command::new(&["ECHO", &text]);
+        }
     }
 }

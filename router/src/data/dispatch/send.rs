@@ -1,156 +1,258 @@
-//! Shell. Sends a client's command, or its parts, to the shards that own the keys.
+//! Shell. Sends a client's command, or its parts, to shards or to the transaction service.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use resp::Protocol;
-use resp::redis::Reply;
-use ring::RingRange;
+use resp::redis::{Reply, Session};
+use ring::{Point, RingRange};
+use runner::{Body, Request};
+use shard_api::router_protocol::alone;
+use shard_api::router_protocol::attempt::{self, Mode};
 
 use super::DispatchContext;
+use crate::commands::blocking::{BlockingCommand, Path};
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
+use crate::commands::spanning::Stage;
 use crate::commands::walk::Walk;
 use crate::data::client::{
-    ClientState, DeferredReply, PipelineEntry, RequestOutcome, Scope, TaskStage, Work,
+    DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
     tag_with_database,
 };
+use crate::data::transactions::Submission;
 use crate::data::upstream::{Destination, Upstream};
-use crate::data::worker::ResolvedOwner;
+use crate::data::worker::{ResolvedOwner, Worker};
 use crate::routing::table::ShardIndex;
 use crate::routing::wait_reason::WaitReason;
 
-impl ClientState {
-    /// Sends as many unsent parts of the command at this position as possible.
+/// Sends the requests of one command, and counts them as in flight. Its caller has established that
+/// the order of the pipeline allows this.
+pub(super) struct Sender<'a> {
+    sequence: u64,
+    in_flight: &'a mut InFlight,
+    routing: &'a Routing,
+    ctx: &'a DispatchContext<'a>,
+}
+
+impl<'a> Sender<'a> {
+    pub(super) const fn new(
+        sequence: u64,
+        in_flight: &'a mut InFlight,
+        routing: &'a Routing,
+        ctx: &'a DispatchContext<'a>,
+    ) -> Self {
+        Self { sequence, in_flight, routing, ctx }
+    }
+
+    /// Counts a request as in flight, and returns where its outcome must be delivered.
+    #[inline]
+    pub(super) fn start_request(&mut self, part: u32) -> Destination {
+        self.in_flight.add();
+        Destination { client: Rc::clone(self.ctx.client), sequence: self.sequence, part }
+    }
+
+    /// Sends as many unsent parts as possible. With `trust_table`, those for frozen ranges wait.
+    #[inline]
     pub(super) fn send(
-        &mut self,
-        position: usize,
-        ctx: &DispatchContext,
+        mut self,
+        entry: &mut PipelineEntry,
+        trust_table: bool,
     ) -> Result<(), WaitReason> {
-        let &DispatchContext { client, worker, now } = ctx;
-        let trust_table = self.retry.trusts_table();
-        let sequence = self.pipeline.sequence_of(position);
-        let Some(entry) = self.pipeline.entry(position) else { return Ok(()) };
+        let &DispatchContext { client, worker, now } = self.ctx;
         let for_reads = self.in_flight.choose_read_connections(entry.writes());
-        let is_independent = self.in_flight.count() == 0;
-        let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let PipelineEntry { work, wait, database, protocol, .. } = entry;
+        let PipelineEntry { work, wait, database, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
         }
         match work {
-            Work::Done(_) | Work::Blocking(_) | Work::Subscription(..) | Work::Spanning(_) => {}
+            Work::Done(_) | Work::Blocking(_) | Work::Task(_) | Work::Spanning(_) => {}
             Work::One { frame, point, writes, scope, sent } => {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
-                upstream.check(*point, client, self.bypasses_refusals)?;
-                if is_independent {
+                upstream.check(*point, client, self.routing.bypasses_refusals())?;
+                if self.in_flight.count() == 0 {
                     upstream.mark_independent();
                 }
                 if wait.as_ref().is_some_and(|wait| wait.needs_libraries)
                     && let Some(request) = ClientRequest::from_frame(frame)
                 {
-                    let mut frame = self.thread.scripts.frame_with_libraries(request);
+                    let mut frame = worker.thread.scripts.frame_with_libraries(request);
                     tag_with_database(&mut frame, *database);
-                    upstream.send(&frame, to(0), *writes, now);
+                    upstream.send(&frame, self.start_request(0), *writes, now);
                 } else {
-                    upstream.send(frame, to(0), *writes, now);
+                    upstream.send(frame, self.start_request(0), *writes, now);
                 }
                 *sent = true;
                 if let Scope::Script(_) = scope {
                     self.in_flight.add_script(*point);
                 }
-                self.in_flight.add();
             }
-            Work::Rename(command) => {
-                if let Some(command) = command.take() {
-                    (worker.spawn_rename)(*command, *database, to(0), Rc::clone(worker));
-                    self.in_flight.add();
-                }
+            Work::Gather(gather) | Work::Lookup { gather, .. } => {
+                let (groups, result) = group_by_shard(gather, self.ctx, trust_table, for_reads);
+                self.send_keys(gather, groups, *database);
+                result?;
             }
-            Work::Deferred(reply) => {
-                if let Some(reply) = reply.take() {
-                    tokio::task::spawn_local(complete_later(reply, *protocol, to(0)));
-                    self.in_flight.add();
-                    self.pipeline.hold_messages_behind(position);
-                }
-            }
-            Work::Catalog { request, stage } => {
-                *stage = TaskStage::Running;
-                let command = request.function_command().cloned();
-                (worker.spawn_catalog_task)(command, to(0), Rc::clone(worker));
-                self.in_flight.add();
-            }
-            Work::Gather(_) | Work::Lookup { .. } => self.send_keys(position, for_reads, ctx)?,
-            Work::Walk(_) => self.send_chunks(position, for_reads, ctx)?,
+            Work::Walk(walk) => self.send_chunks(walk, *database, trust_table, for_reads)?,
         }
         Ok(())
     }
 
-    /// Sends the unsent keys of a multi-key command, in one request for each shard.
-    fn send_keys(
-        &mut self,
-        position: usize,
-        for_reads: bool,
-        ctx: &DispatchContext,
-    ) -> Result<(), WaitReason> {
-        let &DispatchContext { client, now, .. } = ctx;
-        let trust_table = self.retry.trusts_table();
-        let sequence = self.pipeline.sequence_of(position);
-        let to = |part| Destination { client: Rc::clone(client), sequence, part };
+    /// Sends keys of a multi-key command, in one request for each shard.
+    fn send_keys(mut self, gather: &mut Gather, groups: Groups, database: u8) {
         let is_independent = self.in_flight.count() == 0;
-        let Some(PipelineEntry { work, database, .. }) = self.pipeline.entry(position) else {
-            return Ok(());
-        };
-        let (Work::Gather(gather) | Work::Lookup { gather, .. }) = work else { return Ok(()) };
-        let (groups, result) = group_by_shard(gather, ctx, trust_table, for_reads);
         for (upstream, keys) in groups.into_values() {
             if keys.len() > 1 {
                 let points = keys.iter().map(|key| gather.point(*key));
-                points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
+                points.for_each(|point| self.in_flight.add_key(point, gather.writes()));
             }
             let mut frame = gather.frame(&keys);
-            tag_with_database(&mut frame, *database);
+            tag_with_database(&mut frame, database);
             if is_independent {
                 upstream.mark_independent();
             }
-            upstream.send(&frame, to(gather.record_sent(keys)), gather.writes(), now);
-            self.in_flight.add();
+            let to = self.start_request(gather.record_sent(keys));
+            upstream.send(&frame, to, gather.writes(), self.ctx.now);
         }
-        result
     }
 
     /// Sends the chunks of a walk that are ready.
     fn send_chunks(
-        &mut self,
-        position: usize,
+        mut self,
+        walk: &mut Walk,
+        database: u8,
+        trust_table: bool,
         for_reads: bool,
-        ctx: &DispatchContext,
     ) -> Result<(), WaitReason> {
-        let &DispatchContext { client, worker, now } = ctx;
-        let trust_table = self.retry.trusts_table();
-        let sequence = self.pipeline.sequence_of(position);
-        let to = |part| Destination { client: Rc::clone(client), sequence, part };
-        let Some(PipelineEntry { work, database, .. }) = self.pipeline.entry(position) else {
-            return Ok(());
-        };
-        let Work::Walk(walk) = work else { return Ok(()) };
         while let Some(start) = walk.next_start() {
-            let owner = worker.owner(start, trust_table)?;
+            let owner = self.ctx.worker.owner(start, trust_table)?;
             let upstream = owner.upstream.connection_for(for_reads);
-            let chunk = take_chunk(walk, ctx, owner.shard, owner.range, &upstream)?;
+            let chunk = take_chunk(walk, self.ctx, owner.shard, owner.range, &upstream)?;
             if let Some((part, mut frame)) = chunk {
-                tag_with_database(&mut frame, *database);
-                upstream.send(&frame, to(part), walk.writes(), now);
-                self.in_flight.add();
+                tag_with_database(&mut frame, database);
+                upstream.send(&frame, self.start_request(part), walk.writes(), self.ctx.now);
             }
+        }
+        Ok(())
+    }
+
+    /// Hands a request to the transaction service.
+    pub(super) fn submit(&mut self, client_id: u64, request: Request) {
+        let to = self.start_request(0);
+        self.ctx.worker.transactions.submit(Submission {
+            client_id,
+            request: Arc::new(request),
+            to,
+        });
+    }
+
+    /// Sends a spanning request to the shard that owns all its keys, which needs no
+    /// locks. Returns false if there is no such shard, or if it would probably decline.
+    pub(super) fn offer_to_shard(&mut self, entry: &mut PipelineEntry, request: &Request) -> bool {
+        let &DispatchContext { client, worker, .. } = self.ctx;
+        let Work::Spanning(spanning) = &mut entry.work else { return false };
+        let points = || request.keys().iter().map(|key| key.point());
+        if spanning.stage != Stage::New || !worker.table().has_one_owner(points()) {
+            return false;
+        }
+        let history = &mut *worker.thread.script_history.borrow_mut();
+        let may_decline = points().any(|point| worker.transactions.is_queued(point))
+            || worker.has_several_shards()
+                && spanning.script.is_some_and(|script| !history.tries_shard(script));
+        if may_decline && spanning.too_large.is_none() {
+            return false;
+        }
+        let point = points().next().unwrap_or(Point::MIN);
+        let Ok(owner) = worker.owner(point, true) else { return false };
+        let for_reads = self.in_flight.choose_read_connections(spanning.writes);
+        let upstream = owner.upstream.connection_for(for_reads);
+        if !upstream.is_connected() || upstream.check(point, client, true).is_err() {
+            return false;
+        }
+        let frame = if entry.wait.as_ref().is_some_and(|wait| wait.needs_libraries) {
+            worker.thread.scripts.frame_with_libraries(spanning.request.clone())
+        } else {
+            spanning.request.frame()
+        };
+        let frame = alone::frame(&frame, entry.database);
+        upstream.mark_independent();
+        upstream.send(&frame, self.start_request(0), spanning.writes, self.ctx.now);
+        spanning.stage = Stage::AtShard;
+        true
+    }
+
+    /// Sends an attempt of a blocking command, to shards or as a transaction.
+    pub(super) fn send_attempt(
+        &mut self,
+        blocking: &mut BlockingCommand,
+        mode: Mode,
+        waiter: &mut Waiter,
+        session: &Session,
+    ) -> Result<(), WaitReason> {
+        let worker = self.ctx.worker;
+        let hash = self.routing.key_hash(session.database());
+        let points = || blocking.points.iter().copied();
+        let needs_transaction = blocking.avoids_shard()
+            || !worker.table().has_one_owner(points())
+            || points().any(|point| worker.transactions.is_queued(point));
+        if mode == Mode::Peek || !needs_transaction || !worker.thread.supports_transactions.get() {
+            blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
+            return self.send_to_shards(blocking, mode, waiter, hash.database);
+        }
+        points().try_for_each(|point| connection(worker, point, false).map(drop))?;
+        blocking.path = Path::Transaction;
+        let body = Body::Attempt(mode, blocking.command.clone());
+        self.submit(session.id(), worker.transactions.request(hash, body));
+        Ok(())
+    }
+
+    /// Sends an attempt to the owners of the awaited keys. Only a peek may have several.
+    fn send_to_shards(
+        &mut self,
+        blocking: &BlockingCommand,
+        mode: Mode,
+        waiter: &mut Waiter,
+        database: u8,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, .. } = self.ctx;
+        let writes = blocking.writes(mode);
+        let for_reads = self.in_flight.choose_read_connections(writes);
+        let mut owners = BTreeMap::new();
+        for (index, point) in blocking.awaited_points().enumerate() {
+            let upstream = connection(worker, point, for_reads)?;
+            upstream.check(point, client, blocking.spans_slots)?;
+            let name = Arc::clone(&upstream.shard().name);
+            owners.entry(name).or_insert((upstream, Vec::new())).1.push(index);
+        }
+        waiter.on_attempt(owners.keys().cloned());
+        for ((upstream, indexes), part) in owners.into_values().zip(0..) {
+            let mut frame = if blocking.spans_slots && mode == Mode::Peek {
+                attempt::frame(waiter.id(), mode, &blocking.restricted_to(&indexes))
+            } else {
+                attempt::frame(waiter.id(), mode, &blocking.command)
+            };
+            if blocking.spans_slots {
+                frame = alone::frame(&frame, database);
+            } else {
+                tag_with_database(&mut frame, database);
+            }
+            upstream.send(&frame, self.start_request(part), writes, self.ctx.now);
         }
         Ok(())
     }
 }
 
-async fn complete_later(reply: DeferredReply, protocol: Protocol, to: Destination) {
+/// The open connection to the owner of a point. An attempt that waited for a connection could pop
+/// an element long after its client left.
+fn connection(worker: &Worker, point: Point, for_reads: bool) -> Result<Rc<Upstream>, WaitReason> {
+    let upstream = worker.owner(point, false)?.upstream.connection_for(for_reads);
+    if upstream.is_connected() { Ok(upstream) } else { Err(WaitReason::ConnectionLost) }
+}
+
+/// Delivers a deferred reply once it is ready.
+pub(super) async fn complete_later(reply: DeferredReply, protocol: Protocol, to: Destination) {
     let mut encoded = BytesMut::new();
     reply.await.unwrap_or_else(Reply::Error).encode(&mut encoded, protocol);
     if to.client.complete(to.sequence, to.part, RequestOutcome::Reply(encoded.freeze().into())) {

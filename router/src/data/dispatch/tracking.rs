@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use resp::commands::arity_error;
-use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply};
+use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply, Session};
 use resp::{Command, Protocol};
 
 use super::DispatchContext;
-use crate::commands::tracking::{Tracking, invalidation, written_keys};
-use crate::data::client::{Client, ClientState, DeferredReply};
+use crate::commands::tracking::{Tracking, written_keys};
+use crate::data::client::{Connection, DeferredReply};
 use crate::data::worker::Worker;
 use crate::error_replies::MORE_MEMORY;
 use crate::peers::message::{ClientMessage, Receipt};
@@ -18,115 +18,91 @@ use crate::peers::message::{ClientMessage, Receipt};
 const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are available once \
     every shard and router has been upgraded; finish the upgrade";
 
-impl ClientState {
-    /// Accepts a tracking client's command. The invalidation for its own write follows the reply
-    /// at once, because client libraries rely on that to read their own writes.
-    #[cold]
-    pub(super) fn accept_tracked(&mut self, command: Command, ctx: &DispatchContext) {
-        let outdated = self.track(&command, ctx.worker);
-        self.dispatch(command, ctx);
-        if !outdated.is_empty() {
-            self.push_invalidation(&invalidation(Some(&outdated), Protocol::Resp3).into());
-        }
-    }
+/// Records the keys that the client may cache after `command`, and returns the cached keys
+/// that it may write.
+pub(super) fn track(
+    tracking: &mut Tracking,
+    session: &Session,
+    command: &Command,
+    worker: &Worker,
+) -> Vec<Bytes> {
+    let commands = if command.name_is("EXEC") {
+        &session.transaction().commands[..]
+    } else if command.name_is("DISCARD") {
+        &[]
+    } else if session.is_restricted() || command.name_is("MULTI") || command.name_is("CLIENT") {
+        // These leave an exception by CLIENT CACHING in force.
+        return Vec::new();
+    } else {
+        std::slice::from_ref(command)
+    };
+    let caches = &worker.messaging.caches;
+    let id = session.id();
+    let hears_own_writes = session.protocol() == Protocol::Resp3
+        && tracking.redirect.is_none()
+        && !tracking.is_no_loop;
+    let written = written_keys(commands).take_while(|_| hears_own_writes);
+    let outdated = written.filter(|key| tracking.has_prefix_of(key) || caches.untrack(id, key));
+    let outdated = outdated.map(Bytes::copy_from_slice).collect();
+    caches.track(id, tracking.cached_keys(commands));
+    outdated
+}
 
-    /// Records the keys that the client may cache after `command`, and returns the cached keys
-    /// that it may write.
-    fn track(&mut self, command: &Command, worker: &Worker) -> Vec<Bytes> {
-        let Some(tracking) = &mut self.tracking else { return Vec::new() };
-        let commands = if command.name_is("EXEC") {
-            &self.session.transaction().commands[..]
-        } else if command.name_is("DISCARD") {
-            &[]
-        } else if self.session.is_restricted()
-            || command.name_is("MULTI")
-            || command.name_is("CLIENT")
-        {
-            // These leave an exception by CLIENT CACHING in force.
-            return Vec::new();
-        } else {
-            std::slice::from_ref(command)
+/// Executes CLIENT CACHING, GETREDIR or TRACKINGINFO. Returns `None` for other subcommands.
+pub(super) fn inspect_tracking(
+    tracking: Option<&mut Tracking>,
+    command: &Command,
+) -> Option<CommandResult> {
+    if command.arg_is(1, "CACHING") {
+        return Some(Tracking::set_caching(tracking, command));
+    }
+    let tracking = tracking.as_deref();
+    let (name, reply) = if command.arg_is(1, "GETREDIR") {
+        ("client|getredir", Reply::Integer(Tracking::redirection(tracking)))
+    } else if command.arg_is(1, "TRACKINGINFO") {
+        ("client|trackinginfo", Tracking::info(tracking))
+    } else {
+        return None;
+    };
+    Some(if command.len() == 2 { Ok(reply) } else { Err(arity_error(name).into()) })
+}
+
+/// Plans CLIENT TRACKING. Its reply waits until the shards report the writes that it needs.
+pub(super) fn change_tracking(
+    command: &Command,
+    current: Option<&Tracking>,
+    session: &Session,
+    connection: &Connection,
+    ctx: &DispatchContext,
+) -> Result<DeferredReply, Cow<'static, str>> {
+    let tracking = Tracking::parse(command, current)?;
+    if !connection.is_stream() {
+        return Err("ERR tracking needs a RESP connection; use a Redis client".into());
+    }
+    let id = session.id();
+    let client = Rc::clone(ctx.client);
+    let worker = Rc::clone(ctx.worker);
+    Ok(Box::pin(async move {
+        let Some(tracking) = tracking else {
+            client.state.borrow_mut().set_tracking(None, &client, &worker);
+            return Ok(Reply::Ok);
         };
-        let caches = &worker.messaging.caches;
-        let id = self.session.id();
-        let hears_own_writes = self.session.protocol() == Protocol::Resp3
-            && tracking.redirect.is_none()
-            && !tracking.is_no_loop;
-        let written = written_keys(commands).take_while(|_| hears_own_writes);
-        let outdated = written.filter(|key| tracking.has_prefix_of(key) || caches.untrack(id, key));
-        let outdated = outdated.map(Bytes::copy_from_slice).collect();
-        caches.track(id, tracking.cached_keys(commands));
-        outdated
-    }
-
-    /// Executes CLIENT CACHING, GETREDIR or TRACKINGINFO. Returns `None` for other subcommands.
-    pub(super) fn inspect_tracking(&mut self, command: &Command) -> Option<CommandResult> {
-        if command.arg_is(1, "CACHING") {
-            return Some(Tracking::set_caching(self.tracking.as_deref_mut(), command));
+        check_upgraded(&worker)?;
+        if let Some(redirect) = tracking.redirect {
+            check_redirect(redirect, &worker).await?;
         }
-        let tracking = self.tracking.as_deref();
-        let (name, reply) = if command.arg_is(1, "GETREDIR") {
-            ("client|getredir", Reply::Integer(Tracking::redirection(tracking)))
-        } else if command.arg_is(1, "TRACKINGINFO") {
-            ("client|trackinginfo", Tracking::info(tracking))
-        } else {
-            return None;
-        };
-        Some(if command.len() == 2 { Ok(reply) } else { Err(arity_error(name).into()) })
-    }
-
-    /// Plans CLIENT TRACKING. Its reply waits until the shards report the writes that it needs.
-    pub(super) fn change_tracking(
-        &self,
-        command: &Command,
-        ctx: &DispatchContext,
-    ) -> Result<DeferredReply, Cow<'static, str>> {
-        let tracking = Tracking::parse(command, self.tracking.as_deref())?;
-        if !self.connection.is_stream() {
-            return Err("ERR tracking needs a RESP connection; use a Redis client".into());
+        if !worker.messaging.caches.has_room_for(id, &tracking.mode) {
+            let advice = format!("use fewer, or {MORE_MEMORY}");
+            return Err(format!("TRYAGAIN no memory is free for prefixes; {advice}").into());
         }
-        let id = self.session.id();
-        let client = Rc::clone(ctx.client);
-        let worker = Rc::clone(ctx.worker);
-        Ok(Box::pin(async move {
-            let Some(tracking) = tracking else {
-                client.state.borrow_mut().set_tracking(None, &client, &worker);
-                return Ok(Reply::Ok);
-            };
-            check_upgraded(&worker)?;
-            if let Some(redirect) = tracking.redirect {
-                check_redirect(redirect, &worker).await?;
-            }
-            if !worker.messaging.caches.has_room_for(id, &tracking.mode) {
-                let advice = format!("use fewer, or {MORE_MEMORY}");
-                return Err(format!("TRYAGAIN no memory is free for prefixes; {advice}").into());
-            }
-            if client.is_connected() {
-                client.state.borrow_mut().set_tracking(Some(tracking), &client, &worker);
-            }
-            // While a shard is out of reach, the client is told again and again to drop its cache.
-            worker.messaging.synced().await;
-            worker.messaging.caches.confirm(id);
-            Ok(Reply::Ok)
-        }))
-    }
-
-    /// Turns tracking on or off. `client` is this client.
-    pub(crate) fn set_tracking(
-        &mut self,
-        new: Option<Tracking>,
-        client: &Rc<Client>,
-        worker: &Worker,
-    ) {
-        if new.is_some() || self.tracking.is_some() {
-            worker.messaging.set_tracking(
-                self.session.id(),
-                client,
-                new.as_ref().map(|it| &it.mode),
-            );
-            self.tracking = new.map(Box::new);
+        if client.is_connected() {
+            client.state.borrow_mut().set_tracking(Some(tracking), &client, &worker);
         }
-    }
+        // While a shard is out of reach, the client is told again and again to drop its cache.
+        worker.messaging.synced().await;
+        worker.messaging.caches.confirm(id);
+        Ok(Reply::Ok)
+    }))
 }
 
 /// Whether this is a CONFIG SET of `notify-keyspace-events` alone.

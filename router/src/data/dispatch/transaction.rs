@@ -9,7 +9,7 @@ use ring::{KeyHash, Point};
 use crate::commands::merge::Gather;
 use crate::commands::request::{ClientRequest, uses_other_slots};
 use crate::commands::route::{Route, keyed};
-use crate::data::client::{Scope, Work};
+use crate::data::client::{Action, Scope, Work};
 use crate::error_replies::{crossslot, crossslot_remedy};
 
 /// Where the declared keys of a transaction are.
@@ -58,7 +58,7 @@ pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Result<Work, Stri
                     Ok(Work::Gather(Box::new(Gather::new(spec, command.clone(), hash))))
                 }
                 Some(Route::Spanning(spec)) if spec.id == Id::Rename => {
-                    Ok(Work::Rename(Some(Box::new(command.clone()))))
+                    Ok(Work::task(Action::Rename(command.clone())))
                 }
                 _ => Err(crossslot(hash)),
             }

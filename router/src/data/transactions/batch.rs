@@ -269,7 +269,7 @@ fn finish(
     service.n_batches.update(|n| n - 1);
     service.complete(completed);
     for (id, client, replans) in served {
-        if replans || client.state.borrow().has_unread_backlog() {
+        if replans || client.state.borrow().buffers().has_unread_backlog() {
             let later = service.scheduler.borrow_mut().cancel(id);
             service.complete(later.into_iter().map(|entry| (entry.job.to, Completion::Returned)));
         }

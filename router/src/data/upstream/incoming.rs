@@ -82,7 +82,7 @@ impl Incoming {
     pub(super) fn release(&mut self) {
         let Destination { client, sequence, part } = &self.to;
         let n_bytes = std::mem::take(&mut self.charged_bytes);
-        client.state.borrow_mut().release_reply(*sequence, *part, n_bytes);
+        client.state.borrow_mut().accounting().release_reply(*sequence, *part, n_bytes);
     }
 
     fn collect(&mut self, source: &mut Source) -> Result<Step, ProtocolError> {
@@ -154,7 +154,7 @@ impl Incoming {
             }),
             _ => None,
         };
-        let admission = client.state.borrow_mut().admit_reply(&piece, delay);
+        let admission = client.state.borrow_mut().accounting().admit_reply(&piece, delay);
         match admission {
             ReplyAdmission::Keep(n_bytes) => {
                 self.charged_bytes += n_bytes;

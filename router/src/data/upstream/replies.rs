@@ -58,8 +58,10 @@ impl Upstream {
     fn has_room_for(&self, reply: &Bytes) -> bool {
         let queue = self.queue.borrow();
         let to = queue.peek().and_then(|request| request.destination.as_ref());
-        to.is_some_and(|to| to.client.state.borrow().has_room_for_reply(reply.len()))
-            || RangeRefusal::parse(reply).is_some()
+        to.is_some_and(|to| {
+            let state = to.client.state.borrow();
+            state.memory.has_room_for_reply(state.buffers(), reply.len())
+        }) || RangeRefusal::parse(reply).is_some()
     }
 
     /// Continues the incoming reply. Returns whether it has ended.

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::ClientState;
-use super::entry::Work;
-use super::memory::Repeat;
+use super::{Accounting, Repeat};
+use crate::data::client::entry::Work;
 use crate::error_replies::{no_memory_for_reply, reply_too_large};
 use crate::memory::{Lane, Need};
 
@@ -47,7 +46,7 @@ pub(crate) struct Delay {
 
 /// What to do with a piece of a reply.
 pub(crate) enum ReplyAdmission {
-    /// Keep it. This many bytes are charged until [`ClientState::release_reply`].
+    /// Keep it. This many bytes are charged until [`Accounting::release_reply`].
     Keep(usize),
     Wait,
     Drop(Dropped),
@@ -62,7 +61,7 @@ pub(crate) enum Dropped {
 
 /// The state of a client's replies that have not found memory at once.
 #[derive(Default)]
-pub(crate) struct Arrivals {
+pub(super) struct Arrivals {
     /// The sequence and part numbers of the replies that are waiting.
     waiting: Vec<(u64, u32)>,
     /// The latest command that has lost a part of its reply, and its error.
@@ -71,22 +70,12 @@ pub(crate) struct Arrivals {
     first_droppable: u64,
     /// How long the client's backlog has delayed other clients.
     delay_caused: Duration,
-    /// The size of the reply for which the submitter has reserved memory. A larger one fails.
-    pub(crate) reserved_bytes: Option<usize>,
-    /// The size of a reply that exceeded `reserved_bytes`, as far as it is known.
-    pub(crate) exceeding_bytes: Option<usize>,
 }
 
-impl ClientState {
-    /// Whether the client may take a reply of `n_bytes` without asking.
-    #[inline]
-    pub(crate) fn has_room_for_reply(&self, n_bytes: usize) -> bool {
-        self.reply_bytes() + self.connection.submitted_bytes() + n_bytes <= self.memory.reply_window
-    }
-
+impl Accounting<'_> {
     /// Decides on a piece of a reply. `delay` is `None` on the first try.
     pub(crate) fn admit_reply(&mut self, piece: &Piece, delay: Option<Delay>) -> ReplyAdmission {
-        self.arrivals.waiting.retain(|it| *it != (piece.sequence, piece.part));
+        self.memory.arrivals.waiting.retain(|it| *it != (piece.sequence, piece.part));
         let position = self.pipeline.position_of(piece.sequence);
         // A closed client has no entries.
         let Some(entry) = self.pipeline.entry(position) else {
@@ -94,23 +83,24 @@ impl ClientState {
         };
         let n_bytes = piece.n_bytes.saturating_add(entry.tree_bytes(piece.elements));
         let total = n_bytes.saturating_add(entry.partial_bytes);
-        let limit = self.arrivals.reserved_bytes.unwrap_or(self.thread.config.reply_bytes_max());
-        let admission = match &self.arrivals.failed {
+        let limit =
+            self.memory.reserved_reply_bytes.unwrap_or(self.thread.config.reply_bytes_max());
+        let admission = match &self.memory.arrivals.failed {
             Some((sequence, error)) if *sequence == piece.sequence => {
                 ReplyAdmission::Drop(Dropped::Error(error.clone()))
             }
             _ if total > limit => {
-                self.arrivals.exceeding_bytes = Some(total);
+                self.memory.exceeding_reply_bytes = Some(total);
                 ReplyAdmission::Drop(Dropped::Error(reply_too_large(limit, entry.writes())))
             }
-            _ if self.arrivals.reserved_bytes.is_some() => ReplyAdmission::Keep(0),
+            _ if self.memory.reserved_reply_bytes.is_some() => ReplyAdmission::Keep(0),
             _ => self.ask_for_reply(piece.sequence, n_bytes, delay),
         };
         match &admission {
             ReplyAdmission::Keep(n_bytes) => self.pipeline.resize_partial(position, 0, *n_bytes),
-            ReplyAdmission::Wait => self.arrivals.waiting.push((piece.sequence, piece.part)),
+            ReplyAdmission::Wait => self.memory.arrivals.waiting.push((piece.sequence, piece.part)),
             ReplyAdmission::Drop(Dropped::Error(error)) => {
-                self.arrivals.failed = Some((piece.sequence, error.clone()));
+                self.memory.arrivals.failed = Some((piece.sequence, error.clone()));
             }
             ReplyAdmission::Drop(Dropped::Repeat) => {}
         }
@@ -140,7 +130,8 @@ impl ClientState {
             return ReplyAdmission::Drop(Dropped::Repeat);
         }
         // The first in the queue must not depend on a reply that is stuck behind a waiting one.
-        let n_waiting = self.arrivals.waiting.iter().filter(|(it, _)| *it == sequence).count();
+        let n_waiting =
+            self.memory.arrivals.waiting.iter().filter(|(it, _)| *it == sequence).count();
         let is_independent = n_waiting + 1 >= entry.awaited_replies()
             && !self.pipeline.awaits_reply_before(position);
         let waited = delay.map_or(Duration::ZERO, |delay| delay.waited);
@@ -160,7 +151,8 @@ impl ClientState {
                 self.memory.reply_window =
                     usage.partial_replies + usage.replies + n_bytes + self.thread.allowance.get();
                 if may_queue && (position > 0 || !is_single) {
-                    self.arrivals.first_droppable = self.arrivals.first_droppable.max(sequence + 1);
+                    self.memory.arrivals.first_droppable =
+                        self.memory.arrivals.first_droppable.max(sequence + 1);
                 }
                 return ReplyAdmission::Keep(n_bytes);
             }
@@ -174,10 +166,10 @@ impl ClientState {
     /// Lets a reply wait on, unless it or its client has delayed the connection for too long.
     fn limit_wait(&mut self, delay: Delay, writes: bool) -> ReplyAdmission {
         let grace = self.thread.config.slow_client_grace;
-        if delay.others_waited.is_some() && self.has_unread_backlog() {
-            self.arrivals.delay_caused += delay.since_last_try;
+        if delay.others_waited.is_some() && self.buffers().has_unread_backlog() {
+            self.memory.arrivals.delay_caused += delay.since_last_try;
         }
-        if self.arrivals.delay_caused > grace * MAX_DELAY_CAUSED {
+        if self.memory.arrivals.delay_caused > grace * MAX_DELAY_CAUSED {
             self.evict("its unread replies keep delaying other clients");
             return ReplyAdmission::Drop(Dropped::Repeat);
         }
@@ -191,7 +183,7 @@ impl ClientState {
     /// observe a later write, nor keep memory that was granted in turn from being freed.
     fn may_drop(&mut self, position: usize) -> bool {
         let sequence = self.pipeline.sequence_of(position);
-        let is_repeatable = sequence >= self.arrivals.first_droppable
+        let is_repeatable = sequence >= self.memory.arrivals.first_droppable
             && self
                 .pipeline
                 .entry(position)
@@ -203,16 +195,16 @@ impl ClientState {
 
     /// Takes back the `n_bytes` that were charged for a reply, which has ended or was dropped.
     pub(crate) fn release_reply(&mut self, sequence: u64, part: u32, n_bytes: usize) {
-        self.arrivals.waiting.retain(|it| *it != (sequence, part));
+        self.memory.arrivals.waiting.retain(|it| *it != (sequence, part));
         self.pipeline.resize_partial(self.pipeline.position_of(sequence), n_bytes, 0);
     }
 
     /// Gives up the places in queues that the client no longer needs after an outcome for this
     /// command. `is_retried` says that the command cannot finish for now.
-    pub(super) fn finish_reply(&mut self, sequence: u64, is_retried: bool) {
+    pub(crate) fn finish_reply(&mut self, sequence: u64, is_retried: bool) {
         self.finish_repeat();
         if self.pipeline.is_empty() {
-            self.arrivals.delay_caused = Duration::ZERO;
+            self.memory.arrivals.delay_caused = Duration::ZERO;
         }
         if self.memory.queued_reply != Some(sequence) {
             return;

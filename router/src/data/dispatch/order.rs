@@ -1,0 +1,411 @@
+//! Shell. Decides when each command in a client's pipeline may start, so that the commands take
+//! effect in order, and retries or fails those that cannot be sent.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use planted::Bug;
+use resp::redis::{RESTORING, Reply};
+use shard_api::router_protocol::MARKER_DATABASE;
+use tokio::task::spawn_local;
+
+use super::DispatchContext;
+use super::pubsub::check_messaging;
+use super::send::{Sender, complete_later};
+use super::spanning::{request_of, run_from};
+use super::transaction::split;
+use crate::commands::blocking::Step;
+use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
+use crate::data::worker::Worker;
+use crate::error_replies::crossslot;
+use crate::memory::RETRY_DELAY;
+use crate::routing::wait_reason::WaitReason;
+
+/// The result of trying to send one command of a pipeline.
+pub(super) enum SendResult {
+    /// The command has nothing left to send.
+    Sent,
+    /// The command failed or finished its script lookup, so the pipeline has changed.
+    Advanced,
+    /// The command, or the commands behind it, cannot be sent yet.
+    Stalled,
+}
+
+impl ClientState {
+    /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
+    pub(super) fn retry_waiting(&mut self, ctx: &DispatchContext) -> bool {
+        let generation = self.thread.routing_generation();
+        let routing_changed = self.routing.is_behind(generation);
+        if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
+            self.retry.stall();
+            return false;
+        }
+        if routing_changed {
+            self.retry.reset_backoff();
+            let hash = self.thread.key_hash.get();
+            if self.routing.update(generation, hash) {
+                self.pipeline.rehash(hash);
+            }
+        }
+        if !self.retry.is_stalled() {
+            return true;
+        }
+        // A blocking command keeps its own schedule, and also reacts to other events.
+        let is_due = self.retry.retry_at().is_none_or(|at| at <= ctx.now)
+            || self.waiter.is_some()
+            || self.memory.delays_repeat();
+        if !is_due && !routing_changed {
+            return false;
+        }
+        self.in_flight.clear_repeated_keys();
+        let mut position = 0;
+        while position < self.pipeline.len() {
+            match self.try_send(position, ctx) {
+                SendResult::Sent => position += 1,
+                // Completing a command may have shifted the queue, so start over.
+                SendResult::Advanced => position = 0,
+                SendResult::Stalled => return false,
+            }
+        }
+        self.stop_waiting(ctx.worker);
+        self.retry.resume();
+        true
+    }
+
+    /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
+    /// command instead if it has waited too long, or if the cluster is being restored.
+    pub(super) fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
+        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        if let Work::Gather(gather) = &entry.work
+            && gather.is_atomic()
+            && gather.in_flight() == 0
+            // A dropped read has a place in the queue for memory, which only `repeat` gives up.
+            && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
+            && !ctx.worker.table().has_one_owner(gather.points())
+        {
+            entry.widen(None);
+        }
+        let needs_transaction = entry
+            .needs_transaction(&self.routing, |point| ctx.worker.transactions.is_queued(point));
+        let is_exclusive = needs_transaction || entry.is_exclusive();
+        // An exclusive command runs alone, so it stalls later commands even after it is sent.
+        let once_sent = if is_exclusive { SendResult::Stalled } else { SendResult::Sent };
+        if !entry.has_unsent_parts() {
+            return once_sent;
+        }
+        if let Work::Blocking(_) = entry.work {
+            return self.step_blocking(position, ctx);
+        }
+        if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
+            return self.repeat(position, n_bytes, ctx);
+        }
+        // Checking here also covers a command that arrived before the first routing table. The
+        // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
+        let error = if self.thread.is_restoring.get()
+            && !self.connection.is_pipeline()
+            && entry.database != MARKER_DATABASE
+            && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
+        {
+            Some(RESTORING.to_owned())
+        } else if let Some(wait) = &entry.wait
+            && wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
+        {
+            Some(wait.reason.error(ctx.now - wait.since))
+        } else {
+            None
+        };
+        if let Some(error) = error {
+            return self.give_up(position, error);
+        }
+        let is_task = matches!(entry.work, Work::Task(_));
+        let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
+        if self.in_flight.count() > 0
+            && (is_exclusive
+                || entry.has_conflict(&self.in_flight)
+                || may_publish && self.pipeline.delays_publishing(position))
+        {
+            return SendResult::Stalled;
+        }
+        let sent = if needs_transaction {
+            self.start_run(position, ctx)
+        } else if is_task {
+            self.start_task(position, ctx)
+        } else {
+            self.send(position, ctx).map(|()| once_sent)
+        };
+        sent.unwrap_or_else(|reason| self.postpone(position, reason, ctx))
+    }
+
+    /// Leaves the command at this position unsent, because it may belong to a run.
+    pub(super) fn collect(&mut self, position: usize, ctx: &DispatchContext) {
+        let Some(entry) = self.pipeline.entry(position) else { return };
+        match entry.work {
+            Work::Spanning(_) => {}
+            // The meaning of the next command may depend on its reply, as after WATCH.
+            _ if entry.is_exclusive() => self.retry.stop_collecting(),
+            _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
+            _ => {}
+        }
+    }
+
+    /// The command at this position, and a sender for it.
+    #[inline]
+    fn sender<'a>(
+        &'a mut self,
+        position: usize,
+        ctx: &'a DispatchContext,
+    ) -> Option<(Sender<'a>, &'a mut PipelineEntry)> {
+        let sequence = self.pipeline.sequence_of(position);
+        let entry = self.pipeline.entry(position)?;
+        Some((Sender::new(sequence, &mut self.in_flight, &self.routing, ctx), entry))
+    }
+
+    fn send(&mut self, position: usize, ctx: &DispatchContext) -> Result<(), WaitReason> {
+        let trust_table = self.retry.trusts_table();
+        let Some((sender, entry)) = self.sender(position, ctx) else { return Ok(()) };
+        sender.send(entry, trust_table)
+    }
+
+    /// Schedules another attempt to send the command at this position.
+    fn postpone(&mut self, position: usize, why: WaitReason, ctx: &DispatchContext) -> SendResult {
+        if why == WaitReason::Locked {
+            self.retry.wait_for_lock(ctx.now);
+        } else {
+            self.retry.not_sent(ctx.now);
+        }
+        if let Some(entry) = self.pipeline.entry(position) {
+            entry.record_wait(why, ctx.now);
+        }
+        SendResult::Stalled
+    }
+
+    /// Fails the unsent parts of the command at this position.
+    #[cold]
+    fn give_up(&mut self, position: usize, error: String) -> SendResult {
+        let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        let failed = entry.fail(error, &mut self.session);
+        self.retry.reset_backoff();
+        if self.connection.write_failed() && failed.is_some() {
+            // The client is gone, and each of its remaining commands could wait just as long.
+            self.connection.discard_input();
+        }
+        match failed {
+            Some(reply) => self.complete(position, reply),
+            None if self.continue_after_lookup(position) => {}
+            None => return SendResult::Sent,
+        }
+        SendResult::Advanced
+    }
+
+    /// Sends a read again once there is room for its reply of `n_bytes`, which was dropped.
+    fn repeat(&mut self, position: usize, n_bytes: usize, ctx: &DispatchContext) -> SendResult {
+        if self.connection.write_failed()
+            && !self.memory.delays_repeat()
+            && self.pipeline.entry(position).is_some_and(|it| matches!(it.work, Work::One { .. }))
+        {
+            // The client has gone.
+            self.complete(position, Bytes::new().into());
+            return SendResult::Advanced;
+        }
+        if !self.accounting().admit_repeat(position, n_bytes, ctx.now) {
+            return SendResult::Stalled;
+        }
+        // Waiting for memory does not count toward the timeout.
+        if let Some(wait) = self.pipeline.entry(position).and_then(|entry| entry.wait.as_mut()) {
+            wait.dropped_bytes = 0;
+            wait.since = ctx.now;
+        }
+        self.try_send(position, ctx)
+    }
+
+    /// Starts the task at this position. Nothing is in flight.
+    #[cold]
+    fn start_task(
+        &mut self,
+        position: usize,
+        ctx: &DispatchContext,
+    ) -> Result<SendResult, WaitReason> {
+        let worker = Rc::clone(ctx.worker);
+        let sequence = self.pipeline.sequence_of(position);
+        let Some(entry) = self.pipeline.entry(position) else { return Ok(SendResult::Sent) };
+        if let Some(Action::Subscription(..)) = entry.work.pending_action()
+            && !worker.knows_shards()
+        {
+            return Err(WaitReason::Unowned(None));
+        }
+        let Work::Task(task) = &mut entry.work else { return Ok(SendResult::Sent) };
+        let Some(action) = task.start() else { return Ok(SendResult::Stalled) };
+        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+        match action {
+            Action::Rename(command) => {
+                (worker.spawn_rename)(command, entry.database, sender.start_request(0), worker);
+            }
+            Action::Function(command) => {
+                (worker.spawn_catalog_task)(Some(command), sender.start_request(0), worker);
+            }
+            Action::RefreshCatalog => {
+                (worker.spawn_catalog_task)(None, sender.start_request(0), worker);
+            }
+            Action::Deferred(reply) => {
+                spawn_local(complete_later(reply, entry.protocol, sender.start_request(0)));
+                self.pipeline.hold_messages_behind(position);
+            }
+            Action::Subscription(id, command) => {
+                let change = check_messaging(&worker).and_then(|()| {
+                    let change = self.session.subscriptions.execute(id, &command, entry.protocol);
+                    change.map_err(|error| Reply::Error(error.into()))
+                });
+                match change {
+                    Ok(change) if !change.topics.is_empty() => {
+                        worker.messaging.change(self.session.id(), change, sender.start_request(0));
+                        self.pipeline.hold_messages_behind(position);
+                        return Ok(SendResult::Stalled);
+                    }
+                    Ok(change) => self.complete(position, change.reply.into()),
+                    Err(reply) => self.complete_with(position, &reply),
+                }
+                return Ok(SendResult::Advanced);
+            }
+        }
+        Ok(SendResult::Stalled)
+    }
+
+    /// Starts the run at this position. Nothing is in flight.
+    fn start_run(&mut self, first: usize, ctx: &DispatchContext) -> Result<SendResult, WaitReason> {
+        if !ctx.worker.knows_shards() {
+            return Err(WaitReason::Unowned(None));
+        }
+        // The replies of a transaction cannot wait in a shard until there is memory for them.
+        let must_read = self.buffers().has_unread_backlog();
+        self.retry.pause_until(must_read.then(|| ctx.now + RETRY_DELAY));
+        if must_read {
+            return Ok(SendResult::Stalled);
+        }
+        if let Some(result) = self.fall_back(first, ctx) {
+            return Ok(result);
+        }
+        let run = run_from(&self.pipeline, first, &self.routing, ctx.worker);
+        let is_single = run.start() == run.end();
+        let overtakers = self.pipeline.overtakers();
+        for position in run {
+            let sequence = self.pipeline.sequence_of(position);
+            let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+            let Some(entry) = self.pipeline.entry(position) else { continue };
+            let Some(mut request) = request_of(entry, &self.routing, ctx.worker) else { continue };
+            let later = overtakers.iter().filter(|(other, _)| *other > position);
+            let mut slots: Vec<_> = later.map(|(_, slot)| *slot).collect();
+            if request.has_script() && !slots.is_empty() {
+                // Nobody knew its keys when those commands ran, and it must not see their effects.
+                slots.sort_unstable();
+                request = request.avoiding(slots);
+            } else if is_single && sender.offer_to_shard(entry, &request) {
+                break;
+            }
+            entry.enter_transaction();
+            sender.submit(self.session.id(), request);
+        }
+        Ok(SendResult::Stalled)
+    }
+
+    /// Handles a request that cannot be a transaction: it is too large, or was accepted before the
+    /// router learned that the cluster has none. Returns `None` for any other request.
+    fn fall_back(&mut self, position: usize, ctx: &DispatchContext) -> Option<SendResult> {
+        let entry = self.pipeline.entry(position)?;
+        let Work::Spanning(spanning) = &entry.work else { return None };
+        let too_large = spanning.too_large.clone();
+        if too_large.is_none() && self.thread.supports_transactions.get() {
+            return None;
+        }
+        let hash = self.routing.key_hash(entry.database);
+        match (split(&spanning.request, hash), too_large) {
+            (Ok(work), None) => self.pipeline.replace_work(position, hash.database, work),
+            (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
+            (Ok(work @ (Work::Gather(_) | Work::Task(_))), Some(_)) => {
+                let is_split = matches!(work, Work::Gather(_));
+                self.thread.counters.transactions.splits.add(usize::from(is_split));
+                self.pipeline.replace_work(position, hash.database, work);
+            }
+            (_, Some(error)) => {
+                // A shard fetches nothing, so it can run more than a router.
+                let request = request_of(entry, &self.routing, ctx.worker)?;
+                if self.pipeline.overtakers().is_empty()
+                    && let Some((mut sender, entry)) = self.sender(position, ctx)
+                    && sender.offer_to_shard(entry, &request)
+                {
+                    return Some(SendResult::Stalled);
+                }
+                self.thread.counters.transactions.failures.add(1);
+                self.complete(position, error.into());
+            }
+        }
+        Some(SendResult::Advanced)
+    }
+
+    /// Takes the next step of the blocking command at this position.
+    fn step_blocking(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
+        if self.in_flight.count() > 0 {
+            return SendResult::Stalled;
+        }
+        let is_leaving = !self.connection.is_open() || self.thread.is_draining.get();
+        let sequence = self.pipeline.sequence_of(position);
+        let reply = loop {
+            if let Err(reply) = check_messaging(ctx.worker) {
+                break reply;
+            }
+            let Some(blocking) = self.pipeline.blocking_command(position) else {
+                return SendResult::Sent;
+            };
+            if is_leaving && !blocking.is_new() {
+                // As in Redis, the connection closes without a reply, and later commands never run.
+                self.connection.discard_input();
+                self.stop_waiting(ctx.worker);
+                self.complete(position, Bytes::new().into());
+                return SendResult::Advanced;
+            }
+            if let Err(error) = blocking.check_role(self.session.role()) {
+                break Reply::Error(error.into());
+            }
+            if self.thread.is_restoring.get() {
+                break Reply::Error(RESTORING.into());
+            }
+            if blocking.spans_slots && !self.thread.supports_transactions.get() {
+                break Reply::Error(crossslot(self.routing.key_hash(0)).into());
+            }
+            let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());
+            if blocking.has_waited()
+                && let Some(reply) = clients.poll(id, &ctx.client.waker.borrow())
+            {
+                break reply;
+            }
+            match blocking.next_step(ctx.now, self.thread.retry_timeout()) {
+                Step::TimeOut => break Reply::NullArray,
+                Step::Fail(error) => break Reply::Error(error.into()),
+                Step::Sleep(until) => {
+                    self.retry.pause_until(Some(until));
+                    return SendResult::Stalled;
+                }
+                Step::Send(mode) => {
+                    let register = || Waiter::new(ctx.worker.messaging.add_waiter(ctx.client));
+                    let waiter = self.waiter.get_or_insert_with(register);
+                    self.retry.pause_until(None);
+                    let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+                    match sender.send_attempt(blocking, mode, waiter, &self.session) {
+                        Ok(()) => return SendResult::Stalled,
+                        Err(reason) => blocking.on_failure(reason),
+                    }
+                }
+            }
+        };
+        self.stop_waiting(ctx.worker);
+        self.complete_with(position, &reply);
+        SendResult::Advanced
+    }
+
+    /// Forgets the client's blocking command, if there is one.
+    pub(super) fn stop_waiting(&mut self, worker: &Worker) {
+        let Some(waiter) = self.waiter.take() else { return };
+        worker.messaging.remove_waiter(waiter.id());
+        waiter.shards().iter().for_each(|shard| worker.messaging.cancel(waiter.id(), shard));
+        self.thread.router.blocked_clients.remove(self.session.id());
+    }
+}

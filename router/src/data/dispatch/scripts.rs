@@ -1,0 +1,122 @@
+//! Shell. Resolves the scripts and functions of a request from the router's caches, so that the
+//! request can be planned.
+
+use resp::Command;
+use resp::commands::Role;
+use resp::redis::{Reply, SCRIPT_DATABASE};
+use ring::KeyHash;
+use tokio::time::Instant;
+
+use super::{planner, route_command};
+use crate::commands::merge::Gather;
+use crate::commands::request::ClientRequest;
+use crate::commands::route::Route;
+use crate::commands::script_history::Trials;
+use crate::commands::walk::Walk;
+use crate::data::client::Work;
+use crate::data::thread::Thread;
+
+const NO_FUNCTIONS: &str = "ERR functions are not available until every shard and router has been \
+    upgraded and hash tags are on";
+
+/// The database and the work for the shards, or an immediate reply.
+type Plan = Result<(u8, Work), Reply>;
+
+/// Plans one client's requests that may refer to scripts or functions.
+pub(super) struct ScriptResolver<'a> {
+    thread: &'a Thread,
+    role: Role,
+    hash: KeyHash,
+    trials: &'a mut Trials,
+}
+
+impl<'a> ScriptResolver<'a> {
+    pub(super) const fn new(
+        thread: &'a Thread,
+        role: Role,
+        hash: KeyHash,
+        trials: &'a mut Trials,
+    ) -> Self {
+        Self { thread, role, hash, trials }
+    }
+
+    /// Like [`Self::plan`], but first looks up the scripts that are not cached.
+    pub(super) fn look_up_or_plan(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+        let lookups = self.thread.scripts.lookups(&request, self.role);
+        if lookups.is_empty() || !self.thread.supports_databases.get() {
+            return self.plan(request, route);
+        }
+        let hash = KeyHash { database: SCRIPT_DATABASE, ..self.hash };
+        let gather = Box::new(Gather::of_transaction(&lookups, hash));
+        Ok((SCRIPT_DATABASE, Work::Lookup { gather, then: Box::new(request) }))
+    }
+
+    /// Plans a request whose scripts have been looked up. `route` is that of a single command.
+    pub(super) fn plan(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+        let calls_functions = request.calls_functions();
+        if !calls_functions && request.function_command().is_none() {
+            return self.plan_bound(request, route);
+        }
+        if !self.thread.supports_redis_7_4.get() {
+            return Err(Reply::Error(NO_FUNCTIONS.into()));
+        }
+        // A lease needs real time. The thread's own clock stands still while the process is paused.
+        if calls_functions && self.thread.scripts.functions.is_valid_at(Instant::now()) {
+            return self.plan_calls(request, route);
+        }
+        Ok((self.hash.database, Work::catalog(request)))
+    }
+
+    /// Plans a request that calls functions, and for which the router's catalog is valid.
+    pub(super) fn plan_calls(&mut self, mut request: ClientRequest, route: Option<Route>) -> Plan {
+        // Routing by the name sends all calls of a function without keys to one shard.
+        let route = match &request {
+            ClientRequest::Command(command) => {
+                route.or_else(|| Some(route_command(self.thread, command, self.role, self.hash)))
+            }
+            ClientRequest::Transaction(_) => None,
+        };
+        self.thread.scripts.bind_functions(&mut request);
+        self.plan_bound(request, route)
+    }
+
+    fn plan_bound(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+        let role = self.role;
+        let planner = planner(self.thread, self.hash);
+        let history = self.thread.script_history.borrow();
+        let scripts = &self.thread.scripts;
+        let work = match request {
+            ClientRequest::Transaction(mut transaction) => {
+                scripts
+                    .resolve_all(&mut transaction.commands, role)
+                    .map_err(|error| Reply::Error(error.into()))?;
+                planner.exec(transaction, &history, self.trials)
+            }
+            ClientRequest::Command(command) => {
+                match route.unwrap_or_else(|| route_command(self.thread, &command, role, self.hash))
+                {
+                    Route::One { point, writes, .. } => {
+                        let request = ClientRequest::Command(scripts.resolve(command, role));
+                        let writes = writes && role >= Role::Write;
+                        Ok(planner.in_slot(request, point, writes, &history, self.trials))
+                    }
+                    Route::Spanning(_) => {
+                        planner.spanning(ClientRequest::Command(scripts.resolve(command, role)))
+                    }
+                    Route::Refuse(error) => Err(error),
+                    _ => return self.plan_script_command(&command),
+                }
+            }
+        };
+        work.map(|work| (self.hash.database, work)).map_err(|error| Reply::Error(error.into()))
+    }
+
+    fn plan_script_command(&self, command: &Command) -> Plan {
+        match self.thread.scripts.execute(command).unwrap_or_else(Reply::Error) {
+            Reply::Ok if command.arg_is(1, "FLUSH") && self.thread.supports_databases.get() => {
+                Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
+            }
+            reply => Err(reply),
+        }
+    }
+}
