@@ -151,6 +151,11 @@ impl Client {
         connection.is_stream() && !connection.is_closed()
     }
 
+    pub(crate) fn check_invariants(&self) {
+        let state = self.state.borrow();
+        state.pipeline.check_invariants(state.in_flight.count());
+    }
+
     pub(crate) fn wake(&self) {
         self.waker.borrow().wake_by_ref();
     }
@@ -254,12 +259,11 @@ impl Client {
     /// Adds the command with this sequence number to the slow log.
     #[cold]
     pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
-        let state = &mut *self.state.borrow_mut();
+        let state = self.state.borrow();
         if state.session.database() == MARKER_DATABASE {
             return;
         }
-        let position = state.pipeline.position_of(sequence);
-        let Some(command) = state.pipeline.entry(position).and_then(|entry| entry.command()) else {
+        let Some(command) = state.pipeline.find(sequence).and_then(PipelineEntry::command) else {
             return;
         };
         let finished_at = Duration::from_millis(state.thread.clock.unix_ms());

@@ -214,6 +214,9 @@ impl Worker {
         {
             self.clients.borrow().values().for_each(|client| client.apply_users(&users));
         }
+        if invariant::is_enabled() {
+            self.clients.borrow().values().for_each(|client| client.check_invariants());
+        }
         self.retired.borrow_mut().retain(|upstream| !upstream.is_finished());
         let mut upstreams = self.upstreams();
         upstreams.extend(self.retired.borrow().iter().cloned());

@@ -425,6 +425,7 @@ impl Accounting<'_> {
 
     /// Disconnects the client. Only the commands that are in flight stay charged.
     pub(super) fn close(&mut self) {
+        self.pipeline.check_invariants(self.in_flight.count());
         let requests = if self.in_flight.count() > 0 { self.usage().requests } else { 0 };
         self.connection.close();
         *self.pipeline = Pipeline::default();

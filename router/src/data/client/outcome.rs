@@ -1,6 +1,7 @@
 //! Shell. Applies the outcome of a request to its command in the client's pipeline.
 
 use bytes::Bytes;
+use invariant::invariant;
 use resp::{PIECE_BYTES, Rope};
 
 use super::entry::{Scope, Work};
@@ -19,6 +20,11 @@ impl ClientState {
     #[inline]
     pub(super) fn apply_outcome(&mut self, sequence: u64, part: u32, outcome: RequestOutcome) {
         let position = self.pipeline.position_of(sequence);
+        if position >= self.pipeline.len() {
+            // An error from one shard ends a blocking command, while others may still be peeking.
+            invariant!(self.waiter.is_some(), "only a blocking command ends before its requests");
+            return;
+        }
         match outcome {
             RequestOutcome::Reply(_)
                 if self.in_flight.has_repeated_keys() && self.has_overtaken_read(position) =>

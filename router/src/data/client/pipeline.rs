@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use invariant::invariant;
 use planted::Bug;
 use resp::commands::Id;
 use resp::{Protocol, Rope};
@@ -85,11 +86,20 @@ impl Pipeline {
         self.first_sequence + position as u64
     }
 
+    /// The command at this position, which must be in the queue. For one that may have left it, use
+    /// [`Self::find`].
+    #[inline]
     pub(crate) fn entry(&mut self, position: usize) -> Option<&mut PipelineEntry> {
+        // Within bounds, this costs nothing beyond the bounds check of the lookup.
+        if position >= self.len() {
+            report_missing_entry(position, self.len());
+            return None;
+        }
         self.entries.get_mut(position)
     }
 
-    /// The command with this sequence number, unless it has left the queue.
+    /// The command with this sequence number, unless it has left the queue. It can leave before
+    /// its replies arrive, if its client is disconnected or if it is a blocking command.
     pub(crate) fn find(&self, sequence: u64) -> Option<&PipelineEntry> {
         self.entries.get(self.position_of(sequence))
     }
@@ -101,7 +111,7 @@ impl Pipeline {
 
     /// The command at this position, if it is a blocking one.
     pub(crate) fn blocking_command(&mut self, position: usize) -> Option<&mut BlockingCommand> {
-        if let Work::Blocking(blocking) = &mut self.entry(position)?.work {
+        if let Work::Blocking(blocking) = &mut self.entries.get_mut(position)?.work {
             Some(blocking)
         } else {
             None
@@ -155,6 +165,10 @@ impl Pipeline {
         }
         self.push_reply(Protocol::Resp3, message.clone());
         // A blocking command is sent only from the front, so nothing refers to its sequence number.
+        invariant!(
+            self.entries.range(position..).all(|entry| entry.awaited_replies() == 0),
+            "a command in flight keeps its sequence number"
+        );
         if let Some(entry) = self.entries.pop_back() {
             self.entries.insert(position, entry);
         }
@@ -233,6 +247,30 @@ impl Pipeline {
             self.first_sequence += 1;
         }
     }
+
+    /// Checks the totals and the order. It takes linear time, so it cannot run for each command.
+    pub(super) fn check_invariants(&self, n_in_flight: usize) {
+        let sum = |term: fn(&PipelineEntry) -> usize| self.entries.iter().map(term).sum::<usize>();
+        let reply_bytes = |entry: &PipelineEntry| match &entry.work {
+            Work::Done(reply) => reply.n_bytes(),
+            _ => entry.partial_bytes,
+        };
+        invariant!(self.command_bytes == sum(|entry| entry.len), "each command is charged once");
+        invariant!(self.reply_bytes == sum(reply_bytes), "each reply is charged once");
+        invariant!(
+            sum(PipelineEntry::awaited_replies) <= n_in_flight,
+            "each awaited reply has a request in flight"
+        );
+        invariant!(
+            self.entries.front().is_none_or(|first| !matches!(first.work, Work::Done(_))),
+            "a reply waits only for an earlier command"
+        );
+    }
+}
+
+#[cold]
+fn report_missing_entry(position: usize, len: usize) {
+    invariant!(position < len, "a command stays in its pipeline until it has its reply");
 }
 
 #[cfg(test)]
@@ -250,6 +288,51 @@ mod tests {
             pipeline.push(Protocol::Resp2, 0, 0, work, timing);
         }
         pipeline.delays_publishing(1)
+    }
+
+    /// A pipeline of two reads that are in flight.
+    fn two_reads() -> Pipeline {
+        let mut pipeline = Pipeline::default();
+        for point in [Point(1), Point(2)] {
+            let work = Work::One {
+                frame: "get".into(),
+                point,
+                writes: false,
+                scope: Scope::Key,
+                sent: true,
+            };
+            pipeline.push(Protocol::Resp2, 0, 3, work, Timing::default());
+        }
+        pipeline
+    }
+
+    #[test]
+    fn replies_leave_in_command_order_and_release_their_memory() {
+        let mut pipeline = two_reads();
+        let mut output = Output::default();
+        pipeline.resize_partial(1, 0, 100);
+        pipeline.check_invariants(2);
+        pipeline.complete(1, Rope::Whole("second".into()), &mut output);
+        pipeline.check_invariants(1);
+        assert!(output.is_empty());
+        pipeline.complete(0, Rope::Whole("first ".into()), &mut output);
+        assert_eq!(output.take(), "first second");
+        assert_eq!(pipeline.memory_bytes() + pipeline.reply_bytes(), 0);
+        assert!(pipeline.find(1).is_none());
+    }
+
+    #[test]
+    #[should_panic(expected = "each awaited reply has a request in flight")]
+    fn a_lost_request_violates_an_invariant() {
+        invariant::enable();
+        two_reads().check_invariants(1);
+    }
+
+    #[test]
+    #[should_panic(expected = "a command stays in its pipeline")]
+    fn a_missing_command_violates_an_invariant() {
+        invariant::enable();
+        two_reads().entry(2);
     }
 
     #[test]

@@ -77,8 +77,7 @@ impl Accounting<'_> {
     pub(crate) fn admit_reply(&mut self, piece: &Piece, delay: Option<Delay>) -> ReplyAdmission {
         self.memory.arrivals.waiting.retain(|it| *it != (piece.sequence, piece.part));
         let position = self.pipeline.position_of(piece.sequence);
-        // A closed client has no entries.
-        let Some(entry) = self.pipeline.entry(position) else {
+        let Some(entry) = self.pipeline.find(piece.sequence) else {
             return ReplyAdmission::Drop(Dropped::Repeat);
         };
         let n_bytes = piece.n_bytes.saturating_add(entry.tree_bytes(piece.elements));
@@ -209,8 +208,8 @@ impl Accounting<'_> {
         if self.memory.queued_reply != Some(sequence) {
             return;
         }
-        let position = self.pipeline.position_of(sequence);
-        if is_retried || self.pipeline.entry(position).is_none_or(|it| it.awaited_replies() == 0) {
+        let entry = self.pipeline.find(sequence);
+        if is_retried || entry.is_none_or(|entry| entry.awaited_replies() == 0) {
             self.memory.queued_reply = None;
             let usage = self.usage();
             self.memory.account.leave(Lane::Reply, usage);
