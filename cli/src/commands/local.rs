@@ -134,6 +134,9 @@ pub(crate) struct LocalArgs {
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]
     separate_processes: Option<bool>,
+    /// Number of worker threads in the router [default: half of the CPUs]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    router_threads: Option<u16>,
     /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
     #[arg(long, visible_alias = "copies", value_name = "N", value_parser = replication_factor)]
     replication_factor: Option<u16>,
@@ -261,9 +264,10 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
 
     scheduling::use_batch_scheduling();
+    let router_threads = args.router_threads.map_or_else(scheduling::router_threads, usize::from);
     let mode = match cluster.separate_processes || cluster.replication_factor > 1 {
         true => ProcessMode::ChildProcesses { program: args.child_program.clone() },
-        false => ProcessMode::InProcess(SharedResources::new(scheduling::router_threads())),
+        false => ProcessMode::InProcess(SharedResources::new(router_threads)),
     };
     let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
@@ -272,6 +276,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
         coordinator_port: args.coordinator_port,
         advertised_ip: args.reached_at,
         max_clients: open_files::cap_to_quota(max_clients, Purpose::Clients),
+        router_threads,
         secrets,
         certificates,
         mode,

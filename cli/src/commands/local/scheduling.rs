@@ -27,8 +27,8 @@ pub(super) fn use_batch_scheduling() {
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn use_batch_scheduling() {}
 
-/// The number of router workers: half of the CPUs, leaving the rest for the shards. With more
-/// workers, each would send fewer commands per socket write.
+/// The default number of router workers: half of the CPUs, leaving the rest for the shards. With
+/// more workers, each would send fewer commands per socket write.
 pub(super) fn router_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cpus| cpus.get() / 2).max(1)
 }

@@ -24,7 +24,7 @@ use super::limits::Limits;
 use super::log_file::Logs;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
-use super::{http, ready, scheduling};
+use super::{http, ready};
 use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
@@ -52,6 +52,7 @@ pub(super) struct RunOptions {
     pub(super) advertised_ip: IpAddr,
     /// Maximum number of connected Redis clients.
     pub(super) max_clients: usize,
+    pub(super) router_threads: usize,
     pub(super) secrets: Secrets,
     pub(super) certificates: Certificates,
     /// Whether the router and the hosts run in this process or in child processes.
@@ -75,6 +76,7 @@ pub(super) async fn run(
         coordinator_port,
         advertised_ip,
         max_clients,
+        router_threads,
         secrets,
         certificates,
         mode,
@@ -82,8 +84,7 @@ pub(super) async fn run(
         replace_after,
         terminal,
     } = options;
-    let listener = listen_on_loopback(coordinator_port)?;
-    let address = listener.local_addr().context("cannot get the coordinator's address")?;
+    let (listener, address) = listen_on_loopback(coordinator_port)?;
     let coordinator_url = net::http::url_of(SocketAddr::new(advertised_ip, address.port()));
 
     let store = FileRingStore::new(data.ring_document());
@@ -94,10 +95,10 @@ pub(super) async fn run(
         tls: tls.clone(),
         ..coordinator_config(&cluster, &mode)
     };
-    let desired = cluster.desired.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
     let mut arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
+    arguments.push(format!("--threads={router_threads}").into());
     arguments.push(format!("--instance={}", data.fingerprint()?).into());
     arguments.extend(discovery.router_options().map(OsString::from));
     let mut logs = Logs::open(data.logs());
@@ -106,7 +107,7 @@ pub(super) async fn run(
     let coordinator = Coordinator::start(config, store, directory)
         .await
         .map_err(|error| Failure::storage(error.into()))?;
-    resume_change(&coordinator, &desired)?;
+    resume_change(&coordinator, &fleet.cluster().desired)?;
     // Use one signal listener until the end. A signal could be lost between two listeners.
     let mut signals = Shutdown::listen(false).context("cannot listen for signals")?;
 
@@ -135,10 +136,12 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn listen_on_loopback(port: u16) -> anyhow::Result<TcpListener> {
-    net::listen((Ipv4Addr::LOCALHOST, port).into(), Sharing::Exclusive)
+fn listen_on_loopback(port: u16) -> anyhow::Result<(TcpListener, SocketAddr)> {
+    let listener = net::listen((Ipv4Addr::LOCALHOST, port).into(), Sharing::Exclusive)
         .and_then(TcpListener::from_std)
-        .context("cannot listen on the loopback address")
+        .context("cannot listen on the loopback address")?;
+    let address = listener.local_addr().context("cannot get the coordinator's address")?;
+    Ok((listener, address))
 }
 
 fn coordinator_config(cluster: &ClusterFile, mode: &ProcessMode) -> CoordinatorConfig {
@@ -179,10 +182,10 @@ fn router_arguments(
 ) -> Vec<OsString> {
     let Connectivity { coordinator_url, secrets, certificates, .. } = connectivity;
     let (resp, http) = (resp.to_string(), http.to_string());
-    let (threads, clients) = (scheduling::router_threads().to_string(), max_clients.to_string());
+    let clients = max_clients.to_string();
     let address_args =
         ["router", "--resp", &resp, "--http", &http, "--coordinator", coordinator_url];
-    let extra_args = ["--threads", &threads, "--max-clients", &clients, "--exit-with-stdin"];
+    let extra_args = ["--max-clients", &clients, "--exit-with-stdin"];
     let extra_args = extra_args.into_iter().chain(logging::child_option());
     let args = address_args.into_iter().chain(extra_args).map(OsString::from);
     let access = secrets.router_options().chain(certificates.router_options());
