@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// The shortest and longest poll interval. The interval grows with the time already spent.
-const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(50)];
+const MAX_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls `condition` until it returns `Ok`, and returns that value.
 ///
@@ -15,6 +14,19 @@ const POLL_INTERVAL: [Duration; 2] = [Duration::from_millis(2), Duration::from_m
 pub async fn until<T, E: Debug>(
     what: &str,
     limit: Duration,
+    condition: impl AsyncFnMut() -> Result<T, E>,
+) -> anyhow::Result<T> {
+    poll(what, limit, MAX_INTERVAL, condition).await
+}
+
+/// Like [`until`]. The interval grows with the time spent, up to `max_interval`.
+///
+/// # Errors
+/// See [`until`].
+pub async fn poll<T, E: Debug>(
+    what: &str,
+    limit: Duration,
+    max_interval: Duration,
     mut condition: impl AsyncFnMut() -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let started = Instant::now();
@@ -25,8 +37,8 @@ pub async fn until<T, E: Debug>(
                 bail!("{what}: timed out after {limit:?}; last seen: {seen:?}")
             }
             Err(_) => {
-                let [min, max] = POLL_INTERVAL;
-                tokio::time::sleep((started.elapsed() / 10).clamp(min, max)).await;
+                let interval = (started.elapsed() / 10).clamp(max_interval / 25, max_interval);
+                tokio::time::sleep(interval).await;
             }
         }
     }

@@ -13,4 +13,4 @@ pub use files::copy_directory;
 pub use local_cluster::LocalCluster;
 pub use ports::{free_address, free_port};
 pub use resp::{Command, Value};
-pub use wait::{TIMEOUT, try_until, until};
+pub use wait::{Poll, TIMEOUT, poll, try_until, until};

@@ -3,11 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::bail;
 
 /// How long a test waits for one condition or reply. Only a test that hangs should reach it.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-const MIN_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Polls until the condition holds. `what` describes it, as in "the router is ready".
@@ -28,13 +27,47 @@ pub fn try_until(
     timeout: Duration,
     mut condition: impl FnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let started = Instant::now();
-    while !condition()? {
-        let elapsed = started.elapsed();
-        ensure!(elapsed < timeout, "timed out after {timeout:?} waiting until {what}");
-        thread::sleep((elapsed / 10).clamp(MIN_INTERVAL, MAX_INTERVAL));
+    poll(what, timeout, MAX_INTERVAL, || Ok(Poll::ready_if(condition()?, "false")))
+}
+
+/// The result of checking a condition once.
+#[derive(Debug)]
+pub enum Poll<T> {
+    /// The condition holds.
+    Ready(T),
+    /// The condition does not hold yet, for the given reason.
+    Pending(String),
+}
+
+impl Poll<()> {
+    /// Is ready if `condition` is true, and otherwise pending for this `reason`.
+    pub fn ready_if(condition: bool, reason: &str) -> Self {
+        if condition { Self::Ready(()) } else { Self::Pending(reason.to_owned()) }
     }
-    Ok(())
+}
+
+/// Polls until `check` is ready. The interval grows with the time spent, up to `max_interval`.
+///
+/// # Errors
+/// Fails after `timeout` with the last reason, or as soon as `check` returns an error.
+pub fn poll<T>(
+    what: &str,
+    timeout: Duration,
+    max_interval: Duration,
+    mut check: impl FnMut() -> anyhow::Result<Poll<T>>,
+) -> anyhow::Result<T> {
+    let started = Instant::now();
+    loop {
+        match check()? {
+            Poll::Ready(value) => return Ok(value),
+            Poll::Pending(seen) if started.elapsed() >= timeout => {
+                bail!("{what}: timed out after {timeout:?}; last seen: {seen}")
+            }
+            Poll::Pending(_) => {
+                thread::sleep((started.elapsed() / 10).clamp(max_interval / 10, max_interval));
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -49,6 +82,6 @@ mod tests {
         let failed = try_until("it is ready", TIMEOUT, || anyhow::bail!("it has exited"));
         assert_eq!(failed.unwrap_err().to_string(), "it has exited");
         let late = try_until("it is ready", Duration::ZERO, || Ok(false));
-        assert!(late.unwrap_err().to_string().ends_with("waiting until it is ready"));
+        assert!(late.unwrap_err().to_string().starts_with("it is ready: timed out"));
     }
 }

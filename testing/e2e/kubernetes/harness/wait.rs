@@ -4,6 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use testkit::Poll;
 
 use super::settings::is_long;
 
@@ -21,14 +22,9 @@ pub(crate) fn until<T>(
     mut condition: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let limit = if is_long() { limit } else { limit.max(MIN_LIMIT) };
-    let deadline = Instant::now() + limit;
-    loop {
-        let seen = condition();
-        if seen.is_ok() || Instant::now() >= deadline {
-            return seen.with_context(|| format!("timed out after {limit:?} waiting until {what}"));
-        }
-        thread::sleep(POLL_INTERVAL);
-    }
+    testkit::poll(what, limit, POLL_INTERVAL, || {
+        Ok(condition().map_or_else(|error| Poll::Pending(format!("{error:#}")), Poll::Ready))
+    })
 }
 
 /// Checks that a condition holds for the whole duration. This is the only way to observe that a

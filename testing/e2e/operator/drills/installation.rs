@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use e2e::canonical::{Objects, form, settled_pods};
@@ -206,16 +206,9 @@ impl Installation {
 /// Polls until `check` succeeds. Checks take many requests, so the interval is long.
 pub(super) async fn until<T>(
     what: &str,
-    mut check: impl AsyncFnMut() -> anyhow::Result<T>,
+    check: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let started = Instant::now();
-    loop {
-        let result = Box::pin(check()).await;
-        if result.is_ok() || started.elapsed() >= STEP_TIMEOUT {
-            return result.with_context(|| format!("timed out waiting until {what}"));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    Box::pin(e2e::wait::poll(what, STEP_TIMEOUT, POLL_INTERVAL, check)).await
 }
 
 /// A cluster's condition of this type, or null.
