@@ -66,6 +66,7 @@ impl Process {
         let data = TempDir::new()?;
         let mut command = Command::new("sh");
         command.args(["-c", &format!("ulimit {limit} && exec \"$0\" \"$@\"")]).arg(binary()?);
+        testkit::invariants::enable(command.as_std_mut());
         command.args([kind, "--resp", &resp, "--http", &http]);
         command.args(["--coordinator", "http://127.0.0.1:1"]);
         if kind == "node" {

@@ -2,6 +2,7 @@
 //! whenever a message may have been missed.
 
 use std::cell::Cell;
+use std::fs::File;
 
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary, free_address};
@@ -22,11 +23,14 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) async fn start(cluster: &LocalCluster) -> anyhow::Result<Self> {
         let (address, http) = (free_address()?, free_address()?);
-        let process = Command::new(binary()?)
+        let log = File::create(cluster.data.join(format!("logs/router-{address}.log")))?;
+        let mut command = Command::new(binary()?);
+        testkit::invariants::enable(command.as_std_mut());
+        let process = command
             .args(["router", "--threads=2", "--resp", &address, "--http", &http])
             .arg(format!("--coordinator=http://{}", cluster.coordinator))
             .stdout(std::process::Stdio::null())
-            .stderr(std::process::Stdio::null())
+            .stderr(log)
             .kill_on_drop(true)
             .spawn()?;
         let router = Self { address, process };

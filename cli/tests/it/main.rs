@@ -53,6 +53,7 @@ fn isolated(program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
     // If KUBECONFIG were unset, clients would read ~/.kube/config.
     command.env_clear().env("KUBECONFIG", "/dev/null").env("TMPDIR", std::env::temp_dir());
+    testkit::invariants::enable(&mut command);
     command
 }
 

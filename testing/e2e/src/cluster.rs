@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use shard_api::RingMembership;
 use tempfile::TempDir;
+use testkit::invariants;
 
 use crate::network::Party;
 use crate::process::{Process, Signal, children_of, descendants_of, freeze, send, wait_gone};
@@ -19,7 +20,7 @@ use crate::{http, wait};
 
 mod options;
 
-pub use options::Options;
+pub use options::{Options, ROUTER_THREADS};
 
 /// Timeout for a cluster to start or exit.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,6 +48,7 @@ pub struct LocalCluster {
     pub tls: Option<Tls>,
     directory: TempDir,
     supervisor: Option<Child>,
+    has_reported_violation: bool,
 }
 
 impl LocalCluster {
@@ -76,6 +78,7 @@ impl LocalCluster {
             tls: None,
             directory,
             supervisor: None,
+            has_reported_violation: false,
         })
     }
 
@@ -99,7 +102,9 @@ impl LocalCluster {
     pub(crate) fn launch_with(&mut self, mut command: Command) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
-        command
+        invariants::enable(&mut command)
+            // Earlier releases ignore the variable, but would reject the option.
+            .env("RINGKV_ROUTER_THREADS", self.options.router_threads.to_string())
             .args(["local", "--nodes", &self.options.shards.to_string(), "--data"])
             .arg(&self.data)
             .args(["--resp-port", &port(&self.resp), "--http-port", &port(&self.http)])
@@ -309,7 +314,8 @@ impl LocalCluster {
     async fn wait_stopped(&mut self, children: &[Process]) -> anyhow::Result<()> {
         let status = self.wait_exit().await?;
         ensure!(status.success(), "ringkv exited with {status}; {}", self.output_tail());
-        wait_gone(children).await
+        wait_gone(children).await?;
+        self.check_invariants()
     }
 
     /// Waits for the supervisor to exit, without signalling it.
@@ -344,6 +350,18 @@ impl LocalCluster {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
+    /// Fails if a process has violated an internal invariant since the first start. Dropping the
+    /// cluster panics on a violation that has not been reported.
+    pub(crate) fn check_invariants(&mut self) -> anyhow::Result<()> {
+        let result = invariants::check(&self.logs());
+        self.has_reported_violation = result.is_err();
+        result
+    }
+
+    fn logs(&self) -> [PathBuf; 2] {
+        [self.log_path(), self.data.join("logs")]
+    }
+
     fn log_path(&self) -> PathBuf {
         self.directory.path().join("output")
     }
@@ -352,6 +370,9 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         self.kill_processes();
+        if !self.has_reported_violation {
+            invariants::assert_held(&self.logs());
+        }
     }
 }
 

@@ -72,7 +72,7 @@ impl ShardProcess {
         self.log_start = usize::try_from(log.metadata()?.len())?;
         let mut words = self.wrapper.iter().map(Into::into).chain([binary()?.into_os_string()]);
         let mut command = Command::new(words.next().context("nothing to start")?);
-        command
+        testkit::invariants::enable(&mut command)
             .args(words)
             .args(["node", "--name", &self.name, "--cluster", CLUSTER, "--data"])
             .arg(&self.data)
@@ -201,5 +201,6 @@ impl Drop for ShardProcess {
     fn drop(&mut self) {
         // The process may not be running.
         let _ = self.kill();
+        testkit::invariants::assert_held(std::slice::from_ref(&self.log));
     }
 }

@@ -84,6 +84,7 @@ impl Campaign {
             };
             let result = round::run(&mut ctx, &self.options, &round).await;
             let timeline = ctx.timeline.text();
+            let result = cluster.check_invariants().map_err(Failure::from).and(result);
             if self.options.verbose {
                 println!("{timeline}");
             }

@@ -4,6 +4,7 @@
 
 mod client;
 mod files;
+pub mod invariants;
 mod local_cluster;
 mod ports;
 mod wait;

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::invariants;
 use crate::ports::free_port;
 use crate::wait::{TIMEOUT, try_until};
 
@@ -31,10 +32,13 @@ impl LocalCluster {
     /// # Errors
     /// Fails, with the program's output, if it exits or is not ready within [`TIMEOUT`].
     pub fn start(program: &Path, dir: &Path, options: &str) -> anyhow::Result<Self> {
-        Self::start_with(Command::new(program), dir, options)
+        let mut command = Command::new(program);
+        invariants::enable(&mut command);
+        Self::start_with(command, dir, options)
     }
 
-    /// Like [`Self::start`], for a command that has its own environment or wraps the program.
+    /// Like [`Self::start`], for a command that has its own environment or wraps the program. It
+    /// is up to the caller to [enable](invariants::enable) the checks of invariants.
     ///
     /// # Errors
     /// See [`Self::start`].
@@ -119,6 +123,7 @@ impl Drop for LocalCluster {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
+        invariants::assert_held(&[self.log.clone(), self.log.with_file_name("data").join("logs")]);
     }
 }
 

@@ -1,5 +1,8 @@
 //! Pure. Start-up options of a test cluster.
 
+/// The default number of worker threads in a router, whatever the machine.
+pub const ROUTER_THREADS: u16 = 4;
+
 /// Options for `ringkv local`.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -9,13 +12,21 @@ pub struct Options {
     pub durability: &'static str,
     /// Whether the router and shards run as separate processes that can be killed individually.
     pub apart: bool,
+    /// The number of worker threads in each router. Releases up to 0.3.0 ignore it.
+    pub router_threads: u16,
     /// Additional command-line arguments.
     pub extra_args: Vec<String>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { shards: 3, durability: "everysec", apart: false, extra_args: Vec::new() }
+        Self {
+            shards: 3,
+            durability: "everysec",
+            apart: false,
+            router_threads: ROUTER_THREADS,
+            extra_args: Vec::new(),
+        }
     }
 }
 

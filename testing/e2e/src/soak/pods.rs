@@ -63,7 +63,9 @@ impl Pods {
         let resp = free_address()?;
         let http = free_address()?;
         let pod = Pod::create("router", ROUTER_MIB)?;
-        let router = Command::from(pod.cgroup.command(&binary()?))
+        let mut command = pod.cgroup.command(&binary()?);
+        testkit::invariants::enable(&mut command);
+        let router = Command::from(command)
             .args(["router", "--resp", &resp, "--http", &http])
             .args(["--coordinator", &format!("http://{}", cluster.coordinator)])
             .stdout(Stdio::null())
