@@ -42,6 +42,7 @@ impl Server {
     /// Restarts the process if it has exited, and reports its readiness if that has changed.
     pub(crate) async fn probe(&mut self, pod: &Pod, ip: &str, port: u16) -> anyhow::Result<()> {
         if !self.process.is_alive() {
+            testkit::invariants::assert_held(&[log_path(pod)?]);
             self.restarts += 1;
             println!("{}/{} exited unexpectedly; restarting it", pod.namespace, pod.name);
             self.process = spawn(&mut self.command)?;
@@ -77,11 +78,15 @@ pub(crate) fn command(
             command.env(text(&variable["name"]), mounts.localize(&localize(value)));
         }
     }
-    let log = format!("{}-{}-{}.log", pod.namespace, pod.name, pod.uid);
-    let log = pod.kubelet.directory("logs")?.join(log);
-    let log = OpenOptions::new().create(true).append(true).open(log)?;
+    testkit::invariants::enable(&mut command);
+    let log = OpenOptions::new().create(true).append(true).open(log_path(pod)?)?;
     command.env("NO_COLOR", "1").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     Ok(command)
+}
+
+fn log_path(pod: &Pod) -> anyhow::Result<PathBuf> {
+    let name = format!("{}-{}-{}.log", pod.namespace, pod.name, pod.uid);
+    Ok(pod.kubelet.directory("logs")?.join(name))
 }
 
 pub(crate) fn spawn(command: &mut Command) -> anyhow::Result<Running> {

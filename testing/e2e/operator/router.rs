@@ -22,7 +22,7 @@ pub(crate) async fn run(pod: &mut Pod) -> anyhow::Result<()> {
     let Some(mut mounts) = Mounts::wait(pod).await? else { return Ok(()) };
     let address = pod.kubelet.new_address().to_string();
     let mut command = container::command(pod, &mounts, |it| it.replace(WILDCARD, &address))?;
-    command.arg("--threads=1");
+    command.arg(format!("--threads={}", e2e::cluster::ROUTER_THREADS));
     let mut server = Server::start(pod, command)?;
     lock(&pod.kubelet.routers).push((pod.namespace.clone(), address.clone()));
     while pod.wait_is_live().await {
