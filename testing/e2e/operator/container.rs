@@ -42,7 +42,7 @@ impl Server {
     /// Restarts the process if it has exited, and reports its readiness if that has changed.
     pub(crate) async fn probe(&mut self, pod: &Pod, ip: &str, port: u16) -> anyhow::Result<()> {
         if !self.process.is_alive() {
-            testkit::invariants::assert_held(&[log_path(pod)?]);
+            testkit::invariants::check(&[log_path(pod)?])?;
             self.restarts += 1;
             println!("{}/{} exited unexpectedly; restarting it", pod.namespace, pod.name);
             self.process = spawn(&mut self.command)?;
