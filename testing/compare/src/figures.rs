@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask bench figures`: reproduces every figure of the project's original report as
-//! a CSV table and an SVG chart.
+//! Shell. `cargo xtask bench figures`: measures key distribution, throughput and latency, and
+//! writes each figure as a CSV table and an SVG chart.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,8 @@ use crate::redis_client::write_all;
 const SHARDS: usize = 5;
 /// Number of keys in the distribution figures.
 const KEYS: u64 = 10_000;
-/// Keys per shard ("store") in the original report, which also distributed [`KEYS`] keys.
+/// The baseline of figure 1, labelled `report`: how the design that ringkv started from spread
+/// [`KEYS`] keys over five shards ("stores"). They are quoted from its report, not measured.
 const REPORTED: [u64; SHARDS] = [1_879, 2_357, 1_992, 1_883, 1_889];
 /// Flags shared by the `ringkv bench` sweeps.
 const COMMON: &str = "--preload --keys 10000 --value-size 100 --repeat 5";
@@ -33,7 +34,7 @@ const BEFORE_GROWTH: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Only the figure with this number in the report; 7 is scaling under load
+    /// Only the figure with this number; 7 is scaling under load
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=7))]
     only: Option<u8>,
     /// Output directory, relative to the repository root
@@ -41,7 +42,7 @@ pub(crate) struct Options {
     out: PathBuf,
 }
 
-/// A figure's number in the report, file stem, title, and measurement function.
+/// A figure's number, file stem, title, and measurement function.
 type Figure = (u8, &'static str, &'static str, fn(&FigureRun<'_>) -> anyhow::Result<()>);
 
 const FIGURES: [Figure; 9] = [
@@ -106,7 +107,7 @@ struct FigureRun<'a> {
 }
 
 impl FigureRun<'_> {
-    /// Counts keys per shard with each placement, next to the report's counts.
+    /// Counts keys per shard with each placement, next to [`REPORTED`].
     fn placements(&self) -> anyhow::Result<()> {
         let reported = (0..).zip(REPORTED).map(|(n, keys)| (format!("kv-{n}"), keys));
         let mut rows = bars("report", &reported.collect());
