@@ -24,6 +24,7 @@ mod key_counts;
 mod notifications;
 mod paused_router;
 mod pressure;
+mod production;
 mod pubsub;
 mod renames;
 mod replication;

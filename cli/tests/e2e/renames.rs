@@ -81,7 +81,7 @@ fn every_increment_counts_once_while_its_counter_is_renamed() -> anyhow::Result<
 fn multi_key_commands_are_linearizable_through_kills_and_rescaling() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::shards(3).apart()).await?;
-        let clients = GroupClients::start(&cluster.resp, 1);
+        let clients = GroupClients::start(cluster.routers(), 1);
         let work = async || {
             let enough = clients.n_succeeded() + 300;
             let is_enough = async || (clients.n_succeeded() >= enough).then_some(()).ok_or("no");

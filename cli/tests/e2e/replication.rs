@@ -94,7 +94,7 @@ fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()
 #[test]
 fn hosts_recover_from_a_kill_a_wiped_volume_and_a_taken_port() -> anyhow::Result<()> {
     scenario(async {
-        let (mut cluster, mut history) = start_filled(replicated(3), PLAN).await?;
+        let (mut cluster, mut history) = start_filled(with_default_lease(3), PLAN).await?;
         let (volume, shards) = (cluster.data.join("kv-1"), ["kv-0", "kv-1", "kv-2"]);
         let replicas = shards.map(|shard| process(&cluster, shard, "kv-1"));
         let replicas = replicas.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
@@ -125,7 +125,7 @@ fn hosts_recover_from_a_kill_a_wiped_volume_and_a_taken_port() -> anyhow::Result
 #[test]
 fn a_host_is_deleted_once_its_replicas_have_moved_and_its_name_is_reused() -> anyhow::Result<()> {
     scenario(async {
-        let (mut cluster, mut history) = start_filled(replicated(4), PLAN).await?;
+        let (mut cluster, mut history) = start_filled(with_default_lease(4), PLAN).await?;
         ringkv(&cluster, &["scale", "3"], 0)?;
         ensure!(!cluster.data.join("kv-3").exists());
         ringkv(&cluster, &["scale", "4"], 0)?;
@@ -137,7 +137,7 @@ fn a_host_is_deleted_once_its_replicas_have_moved_and_its_name_is_reused() -> an
 #[test]
 fn a_shard_without_replicas_restarts_empty_once_the_loss_is_accepted() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::start(replicated(3)).await?;
+        let mut cluster = LocalCluster::start(with_default_lease(3)).await?;
         lose_disk(&cluster, "kv-0", &["kv-0", "kv-1", "kv-2"])?;
         cluster
             .wait_status("data loss is reported", SETTLE_TIMEOUT, |it| it.lost.len() == 1)
@@ -386,6 +386,12 @@ fn the_longest_log_wins_after_a_power_loss() -> anyhow::Result<()> {
 
 fn replicated(shards: u16) -> Options {
     Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) }.longest_lease()
+}
+
+/// For a test that tolerates an occasional election. Only an optimized leader can keep this lease.
+fn with_default_lease(shards: u16) -> Options {
+    let options = Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) };
+    if e2e::cluster::is_optimized() { options } else { options.longest_lease() }
 }
 
 /// Starts three shards on a data directory written by an earlier release.

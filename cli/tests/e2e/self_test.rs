@@ -36,3 +36,12 @@ fn the_harness_detects_tampering() -> anyhow::Result<()> {
         cluster.stop().await
     })
 }
+
+#[test]
+#[should_panic(expected = "kv-0.log: invariant violated")]
+fn a_violated_invariant_fails_a_test_that_never_stops_its_cluster() {
+    let cluster = e2e::cluster::LocalCluster::prepare(Options::default()).unwrap();
+    let logs = cluster.data.join("logs");
+    std::fs::create_dir_all(&logs).unwrap();
+    std::fs::write(logs.join("kv-0.log"), "invariant violated: a lock has one owner\n").unwrap();
+}

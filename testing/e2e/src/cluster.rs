@@ -10,6 +10,7 @@ use serde_json::Value;
 use shard_api::RingMembership;
 use tempfile::TempDir;
 use testkit::invariants;
+use testkit::profile::{Router, Testbed};
 
 use crate::network::Party;
 use crate::process::{Process, Signal, children_of, descendants_of, freeze, send, wait_gone};
@@ -36,7 +37,7 @@ pub struct LocalCluster {
     /// The options for the next start.
     pub options: Options,
     /// The data directory. It is inside a temporary directory unless the test overrides it before
-    /// the first start.
+    /// the first start, which a profile does not allow.
     pub data: PathBuf,
     /// The router's RESP address.
     pub resp: String,
@@ -46,6 +47,10 @@ pub struct LocalCluster {
     pub coordinator: String,
     /// How to reach the router if it requires TLS.
     pub tls: Option<Tls>,
+    /// The other routers of a profile. They start once the cluster is ready, and keep running while
+    /// it is stopped or killed.
+    pub extra_routers: Vec<Router>,
+    testbed: Option<Testbed>,
     directory: TempDir,
     supervisor: Option<Child>,
     has_reported_violation: bool,
@@ -69,17 +74,37 @@ impl LocalCluster {
     /// Fails if the directory cannot be created or no port is free.
     pub fn prepare(options: Options) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("ringkv-e2e-").tempdir()?;
+        let coordinator = testkit::free_address()?;
+        let start = |profile| Testbed::start(profile, directory.path(), coordinator.port());
+        let testbed = options.profile.as_ref().map(start).transpose()?;
         Ok(Self {
             options,
             data: directory.path().join("data"),
             resp: free_address()?,
             http: free_address()?,
-            coordinator: free_address()?,
+            coordinator: coordinator.to_string(),
             tls: None,
+            extra_routers: Vec::new(),
+            testbed,
             directory,
             supervisor: None,
             has_reported_violation: false,
         })
+    }
+
+    /// Returns the network, the volumes and the counters of the cluster's profile.
+    ///
+    /// # Errors
+    /// Fails if the cluster has no profile.
+    pub fn testbed(&self) -> anyhow::Result<&Testbed> {
+        self.testbed.as_ref().context("the cluster has no profile")
+    }
+
+    /// Returns the RESP addresses of all routers.
+    #[must_use]
+    pub fn routers(&self) -> Vec<String> {
+        let extra = self.extra_routers.iter().map(|router| format!("127.0.0.1:{}", router.resp));
+        [self.resp.clone()].into_iter().chain(extra).collect()
     }
 
     /// Connects to the router.
@@ -95,7 +120,10 @@ impl LocalCluster {
     /// # Errors
     /// Fails if the binary cannot be run.
     pub fn launch(&mut self) -> anyhow::Result<()> {
-        self.launch_with(Command::new(binary()?))
+        self.launch_with(match &self.testbed {
+            Some(testbed) => testbed.command(&binary()?),
+            None => Command::new(binary()?),
+        })
     }
 
     /// Like [`Self::launch`], with a command that runs `ringkv`.
@@ -134,7 +162,17 @@ impl LocalCluster {
             Ok(Ok(status))
         });
         let ready = ready.await.with_context(|| self.output_tail())?;
-        ready.map_err(|exit| anyhow::anyhow!("ringkv exited ({exit}); {}", self.output_tail()))
+        let status = ready
+            .map_err(|exit| anyhow::anyhow!("ringkv exited ({exit}); {}", self.output_tail()))?;
+        if let Some(profile) = self.options.profile
+            && self.extra_routers.is_empty()
+        {
+            let supervisor = self.process_of(&Party::Coordinator)?;
+            let count = profile.routers.saturating_sub(1);
+            self.extra_routers =
+                self.testbed()?.start_routers(supervisor, count, self.options.router_threads)?;
+        }
+        Ok(status)
     }
 
     /// Fetches the cluster's status.
@@ -386,6 +424,12 @@ pub fn binary() -> anyhow::Result<PathBuf> {
     let path = PathBuf::from(path.context("set RINGKV_BIN to the path of the binary to test")?);
     File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     Ok(path)
+}
+
+/// Whether the [`binary`] is optimized, as one in `RINGKV_BIN` is taken to be.
+#[must_use]
+pub fn is_optimized() -> bool {
+    !cfg!(debug_assertions) || std::env::var_os("RINGKV_BIN").is_some()
 }
 
 /// Returns a [`testkit::free_address`] as text.

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use stages::processes::output_of;
+pub use testkit::disk::Disk;
+use testkit::disk::MountPoint;
 
 use crate::wait::until;
 
-/// A tmpfs is sized in whole pages.
-const PAGE_BYTES: u64 = 4_096;
 /// The size of the sparse image. It includes the free space that a shard reserves for its engine.
 const IMAGE_BYTES: u64 = 1 << 30;
 /// Timeout for other processes to release an unmounted file system.
@@ -23,53 +23,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const SHUTDOWN: &str = "open(my $f, '<', $ARGV[0]) or die \"$ARGV[0]: $!\"; \
                         my $flags = pack('L', 2); \
                         ioctl($f, 0x8004587d, $flags) or die \"shutdown: $!\";";
-
-/// A mount point that is unmounted on drop.
-struct MountPoint(PathBuf);
-
-impl Drop for MountPoint {
-    fn drop(&mut self) {
-        // Unmount lazily, because the file system may still be in use.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
-    }
-}
-
-/// A small, resizable tmpfs.
-pub struct Disk(MountPoint);
-
-impl Disk {
-    /// Mounts a tmpfs on an existing directory. Returns `None` if mounting is not permitted.
-    #[must_use]
-    pub fn mount(path: &Path, size: &str) -> Option<Self> {
-        let disk = Self(MountPoint(path.to_path_buf()));
-        disk.mount_with(&format!("size={size}")).ok().map(|()| disk)
-    }
-
-    /// Resizes the file system.
-    ///
-    /// # Errors
-    /// Fails if more than `size` is in use.
-    pub fn resize(&self, size: &str) -> anyhow::Result<()> {
-        self.mount_with(&format!("remount,size={size}"))
-    }
-
-    fn mount_with(&self, options: &str) -> anyhow::Result<()> {
-        output_of(
-            Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&self.0.0),
-        )
-        .map(drop)
-    }
-
-    /// Shrinks the file system so that about `bytes` remain free.
-    ///
-    /// # Errors
-    /// Fails if concurrent writes outgrow the new size before it takes effect.
-    pub fn leave(&self, bytes: u64) -> anyhow::Result<()> {
-        let stat = rustix::fs::statvfs(&self.0.0)?;
-        let used = (stat.f_blocks - stat.f_bfree) * stat.f_frsize;
-        self.resize(&(used + bytes + PAGE_BYTES).to_string())
-    }
-}
 
 /// An ext4 file system on a loop device, which can simulate a power loss.
 ///

@@ -24,18 +24,20 @@ pub struct GroupClients {
 }
 
 struct Shared {
-    address: String,
+    routers: Vec<String>,
+    n_connections: Cell<usize>,
     history: RefCell<KeyGroups>,
     n_succeeded: Cell<u64>,
     stopped: Cell<bool>,
 }
 
 impl GroupClients {
-    /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
+    /// Spawns the clients on the current `LocalSet`. They use these RESP addresses in turn.
     #[must_use]
-    pub fn start(address: &str, seed: u64) -> Self {
+    pub fn start(routers: Vec<String>, seed: u64) -> Self {
         let shared = Rc::new(Shared {
-            address: address.to_owned(),
+            routers,
+            n_connections: Cell::new(0),
             history: RefCell::default(),
             n_succeeded: Cell::new(0),
             stopped: Cell::new(false),
@@ -82,7 +84,8 @@ impl GroupClients {
 
 impl Shared {
     async fn connect(&self) -> anyhow::Result<Client> {
-        let mut client = Client::connect(&self.address).await?;
+        let turn = self.n_connections.replace(self.n_connections.get() + 1);
+        let mut client = Client::connect(&self.routers[turn % self.routers.len()]).await?;
         client.require(DATABASE, "OK").await?;
         Ok(client)
     }

@@ -20,7 +20,6 @@ pub mod http;
 pub mod inventory;
 pub mod key_groups;
 pub mod load;
-pub mod network;
 pub mod outage;
 pub mod process;
 pub mod redis_server;
@@ -40,6 +39,7 @@ use std::future::Future;
 use tokio::sync::Semaphore;
 
 pub use judge::{append, client_error, operation, random, register};
+pub use testkit::network;
 
 /// Limits the scenarios that run at once. However many cores there are, they all share one disk.
 static SCENARIOS: Semaphore = Semaphore::const_new(4);
@@ -60,7 +60,7 @@ pub fn scenario<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::R
 /// # Errors
 /// Returns the scenario's error.
 pub fn load_test(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    if cfg!(debug_assertions) && std::env::var_os("RINGKV_BIN").is_none() {
+    if !cluster::is_optimized() {
         stages::skips::record("needs an optimized build; run `cargo xtask test --only load`");
         return Ok(());
     }

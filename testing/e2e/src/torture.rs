@@ -10,10 +10,12 @@ mod upgrade;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Parser;
+use testkit::profile::Profile;
 
 use crate::cluster::{self, LocalCluster};
 use crate::disk::Disk;
@@ -123,8 +125,18 @@ impl Campaign {
             || nemeses
                 .iter()
                 .any(|it| matches!(it, Nemesis::Partition | Nemesis::Slow | Nemesis::HalfOpen));
-        options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
-        options.extra_args.push(format!("--copies={}", self.options.copies));
+        if self.options.production {
+            ensure!(
+                !nemeses.contains(&Nemesis::FullDisk) && !nemeses.contains(&Nemesis::SlowDisk),
+                "--production has its own disks; omit the full-disk and slow-disk nemeses"
+            );
+            let profile = Profile { replicas: self.options.copies, ..Profile::PRODUCTION };
+            options =
+                cluster::Options { durability: plan.durability, ..options.in_profile(profile) };
+        } else {
+            options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
+            options.extra_args.push(format!("--copies={}", self.options.copies));
+        }
         options.extra_args.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
@@ -140,7 +152,10 @@ impl Campaign {
             cluster.data = place.join("data");
         }
         let coordinator = cluster.coordinator.rsplit(':').next().unwrap_or_default().parse()?;
-        let network = Network::start(&cluster.data, coordinator)?;
+        let network = match self.options.production {
+            true => Arc::clone(&cluster.testbed()?.network),
+            false => Arc::new(Network::start(&cluster.data, coordinator, Duration::ZERO)?),
+        };
         let upgrade = match &self.options.upgrade_from {
             Some(earlier) => Some(Upgrade::prepare(&mut cluster, earlier, home).await?),
             None => None,

@@ -3,10 +3,17 @@
 //! Where a function panics for the convenience of tests, a `try_` variant returns the error.
 
 mod client;
+#[cfg(feature = "profile")]
+pub mod disk;
 mod files;
 pub mod invariants;
 mod local_cluster;
+#[cfg(feature = "profile")]
+pub mod network;
 mod ports;
+pub mod process;
+#[cfg(feature = "profile")]
+pub mod profile;
 mod wait;
 
 pub use client::{Client, connect, show};

@@ -42,10 +42,22 @@ impl LocalCluster {
     ///
     /// # Errors
     /// See [`Self::start`].
-    pub fn start_with(mut command: Command, dir: &Path, options: &str) -> anyhow::Result<Self> {
+    pub fn start_with(command: Command, dir: &Path, options: &str) -> anyhow::Result<Self> {
+        Self::start_on(free_port()?, command, dir, options)
+    }
+
+    /// Like [`Self::start_with`], with the coordinator on this port, which a proxy has to know.
+    ///
+    /// # Errors
+    /// See [`Self::start`].
+    pub fn start_on(
+        coordinator: u16,
+        mut command: Command,
+        dir: &Path,
+        options: &str,
+    ) -> anyhow::Result<Self> {
         let resp = free_port()?;
         let http = free_port()?;
-        let coordinator = free_port()?;
         let arguments = format!(
             "local --data data --resp-port {resp} --http-port {http} \
              --coordinator-port {coordinator} {options}"

@@ -1,5 +1,7 @@
 //! Leadership leaves a leader that its followers reach, but the router does not.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use e2e::network::{Network, REACHED_AT};
 use serde_json::Value;
@@ -9,11 +11,11 @@ use super::*;
 #[test]
 fn a_leader_that_the_router_cannot_reach_is_replaced() -> anyhow::Result<()> {
     scenario(async {
-        let mut options = replicated(3).apart();
+        let mut options = with_default_lease(3).apart();
         options.extra_args.push(format!("--reached-at={REACHED_AT}"));
         let mut cluster = LocalCluster::prepare(options)?;
         let (_, port) = cluster.coordinator.rsplit_once(':').context("no port")?;
-        let network = Network::start(&cluster.data, port.parse()?)?;
+        let network = Network::start(&cluster.data, port.parse()?, Duration::ZERO)?;
         cluster.launch()?;
         network.set_supervisor(cluster.process_of(&Party::Coordinator)?);
         cluster.wait_settled(3).await?;

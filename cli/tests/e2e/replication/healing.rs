@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_replica_that_is_too_damaged_to_start_is_rebuilt() -> anyhow::Result<()> {
     scenario(async {
-        let (mut cluster, mut history) = start_filled(replicated(3), PLAN).await?;
+        let (mut cluster, mut history) = start_filled(with_default_lease(3), PLAN).await?;
         let replica = process(&cluster, "kv-0", "kv-1")?;
         freeze(replica)?;
         fs::write(cluster.data.join("kv-1/copies/kv-0/store/engine/1/current"), "damage")?;

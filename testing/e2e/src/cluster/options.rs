@@ -1,5 +1,7 @@
 //! Pure. Start-up options of a test cluster.
 
+use testkit::profile::Profile;
+
 /// The default number of worker threads in a router, whatever the machine.
 pub const ROUTER_THREADS: u16 = 4;
 
@@ -14,6 +16,8 @@ pub struct Options {
     pub apart: bool,
     /// The number of worker threads in each router. Releases up to 0.3.0 ignore it.
     pub router_threads: u16,
+    /// The deployment to imitate. Set it with [`Self::in_profile`].
+    pub profile: Option<Profile>,
     /// Additional command-line arguments.
     pub extra_args: Vec<String>,
 }
@@ -25,6 +29,7 @@ impl Default for Options {
             durability: "everysec",
             apart: false,
             router_threads: ROUTER_THREADS,
+            profile: None,
             extra_args: Vec::new(),
         }
     }
@@ -41,6 +46,16 @@ impl Options {
     #[must_use]
     pub fn apart(self) -> Self {
         Self { apart: true, ..self }
+    }
+
+    /// Runs the cluster in a profile, with an fsync before each reply. A test should first check
+    /// [`Profile::is_available`].
+    #[must_use]
+    pub fn in_profile(mut self, profile: Profile) -> Self {
+        self.extra_args.retain(|argument| !argument.starts_with("--copies="));
+        self.extra_args.extend(profile.options());
+        let router_threads = profile.router_threads;
+        Self { profile: Some(profile), router_threads, durability: "always", ..self.apart() }
     }
 
     /// Uses the longest leader lease, for a test that expects no unplanned election. An unoptimized

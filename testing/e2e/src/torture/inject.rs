@@ -1,6 +1,7 @@
 //! Shell. Injects faults into a cluster and heals them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anyhow::Context;
 use tokio::process::{Child, Command};
@@ -17,7 +18,7 @@ use crate::process::{Signal, send};
 pub(super) const DISK_SIZE: &str = "6G";
 
 pub(super) struct Injector {
-    pub(super) network: Network,
+    pub(super) network: Arc<Network>,
     pub(super) disk: Option<Disk>,
     pub(super) upgrade: Option<Upgrade>,
     /// The active faults, by index.

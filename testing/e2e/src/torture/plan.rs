@@ -68,8 +68,12 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 12.0)]
     pub(super) round_seconds: f64,
     /// The replication factor.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, default_value_if("production", "true", "3"))]
     pub(super) copies: u16,
+    /// Use the production profile: three routers of eight threads, three replicas, and delayed
+    /// traffic and fsyncs. Requires strace, and excludes the faults of disks.
+    #[arg(long, conflicts_with_all = ["upgrade_from", "in_memory"])]
+    pub(super) production: bool,
     /// The number of clients.
     #[arg(long, default_value_t = 8)]
     pub(super) clients: u16,

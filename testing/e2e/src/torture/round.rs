@@ -130,7 +130,7 @@ pub(super) async fn run(
     let probes = health::Probes::start(ctx.cluster.http.clone());
     let clients = Clients::start(plan, &ctx.cluster.resp, &history);
     let transfers = Transfers::start(&ctx.cluster.resp);
-    let groups = GroupClients::start(&ctx.cluster.resp, seed);
+    let groups = GroupClients::start(ctx.cluster.routers(), seed);
     let mut outages = match options.failovers {
         0 => drive(ctx, options, round).await?,
         _ => failovers::drive(ctx, options, round).await?,

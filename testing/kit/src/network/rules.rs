@@ -10,7 +10,7 @@ pub enum Party {
     Shard(String),
     /// The named host process, which supervises replicas.
     Host(String),
-    /// The router.
+    /// The router. A rule applies to all routers of a profile.
     Router,
     /// The supervisor, which runs the coordinator.
     Coordinator,
@@ -29,7 +29,7 @@ impl fmt::Display for Party {
 
 /// What a rule does to traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// Bytes are held until the rule is lifted, and then delivered.
     Hold,
     /// Bytes are delayed.
@@ -44,15 +44,18 @@ pub(crate) enum Effect {
 
 /// An effect on the traffic from one process to another. `None` matches any process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rule {
-    pub(crate) from: Option<Party>,
-    pub(crate) to: Option<Party>,
-    pub(crate) effect: Effect,
+pub struct Rule {
+    /// The sender.
+    pub from: Option<Party>,
+    /// The receiver.
+    pub to: Option<Party>,
+    /// What happens to the traffic.
+    pub effect: Effect,
 }
 
 /// The active rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rules(pub(crate) Vec<Rule>);
+pub struct Rules(pub Vec<Rule>);
 
 impl Rules {
     /// Returns the effect of the first rule that matches.

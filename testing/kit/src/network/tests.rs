@@ -2,7 +2,8 @@
 
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Long enough for bytes to arrive if nothing holds them.
@@ -17,6 +18,10 @@ struct Case {
 
 /// Opens a proxied connection and echoes one byte through it.
 async fn start() -> anyhow::Result<Case> {
+    start_with(Duration::ZERO).await
+}
+
+async fn start_with(latency: Duration) -> anyhow::Result<Case> {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = server.local_addr()?.to_string();
     let (ended_sender, ended) = watch::channel(0);
@@ -37,8 +42,10 @@ async fn start() -> anyhow::Result<Case> {
     let (stream, _) = proxy.accept().await?;
     let watched = rules.subscribe();
     tokio::task::spawn_local(async move {
-        let endpoints = Endpoints { from: Party::Router, to: Party::Coordinator };
-        connection::forward(stream, &address, &endpoints, watched).await;
+        let totals = Totals::default();
+        let endpoints = Some([Party::Router, Party::Coordinator]);
+        let link = Link { endpoints, latency, meter: Meter::new(&totals) };
+        connection::forward(stream, &address, &link, watched).await;
     });
     let mut case = Case { rules, client, ended };
     case.send(1).await?;
@@ -74,7 +81,7 @@ impl Case {
 
 #[test]
 fn bytes_and_eof_are_forwarded() -> anyhow::Result<()> {
-    crate::scenario(async {
+    block_on(async {
         let mut case = start().await?;
         case.client.shutdown().await?;
         timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;
@@ -84,8 +91,23 @@ fn bytes_and_eof_are_forwarded() -> anyhow::Result<()> {
 }
 
 #[test]
+fn latency_applies_in_both_directions_and_eof_does_not_overtake_data() -> anyhow::Result<()> {
+    block_on(async {
+        let latency = Duration::from_millis(10);
+        let mut case = start_with(latency).await?;
+        let started = Instant::now();
+        case.send(2).await?;
+        case.client.shutdown().await?;
+        assert_eq!(case.receive().await?, 2);
+        assert!(started.elapsed() >= 2 * latency);
+        assert_eq!(case.receive().await?, 0);
+        Ok(())
+    })
+}
+
+#[test]
 fn held_bytes_arrive_when_the_rule_is_lifted() -> anyhow::Result<()> {
-    crate::scenario(async {
+    block_on(async {
         for back in [false, true] {
             let mut case = start().await?;
             match back {
@@ -103,7 +125,7 @@ fn held_bytes_arrive_when_the_rule_is_lifted() -> anyhow::Result<()> {
 
 #[test]
 fn delay_and_throttle_slow_bytes_down() -> anyhow::Result<()> {
-    crate::scenario(async {
+    block_on(async {
         let mut case = start().await?;
         case.set(Party::Router, Party::Coordinator, Effect::Delay(2 * QUIET_PERIOD));
         case.send(1).await?;
@@ -119,7 +141,7 @@ fn delay_and_throttle_slow_bytes_down() -> anyhow::Result<()> {
 
 #[test]
 fn a_reset_breaks_both_sides() -> anyhow::Result<()> {
-    crate::scenario(async {
+    block_on(async {
         let mut case = start().await?;
         case.set(Party::Coordinator, Party::Router, Effect::Reset);
         assert_eq!(case.receive().await?, 0);
@@ -130,7 +152,7 @@ fn a_reset_breaks_both_sides() -> anyhow::Result<()> {
 
 #[test]
 fn half_open_closes_only_one_side() -> anyhow::Result<()> {
-    crate::scenario(async {
+    block_on(async {
         let mut case = start().await?;
         case.set(Party::Router, Party::Coordinator, Effect::HalfOpen);
         timeout(TIMEOUT, case.ended.wait_for(|count| *count == 1)).await??;

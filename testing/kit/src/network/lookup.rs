@@ -12,6 +12,8 @@ use crate::process::{self, Process, SocketNumber};
 pub(super) struct Lookup {
     supervisor: u32,
     children: Vec<Process>,
+    /// The routers that are not children of the supervisor.
+    pub(super) routers: Vec<u32>,
     /// The owner of every socket found in the last scan. One scan thus identifies a whole backlog
     /// of connections.
     owners: HashMap<SocketNumber, Party>,
@@ -28,7 +30,8 @@ impl Lookup {
         // Inode 0 means that the process has closed the socket.
         let number = socket(local, remote).filter(|number| *number != 0)?;
         if supervisor != self.supervisor {
-            *self = Self { supervisor, ..Self::default() };
+            *self =
+                Self { supervisor, routers: std::mem::take(&mut self.routers), ..Self::default() };
         }
         if !self.owners.contains_key(&number) {
             self.scan();
@@ -43,9 +46,12 @@ impl Lookup {
 
     fn scan(&mut self) {
         let children = self.children.iter().filter_map(|child| Some((child.id, party(child)?)));
-        let sockets =
-            children.chain([(self.supervisor, Party::Coordinator)]).flat_map(|(id, it)| {
-                process::sockets_of(id).into_iter().map(move |socket| (socket, it.clone()))
+        let routers = self.routers.iter().map(|id| (*id, Party::Router));
+        let sockets = children
+            .chain(routers)
+            .chain([(self.supervisor, Party::Coordinator)])
+            .flat_map(|(id, party)| {
+                process::sockets_of(id).into_iter().map(move |socket| (socket, party.clone()))
             });
         self.owners = sockets.collect();
     }

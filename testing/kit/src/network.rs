@@ -1,5 +1,5 @@
 //! Shell. A fault-injecting proxy between the processes of a cluster. It can delay, hold, reset or
-//! drop their traffic.
+//! drop their traffic, and counts it.
 //!
 //! `ringkv local --reached-at IP` listens on 127.0.0.1 but advertises its ports at IP, where the
 //! proxy listens on the same ports. The proxy identifies the process behind each connection, so a
@@ -7,28 +7,28 @@
 
 mod connection;
 mod lookup;
+mod meter;
 mod rules;
+mod timer;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::process::replica_name;
-use connection::Endpoints;
+use connection::Link;
 use lookup::Lookup;
-pub use rules::Party;
-pub(crate) use rules::{Effect, Rule, Rules};
+use meter::{Meter, Totals};
+pub use rules::{Effect, Party, Rule, Rules};
 
 /// The address that the processes of a cluster advertise to each other.
 pub const REACHED_AT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -44,7 +44,11 @@ pub struct Network {
 struct Shared {
     /// The path of `cluster.json`, which lists the ports.
     cluster_file: PathBuf,
+    round_trip: Duration,
+    totals: Totals,
+    /// Zero until it is set.
     supervisor: AtomicU32,
+    lookup: Mutex<Lookup>,
     rules: watch::Sender<Rules>,
     stop: AtomicBool,
     connections: AtomicU64,
@@ -52,11 +56,16 @@ struct Shared {
 }
 
 impl Network {
-    /// Starts the proxy, given the cluster's data directory and its coordinator's port.
-    pub fn start(data: &Path, coordinator: u16) -> anyhow::Result<Self> {
+    /// Starts the proxy, given the cluster's data directory and its coordinator's port. It adds
+    /// `round_trip` to the round-trip time of every connection.
+    pub fn start(data: &Path, coordinator: u16, round_trip: Duration) -> anyhow::Result<Self> {
+        shell::open_files::raise();
         let shared = Arc::new(Shared {
             cluster_file: data.join("cluster.json"),
+            round_trip,
+            totals: Totals::default(),
             supervisor: AtomicU32::new(0),
+            lookup: Mutex::default(),
             rules: watch::Sender::new(Rules::default()),
             stop: AtomicBool::new(false),
             connections: AtomicU64::new(0),
@@ -64,18 +73,30 @@ impl Network {
         });
         let thread = std::thread::Builder::new().name("network".to_owned()).spawn({
             let shared = Arc::clone(&shared);
-            move || crate::scenario(run(shared, coordinator))
+            move || block_on(run(shared, coordinator))
         })?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Sets the process ID of the current supervisor.
+    /// Sets the process ID of the current supervisor. Rules apply only to connections that are
+    /// opened afterwards. Identifying each of those briefly stalls all traffic.
     pub fn set_supervisor(&self, id: u32) {
         self.shared.supervisor.store(id, Ordering::Relaxed);
     }
 
+    /// Registers a router that the supervisor has not started.
+    pub(crate) fn add_router(&self, id: u32) {
+        if let Ok(mut lookup) = self.shared.lookup.lock() {
+            lookup.routers.push(id);
+        }
+    }
+
+    pub(crate) fn totals(&self) -> &Totals {
+        &self.shared.totals
+    }
+
     /// Replaces all rules.
-    pub(crate) fn set_rules(&self, rules: Rules) {
+    pub fn set_rules(&self, rules: Rules) {
         self.shared.rules.send_replace(rules);
     }
 
@@ -85,7 +106,7 @@ impl Network {
     }
 
     /// Returns the total number of connections and the number whose origin was not identified.
-    pub(crate) fn connections(&self) -> (u64, u64) {
+    pub fn connections(&self) -> (u64, u64) {
         let of = |number: &AtomicU64| number.load(Ordering::Relaxed);
         (of(&self.shared.connections), of(&self.shared.unknown))
     }
@@ -101,7 +122,6 @@ impl Drop for Network {
 }
 
 async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
-    let lookup = Rc::new(RefCell::new(Lookup::default()));
     let (mut written, mut ports) = (Vec::new(), Vec::new());
     let mut listeners: BTreeMap<(u16, Party), tokio::task::JoinHandle<()>> = BTreeMap::new();
     while !shared.stop.load(Ordering::Relaxed) {
@@ -125,7 +145,7 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
             }
             // If the previous listener still holds the port, the next poll retries.
             if let Ok(listener) = TcpListener::bind((REACHED_AT, port.0)).await {
-                let task = accept(listener, port.clone(), Arc::clone(&shared), Rc::clone(&lookup));
+                let task = accept(listener, port.clone(), Arc::clone(&shared));
                 listeners.insert(port.clone(), tokio::task::spawn_local(task));
             }
         }
@@ -166,12 +186,7 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     file.servers.into_iter().flat_map(of).filter(|(port, _)| *port != 0).collect()
 }
 
-async fn accept(
-    listener: TcpListener,
-    (port, to): (u16, Party),
-    shared: Arc<Shared>,
-    lookup: Rc<RefCell<Lookup>>,
-) {
+async fn accept(listener: TcpListener, (port, to): (u16, Party), shared: Arc<Shared>) {
     let address = format!("{}:{port}", Ipv4Addr::LOCALHOST);
     let own = SocketAddrV4::new(REACHED_AT, port);
     loop {
@@ -181,28 +196,25 @@ async fn accept(
         };
         shared.connections.fetch_add(1, Ordering::Relaxed);
         let supervisor = shared.supervisor.load(Ordering::Relaxed);
-        let from = lookup.borrow_mut().identify(supervisor, peer, own);
-        if from.is_none() {
+        let from =
+            (supervisor != 0).then(|| shared.lookup.lock().ok()?.identify(supervisor, peer, own));
+        let endpoints = from.flatten().map(|from| [from, to.clone()]);
+        if endpoints.is_none() {
             shared.unknown.fetch_add(1, Ordering::Relaxed);
         }
-        let (to, rules, address) = (to.clone(), shared.rules.subscribe(), address.clone());
+        let shared = Arc::clone(&shared);
+        let address = address.clone();
         tokio::task::spawn_local(async move {
-            match from {
-                Some(from) => {
-                    connection::forward(client, &address, &Endpoints { from, to }, rules).await;
-                }
-                None => forward_directly(client, &address).await,
-            }
+            let meter = Meter::new(&shared.totals);
+            let link = Link { endpoints, latency: shared.round_trip / 2, meter };
+            connection::forward(client, &address, &link, shared.rules.subscribe()).await;
         });
     }
 }
 
-/// Forwards a connection from outside the cluster, such as the test's own, without faults.
-async fn forward_directly(mut client: TcpStream, address: &str) {
-    if let Ok(mut server) = TcpStream::connect(address).await {
-        // However the copy ends, both sides are closed.
-        let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-    }
+fn block_on(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, future)
 }
 
 #[cfg(test)]

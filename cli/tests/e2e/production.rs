@@ -1,0 +1,116 @@
+//! The production profile: its shape, and the costs that docs/transactions.md states.
+
+use std::fs;
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
+use e2e::network::Party;
+use e2e::resp::Client;
+use e2e::{inventory, scenario, wait};
+use testkit::profile::{Costs, Profile, Volumes};
+
+const VOLUME_BYTES: u64 = 256 << 20;
+
+async fn start(profile: Profile) -> anyhow::Result<LocalCluster> {
+    let mut options = Options::shards(3).in_profile(profile).longest_lease();
+    options.extra_args.push("--disk-reserve-bytes=1MiB".to_owned());
+    LocalCluster::start(options).await
+}
+
+#[test]
+fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> {
+    if !Profile::PRODUCTION.is_available() {
+        return Ok(());
+    }
+    scenario(async {
+        let mut cluster = start(Profile::PRODUCTION).await?;
+        let [one, other] = keys_on_two_shards(&cluster).await?;
+        let value = "x".repeat(1_000);
+        let set = require_cost(&cluster, &format!("SET {one} {value}"), 1, 1).await?;
+        let get = require_cost(&cluster, &format!("GET {one}"), 1, 0).await?;
+        ensure!(set.request_bytes > 1_000 && get.request_bytes > 1_000, "{set:?}, {get:?}");
+        ensure!(set.network_bytes > set.request_bytes + 1_000, "no follower got it: {set:?}");
+        require_cost(&cluster, &format!("MGET {one} {other}"), 2, 0).await?;
+        require_cost(&cluster, &format!("COPY {one} {other} REPLACE"), 3, 1).await?;
+        require_cost(&cluster, &format!("MSET {one} 1 {other} 2"), 3, 2).await?;
+        cluster.kill_all().await
+    })
+}
+
+/// Repeats a command until no background work adds to its cost, and returns that cost. A commit is
+/// an fsync on a quorum of two replicas, and possibly on the third.
+async fn require_cost(
+    cluster: &LocalCluster,
+    command: &str,
+    round_trips: u32,
+    commits: u32,
+) -> anyhow::Result<Costs> {
+    let testbed = cluster.testbed()?;
+    let mut client = cluster.client().await?;
+    let (cost, elapsed) = wait::until(command, SETTLE_TIMEOUT, async || {
+        let before = testbed.costs()?;
+        let started = Instant::now();
+        let reply = client.words(command).await?;
+        let cost = testbed.costs()? - before;
+        ensure!(!reply.starts_with('-'), "{reply}");
+        ensure!(cost.round_trips <= round_trips.into(), "{cost:?}");
+        ensure!(cost.fsyncs <= u64::from(3 * commits), "{cost:?}");
+        Ok((cost, started.elapsed()))
+    })
+    .await?;
+    ensure!(cost.round_trips == u64::from(round_trips), "{command}: {cost:?}");
+    ensure!(cost.fsyncs >= u64::from(2 * commits), "{command}: {cost:?}");
+    let Profile { round_trip, fsync, .. } = Profile::PRODUCTION;
+    let delays = round_trip * round_trips + (round_trip + fsync) * commits;
+    ensure!(elapsed >= delays, "{command} has bypassed a delay: {elapsed:?}");
+    Ok(cost)
+}
+
+async fn keys_on_two_shards(cluster: &LocalCluster) -> anyhow::Result<[String; 2]> {
+    let owners = inventory::assignment(&cluster.membership().await?.document)?;
+    let candidates = (0..100).map(|number| format!("key:{number}"));
+    let mut shards = inventory::expected_keys(&owners, candidates).into_values();
+    let mut next_key = || shards.next().and_then(|mut keys| keys.pop_first()).context("no key");
+    Ok([next_key()?, next_key()?])
+}
+
+#[test]
+fn the_profile_has_its_routers_replicas_and_volumes() -> anyhow::Result<()> {
+    let volumes = Some(Volumes { hosts: 3, bytes: VOLUME_BYTES });
+    let profile = Profile { volumes, ..Profile::PRODUCTION };
+    if !profile.is_available() {
+        return Ok(());
+    }
+    scenario(async {
+        let mut cluster = start(profile).await?;
+        ensure!(cluster.running_shards()?.len() == 9);
+        for process in cluster.processes()? {
+            ensure!(process.environment().contains_key(invariant::VARIABLE), "{process:?}");
+        }
+        let extra = cluster.extra_routers.iter().map(testkit::profile::Router::id);
+        let routers = extra.chain([cluster.process_of(&Party::Router)?]);
+        let threads = routers.map(count_workers).collect::<anyhow::Result<Vec<_>>>()?;
+        ensure!(threads == [8, 8, 8], "{threads:?}");
+
+        let volumes = &cluster.testbed()?.volumes;
+        volumes["kv-0"].fill_to(60)?;
+        let filled = volumes["kv-0"].usage()?;
+        ensure!(
+            filled.total_bytes == VOLUME_BYTES && (55..65).contains(&filled.percent()),
+            "{filled:?}"
+        );
+        let other = volumes["kv-1"].usage()?;
+        ensure!((1..50).contains(&other.percent()), "{other:?}");
+        for (count, router) in (1..).zip(cluster.routers()) {
+            Client::connect(&router).await?.require("INCR visits", &format!("{count}")).await?;
+        }
+        cluster.stop().await
+    })
+}
+
+fn count_workers(router: u32) -> anyhow::Result<usize> {
+    let threads = fs::read_dir(format!("/proc/{router}/task"))?.flatten();
+    let names = threads.flat_map(|thread| fs::read_to_string(thread.path().join("comm")));
+    Ok(names.filter(|name| name.starts_with("data-")).count())
+}

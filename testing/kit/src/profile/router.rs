@@ -1,0 +1,83 @@
+//! Shell. Runs a router in addition to the one that `ringkv local` supervises.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+
+use crate::client::connect;
+use crate::ports::free_port;
+use crate::process::Process;
+use crate::wait::{TIMEOUT, try_until};
+
+/// The options in which the routers of a cluster differ.
+const OWN_OPTIONS: [&str; 3] = ["--resp", "--http", "--threads"];
+
+/// A router process, which is killed on drop. Nothing restarts it.
+#[derive(Debug)]
+pub struct Router {
+    /// The port for Redis clients.
+    pub resp: u16,
+    /// The HTTP port.
+    pub http: u16,
+    child: Child,
+    log: PathBuf,
+}
+
+impl Router {
+    /// Starts a router with the binary, options and environment of `original`.
+    pub(super) fn spawn_like(
+        original: &Process,
+        threads: u16,
+        logs: &Path,
+    ) -> anyhow::Result<Self> {
+        let resp = free_port()?;
+        let http = free_port()?;
+        let mut words = original.arguments.iter();
+        let mut command = Command::new(words.next().context("the router has exited")?);
+        while let Some(word) = words.next() {
+            if OWN_OPTIONS.contains(&word.as_str()) {
+                words.next();
+            } else if !word.split_once('=').is_some_and(|(name, _)| OWN_OPTIONS.contains(&name)) {
+                command.arg(word);
+            }
+        }
+        let own = format!("--resp=127.0.0.1:{resp} --http=127.0.0.1:{http} --threads={threads}");
+        command.args(own.split(' ')).env_clear().envs(original.environment());
+        let log = logs.join(format!("router-{resp}.log"));
+        let output = File::options().create(true).append(true).open(&log)?;
+        // The router exits when this pipe closes, so it cannot outlive the test.
+        command.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output);
+        Ok(Self { resp, http, child: command.spawn().context("cannot start a router")?, log })
+    }
+
+    /// The process ID.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub(super) fn wait_until_ready(&mut self) -> anyhow::Result<()> {
+        let waited = try_until("the router is ready", TIMEOUT, || {
+            ensure!(self.child.try_wait()?.is_none(), "the router has exited");
+            Ok(self.is_ready().unwrap_or(false))
+        });
+        waited.with_context(|| fs::read_to_string(&self.log).unwrap_or_default())
+    }
+
+    fn is_ready(&self) -> io::Result<bool> {
+        let mut stream = connect(self.http)?;
+        stream
+            .write_all(b"GET /readyz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
+        Ok(io::read_to_string(stream)?.starts_with("HTTP/1.1 200"))
+    }
+}
+
+impl Drop for Router {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
