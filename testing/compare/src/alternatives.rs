@@ -62,8 +62,8 @@ pub(crate) enum Comparison {
     /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
-    /// Transactions across shards, against hash tags, colocated databases, split commands and etcd;
-    /// takes about five minutes
+    /// Transactions across shards, against hash tags, colocated databases, split commands and etcd,
+    /// and through more routers in the production profile; takes about ten minutes
     Transactions(cross_shard::CrossShardBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(rebalance::RebalanceBenchmark),
@@ -145,16 +145,18 @@ pub(crate) struct Report {
 /// # Errors
 /// Fails if setup or any measurement fails. A missed goal is not an error.
 pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
-    packages::ensure_installed(&PROGRAMS, options.install)?;
+    let required = match comparison {
+        Comparison::Transactions(transactions) => transactions.programs(),
+        _ => PROGRAMS.to_vec(),
+    };
+    packages::ensure_installed(&required, options.install)?;
     if matches!(
         comparison,
         Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_)
     ) {
         programs::kvrocks_environment().install(options.install)?;
     }
-    if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd())
-        || matches!(comparison, Comparison::Transactions(_))
-    {
+    if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd()) {
         packages::ensure_installed(&[("etcd", "etcd-server")], options.install)?;
     }
     if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_) | Comparison::Eviction(_)) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde::Deserialize;
+use testkit::profile::{Profile, Router, Testbed};
 
 use crate::processes::{bound_to_parent, children_of, command, output_of};
 
@@ -19,6 +20,7 @@ pub(crate) struct LocalCluster {
     pub(crate) url: String,
     program: PathBuf,
     process: testkit::LocalCluster,
+    testbed: Option<Testbed>,
 }
 
 /// The fields of `ringkv status --json` that the measurements use.
@@ -67,7 +69,43 @@ impl LocalCluster {
         let options = format!("--nodes {shards} {extra_flags}");
         let command = bound_to_parent(program);
         let process = testkit::LocalCluster::start_with(command, &parent.join(name), &options)?;
-        Ok(Self { port: process.resp, url: process.url(), program: program.to_owned(), process })
+        Ok(Self::new(program, process, None))
+    }
+
+    /// Starts a cluster with a profile's replicas and delays. [`Self::start_routers`] adds its
+    /// routers.
+    pub(crate) fn start_in(
+        profile: &Profile,
+        program: &Path,
+        dir: &Path,
+        flags: &str,
+    ) -> anyhow::Result<Self> {
+        let coordinator = testkit::free_port()?;
+        let testbed = Testbed::start(profile, dir, coordinator)?;
+        let bound = bound_to_parent(program);
+        let mut command = testbed.command(bound.get_program().as_ref());
+        command.args(bound.get_args());
+        let options = format!("--apart {} {flags}", profile.options().join(" "));
+        let process = testkit::LocalCluster::start_on(coordinator, command, dir, &options)?;
+        Ok(Self::new(program, process, Some(testbed)))
+    }
+
+    fn new(program: &Path, process: testkit::LocalCluster, testbed: Option<Testbed>) -> Self {
+        Self {
+            port: process.resp,
+            url: process.url(),
+            program: program.to_owned(),
+            process,
+            testbed,
+        }
+    }
+
+    pub(crate) fn testbed(&self) -> anyhow::Result<&Testbed> {
+        self.testbed.as_ref().context("the cluster has no profile")
+    }
+
+    pub(crate) fn start_routers(&self, count: u16, threads: u16) -> anyhow::Result<Vec<Router>> {
+        self.testbed()?.start_routers(self.supervisor(), count, threads)
     }
 
     /// Changes the shard count and waits for the rebalance to finish.

@@ -1,5 +1,6 @@
 //! Shell. The cost of transactions across shards, on three shards with three replicas each.
 
+mod contention;
 mod queues;
 mod transfers;
 
@@ -7,7 +8,8 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, value_parser};
+use testkit::profile::Profile;
 
 use super::workload::Kind;
 use super::{Report, Setup, etcd, redis_benchmark};
@@ -38,6 +40,8 @@ enum Case {
     Bullmq,
     /// Jobs a second in two queues, against a colocated database
     Sidekiq,
+    /// Requests that share a key in the production profile, against fewer routers and threads
+    Contention,
 }
 
 #[derive(Debug, Args)]
@@ -51,15 +55,33 @@ pub(crate) struct CrossShardBenchmark {
     /// How often each side is measured
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: NonZeroU32,
+    /// Multiply the delays of the production profile, so that the CPUs are not the limit
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = value_parser!(u32).range(1..=40))]
+    stretch: u32,
 }
 
 /// A side to compare with: its name, the goal for the ratio, and what is measured.
 type Other<T> = (&'static str, f64, T);
 
 impl CrossShardBenchmark {
+    fn cases(&self) -> &[Case] {
+        if self.cases.is_empty() { Case::value_variants() } else { &self.cases }
+    }
+
+    /// The programs that the selected cases need, each with its Debian package.
+    pub(crate) fn programs(&self) -> Vec<(&'static str, &'static str)> {
+        let programs = self.cases().iter().filter_map(|case| match case {
+            Case::FastPath | Case::Mget => Some(("redis-benchmark", "redis-tools")),
+            Case::Transfers => Some(("etcd", "etcd-server")),
+            Case::Contention => Some(("strace", "strace")),
+            Case::Bullmq | Case::Sidekiq => None,
+        });
+        programs.chain([("setpriv", "util-linux")]).collect()
+    }
+
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
-        let cases = if self.cases.is_empty() { Case::value_variants() } else { &self.cases };
-        for case in cases {
+        for case in self.cases() {
             let directory = tempfile::tempdir_in(setup.directory)?;
             let setup = &Setup { directory: directory.path(), ..*setup };
             let figures = match (case, &self.before) {
@@ -69,6 +91,11 @@ impl CrossShardBenchmark {
                 (Case::Mget, _) => self.mget(setup),
                 (Case::Bullmq, _) => self.jobs(setup, Queue::Bullmq),
                 (Case::Sidekiq, _) => self.jobs(setup, Queue::Sidekiq),
+                (Case::Contention, _) => contention::run(
+                    setup,
+                    &Profile::PRODUCTION.stretched(self.stretch),
+                    self.rounds,
+                ),
             };
             match figures {
                 Ok(figures) => report.figures.extend(figures),
