@@ -1,24 +1,34 @@
 //! Shell. Adapts turmoil's simulated network to the API of the system's network.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use tokio::runtime::{self, Handle};
 pub use turmoil::net::TcpStream;
 
 use super::Sharing;
 
+type Socket = turmoil::net::TcpListener;
+
+thread_local! {
+    /// The sockets that listeners share. Each simulated host has a runtime of its own.
+    static SHARED: RefCell<Vec<(runtime::Id, SocketAddr, Weak<Socket>)>> = RefCell::default();
+}
+
 /// An address at which a simulated host is about to listen.
 #[derive(Debug)]
-pub struct StdListener(SocketAddr);
+pub struct StdListener(SocketAddr, Sharing);
 
 /// Records the address, which [`TcpListener::from_std`] binds later.
 ///
 /// # Errors
 /// Never fails.
-pub fn listen(address: SocketAddr, _sharing: Sharing) -> io::Result<StdListener> {
-    Ok(StdListener(address))
+pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<StdListener> {
+    Ok(StdListener(address, sharing))
 }
 
 impl StdListener {
@@ -40,15 +50,29 @@ impl StdListener {
 }
 
 /// A listener of a simulated host.
-pub struct TcpListener(turmoil::net::TcpListener);
+pub struct TcpListener(Arc<Socket>);
 
 impl TcpListener {
-    /// Binds the address.
+    /// Binds the address. Listeners that share it take turns accepting from one socket.
     ///
     /// # Errors
     /// The address is in use on this host.
     pub fn from_std(listening: StdListener) -> io::Result<Self> {
-        poll_once(turmoil::net::TcpListener::bind(listening.0)).map(Self)
+        let StdListener(address, sharing) = listening;
+        let bind = || poll_once(Socket::bind(address)).map(Arc::new);
+        if sharing == Sharing::Exclusive {
+            return bind().map(Self);
+        }
+        let host = Handle::current().id();
+        SHARED.with_borrow_mut(|sockets| {
+            let mut own = sockets.iter().filter(|(id, bound, _)| (*id, *bound) == (host, address));
+            if let Some(socket) = own.find_map(|(.., socket)| socket.upgrade()) {
+                return Ok(Self(socket));
+            }
+            let socket = bind()?;
+            sockets.push((host, address, Arc::downgrade(&socket)));
+            Ok(Self(socket))
+        })
     }
 
     /// Accepts the next connection.
