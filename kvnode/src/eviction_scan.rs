@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use planted::Bug;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point};
 use shell::drain::DrainToken;
@@ -131,7 +132,8 @@ impl EvictionScan {
 
     fn found(&self, key: RecordKey, header: RecordHeader, point: Point, n_bytes: u64) -> Found {
         let database = key.database().unwrap_or(DATABASES);
-        let order = self.policies.order(database, header.expiry_ms.is_some());
+        let has_ttl = header.expiry_ms.is_some() || planted::is(Bug::EvictsPersistentKeys);
+        let order = self.policies.order(database, has_ttl);
         Found { point, n_bytes, candidate: order.map(|order| Candidate { key, header, order }) }
     }
 

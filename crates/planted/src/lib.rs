@@ -230,8 +230,14 @@ bugs! {
     BatchIgnoresWatch = "batch-ignores-watch",
     /// A plain command overtakes an earlier transaction of its client's pipeline.
     PipelinePassesTransaction = "pipeline-passes-transaction",
+    /// A policy for keys with a TTL also evicts those without one.
+    EvictsPersistentKeys = "evicts-persistent-keys",
+    /// In a handoff, a hash loses the time at which its fields start to expire.
+    FieldExpiryLostInTransfer = "field-expiry-lost-in-transfer",
+    /// A change of the functions is acknowledged while routers still have leases on the old ones.
+    AckBeforeCatalogSettles = "ack-before-catalog-settles",
 
-    // The remaining bugs exist only in the shards of `testing/model`.
+    // The remaining bugs exist only in the shards of `testing/model`; see `Bug::is_model_only`.
     /// Ownership decisions are persisted before the data that they depend on.
     DecideBeforeSync = "decide-before-sync",
     /// A shard serves without reading the committed ring document itself.
@@ -254,6 +260,15 @@ bugs! {
     ReplyByOwnership = "answer-by-ownership",
     /// A source takes frozen ranges back after a timeout.
     TakeBackFrozen = "take-back-frozen",
+}
+
+impl Bug {
+    /// Whether the bug is planted only in the model checker's own code. Catching it shows that a
+    /// rule of the protocol is necessary, but says nothing about the product's tests.
+    #[must_use]
+    pub fn is_model_only(self) -> bool {
+        self >= Self::DecideBeforeSync
+    }
 }
 
 impl fmt::Display for Bug {

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use commands::collection::Head;
 use handoff::{Cursor, Version};
 use planted::Bug;
 use ring::{Point, RangeSet, RingRange};
 use shell::clock::{Clock as _, SystemClock, thread_time};
 use shell::memory::{MemoryBudget, Reservation};
-use store::{LazyRecord, Record, RecordHeader, RecordKey, Store, StoreError};
+use store::{FieldExpiry, LazyRecord, Record, RecordHeader, RecordKey, Store, StoreError};
 use tokio::sync::mpsc;
 
 use super::wire::RECORD_OVERHEAD_BYTES;
@@ -200,6 +201,14 @@ impl Scan {
         let mut record = self.store.load(&unread.key, unread.record)?;
         if planted::is(Bug::TtlLostInTransfer) {
             record = Record { expiry_ms: None, ..Record::decode(record)? }.encode();
+        }
+        if planted::is(Bug::FieldExpiryLostInTransfer)
+            && let decoded = Record::decode(record.clone())?
+            && let Some(fields) = decoded.field_expiry(&unread.key)
+            && let Some(Ok(head)) = decoded.value.as_ref().map(Head::decode)
+        {
+            let metadata = FieldExpiry { first_ms: u64::MAX, last_ms: u64::MAX, ..fields }.encode();
+            record = Record { value: Some(Head { metadata, ..head }.encode()), ..decoded }.encode();
         }
         chunk.max_version = chunk.max_version.max(RecordHeader::decode(&record)?.version);
         chunk.n_bytes += unread.n_bytes;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join;
+use planted::Bug;
 use resp::redis::{Catalog, Library, OUTCOME_UNKNOWN, Reply};
 use resp::{Command, Protocol, Value};
 use shard_api::router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
@@ -110,6 +111,9 @@ async fn apply(change: &Change, worker: &Rc<Worker>) -> Result<Reply, String> {
         // Only a read that begins from now on is valid that long.
         valid_at = Instant::now() + LEASE;
         if is_written {
+            if planted::is(Bug::AckBeforeCatalogSettles) {
+                return Ok(reply);
+            }
             // The read spares this router's next call the same wait. Its failure does not matter.
             drop(join(sleep(SETTLE_TIME), refresh(valid_at, worker)).await);
             return Ok(reply);
