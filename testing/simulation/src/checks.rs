@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use engine::Engine;
 use handoff::invariants::{self, Records, Snapshot};
 use handoff::{Decisions, Side, TargetState};
@@ -15,6 +15,7 @@ use store::{Durability, Store, StoreConfig, TransactionRecordKind};
 use crate::coverage::Situation;
 use crate::pages::{self, Census};
 use crate::shared::Shared;
+use crate::violation::{Invariant, require};
 
 /// The stored state of each shard, by name.
 pub(crate) type Stores = BTreeMap<String, Arc<dyn Engine>>;
@@ -41,20 +42,22 @@ pub(crate) fn no_overlap(serving: &BTreeMap<String, RangeSet>) -> anyhow::Result
     for (name, ranges) in serving {
         for (other, others) in &seen {
             let both = ranges.intersection(others);
-            ensure!(both.is_empty(), "OneOwner: {name} and {other} serve {both:?}");
+            require!(both.is_empty(), OneOwner, "{name} and {other} serve {both:?}");
         }
         seen.push((name, ranges));
     }
     Ok(())
 }
 
-/// Checks that no collection lacks a page, and that no page, intent or decision is left behind.
+/// Checks that no collection lacks a page, and that no page, expired field, intent or decision is
+/// left behind.
 pub(crate) fn no_garbage(shared: &Shared, stores: &Stores) -> anyhow::Result<()> {
     for (name, engine) in stores {
         let census = census(shared, name, Arc::clone(engine), &RangeSet::full())?;
-        ensure!(census.unfinished.is_empty(), "NoGarbage: {name} keeps {:?}", census.unfinished);
+        require!(census.unfinished.is_empty(), NoGarbage, "{name} keeps {:?}", census.unfinished);
         let n_pages = census.n_garbage;
-        ensure!(n_pages == 0, "NoGarbage: {name} keeps {n_pages} pages of former collections");
+        require!(n_pages == 0, NoGarbage, "{name} keeps {n_pages} pages of former collections");
+        require!(census.n_expiring_hashes == 0, NoGarbage, "{name} keeps fields with TTLs");
     }
     Ok(())
 }
@@ -68,6 +71,9 @@ pub(crate) fn take_over(
     after: &RangeSet,
 ) -> anyhow::Result<Census> {
     let census = census(shared, name, Arc::clone(&engine), &after.subtract(before))?;
+    if census.n_expiring_hashes > 0 {
+        shared.coverage.count(Situation::FieldTtlsTakenOver);
+    }
     if let Some(key) = census.unfinished.first()
         && let Some(decisions) = decisions(engine)?
     {
@@ -104,7 +110,7 @@ fn census(
     engine: Arc<dyn Engine>,
     ranges: &RangeSet,
 ) -> anyhow::Result<Census> {
-    let census = pages::check(engine, ranges).map_err(|error| anyhow!("{error:#} on {name}"))?;
+    let census = pages::check(engine, ranges).with_context(|| format!("on {name}"))?;
     shared.n_pages.set(shared.n_pages.get() + census.n_reachable);
     Ok(census)
 }
@@ -114,7 +120,7 @@ pub(crate) fn last_out(shared: &Shared, name: &str) -> anyhow::Result<()> {
     let disk = shared.disks.borrow().get(name).cloned();
     let disk = disk.ok_or_else(|| anyhow!("{name} is being removed but has no volume"))?;
     let Some(decisions) = decisions(disk.engine)? else {
-        bail!("LastOut: {name} is being removed but has no stored decisions")
+        bail!(Invariant::LastOut.violated(format!("{name} has no stored decisions")))
     };
     Ok(invariants::last_out(&decisions)?)
 }

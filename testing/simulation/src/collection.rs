@@ -4,6 +4,10 @@
 /// A command with its arguments.
 pub(crate) type Words = Vec<String>;
 
+pub(crate) fn words(line: &str) -> Words {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Type {
     String,

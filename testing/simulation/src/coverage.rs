@@ -25,6 +25,8 @@ pub(crate) enum Situation {
     ExitNotice,
     TransferFromSlowDisk,
     TransferFromUnreachableLeader,
+    /// Balancing moved a range to or from a shard that had a gray failure.
+    HandoffDuringGrayFailure,
     /// A replica had fallen so far behind that a Raft snapshot replaced its data.
     RaftSnapshot,
     /// Two replicas had applied the same entries, and their states were compared.
@@ -65,6 +67,13 @@ pub(crate) enum Situation {
     /// A tracking client was told to drop one key, or all.
     KeyInvalidated,
     CacheFlushed,
+    /// A client found that a key had been evicted, or that a hash field had expired.
+    KeyEvicted,
+    FieldExpired,
+    /// After a restart, a change of leader or a handoff, a shard took over a hash with field TTLs.
+    FieldTtlsTakenOver,
+    /// A client replaced a function, and at once called it on another connection.
+    FunctionReplaced,
 }
 
 #[derive(Default)]

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use serde::Serialize;
 use shell::simulation;
 
 use crate::checks::{self, Stores};
 use crate::coverage::Situation;
-use crate::plan::{Host, MAX_CLOCK_OFFSET_MS, MAX_SHARDS, ROUTERS, Workload};
+use crate::plan::{Host, MAX_SHARDS, Workload};
 use crate::shared::{Phase, Shared};
+use crate::violation::{Invariant, require};
 
 /// Time allowed for the cluster to converge after the last fault.
 const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
@@ -47,6 +48,8 @@ pub(crate) struct Report {
     /// The hash of the trace, which must be the same in every run of a seed.
     pub(crate) trace: String,
     pub(crate) violation: Option<String>,
+    /// The name of the violated invariant. Other failures, such as a host's exit, have none.
+    pub(crate) invariant: Option<String>,
 }
 
 /// A simulated cluster with its clients.
@@ -105,7 +108,7 @@ pub(crate) trait Cluster: Sized {
 
     fn wait_until_converged(&mut self) -> anyhow::Result<()> {
         self.wait_for(CONVERGENCE_TIMEOUT_MS, POLL_INTERVAL_MS, |cluster| {
-            cluster.converged().context("EventuallyDone")
+            cluster.converged().context(Invariant::EventuallyDone)
         })
     }
 }
@@ -128,11 +131,7 @@ pub(crate) fn run(
     report.coverage = shared.coverage.counts();
     // The history of a run that has ended early lacks the writes in flight, so it proves nothing.
     outcome?;
-    match &history.violations()[..] {
-        [] => Ok(()),
-        [only] => bail!("{only}"),
-        [first, ..] => bail!("{first} (and more)"),
-    }
+    history.check()
 }
 
 fn run_phases(
@@ -148,12 +147,10 @@ fn run_phases(
     advance_clocks(shared);
     shared.phase.set(Phase::ReadAll);
     let until_ms = cluster.now_ms() + FINAL_READS_TIMEOUT_MS;
-    let n_hot_key_clients = if shared.plan.is_replicated { ROUTERS } else { 0 };
+    let n_hot_key_clients = if shared.plan.is_replicated { shared.plan.routers } else { 0 };
     while shared.n_finished.get() < shared.plan.clients + n_hot_key_clients {
         cluster.step()?;
-        if cluster.now_ms() > until_ms {
-            bail!("the clients did not finish the final reads");
-        }
+        require!(cluster.now_ms() <= until_ms, EventuallyDone, "the final reads do not finish");
     }
     if shared.plan.is_replicated {
         // The followers may have yet to apply the last entries.
@@ -161,7 +158,7 @@ fn run_phases(
     } else {
         // An idle coordinator may only now have noticed the last restart of a shard.
         cluster.wait_for(COORDINATOR_ROUND_TIMEOUT_MS, POLL_INTERVAL_MS, |cluster| {
-            cluster.converged().context("EventuallyDone, after the last reads")
+            cluster.converged().context("after the final reads").context(Invariant::EventuallyDone)
         })?;
     }
     cluster.wait_for(GARBAGE_TIMEOUT_MS, GARBAGE_POLL_INTERVAL_MS, |cluster| {
@@ -173,7 +170,7 @@ fn run_phases(
 fn advance_clocks(shared: &Shared) {
     for shard in 0..MAX_SHARDS {
         if let Some(address) = shared.address(&Host::Shard(shard).name()) {
-            simulation::set_clock_offset(address, MAX_CLOCK_OFFSET_MS.into());
+            simulation::set_clock_offset(address, shared.plan.max_clock_offset_ms.into());
         }
     }
 }

@@ -8,6 +8,8 @@ use judge::register::{self, Action, NIL, Operation, Value};
 use judge::serializable::{self, Snapshot, Transaction};
 use ring::{HashTags, KeyHash, RangeSet};
 
+use crate::violation::Invariant;
+
 /// The history of operations on registers, deleted and expiring keys, counters, groups and logs.
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -15,6 +17,7 @@ pub(crate) struct History {
     time: u64,
     last_value: Value,
     registers: BTreeMap<String, Vec<Operation>>,
+    libraries: BTreeMap<usize, Vec<Operation>>,
     deleted: BTreeSet<String>,
     expiring: BTreeSet<String>,
     long_lived: BTreeSet<String>,
@@ -25,7 +28,7 @@ pub(crate) struct History {
     pub(crate) snapshots: Vec<Snapshot>,
     pub(crate) n_operations: u64,
     pub(crate) n_errors: u64,
-    violations: Vec<String>,
+    violations: Vec<(Invariant, String)>,
 }
 
 impl History {
@@ -43,11 +46,21 @@ impl History {
 
     /// Records a register operation that started at `called` and completes now.
     pub(crate) fn record(&mut self, key: &str, action: Action, called: u64) {
-        let now = self.tick();
-        let replied = if matches!(action, Action::Uncertain(_)) { u64::MAX } else { now };
-        let operation = Operation { action, called, replied };
+        let operation = self.complete(action, called);
         self.registers.entry(key.to_owned()).or_default().push(operation);
         self.n_operations += 1;
+    }
+
+    /// Like [`Self::record`], for a load of a library or a call that has returned its version.
+    pub(crate) fn record_library(&mut self, library: usize, action: Action, called: u64) {
+        let operation = self.complete(action, called);
+        self.libraries.entry(library).or_default().push(operation);
+    }
+
+    fn complete(&mut self, action: Action, called: u64) -> Operation {
+        let now = self.tick();
+        let replied = if matches!(action, Action::Uncertain(_)) { u64::MAX } else { now };
+        Operation { action, called, replied }
     }
 
     /// Records that a key was deleted and will not be written again.
@@ -77,7 +90,8 @@ impl History {
             Some(left_ms) => self.long_lived.contains(key) && left_ms > 0,
         };
         if !is_expected && !self.is_lost(key) {
-            self.violations.push(format!("{key} has {left_ms:?} ms to live"));
+            self.violations
+                .push((Invariant::KeysExpireOnTime, format!("{key} has {left_ms:?} ms to live")));
         }
     }
 
@@ -113,7 +127,8 @@ impl History {
     pub(crate) fn record_absent(&mut self, key: &str, is_absent: bool) {
         self.n_operations += 1;
         if !is_absent && self.deleted.contains(key) && !self.is_lost(key) {
-            self.violations.push(format!("NoResurrection: {key} exists after its deletion"));
+            self.violations
+                .push((Invariant::NoResurrection, format!("{key} exists after its deletion")));
         }
     }
 
@@ -131,25 +146,31 @@ impl History {
         self.n_operations += 1;
     }
 
-    fn counter_violations(&self) -> Vec<String> {
+    fn counter_violations(&self) -> Vec<(Invariant, String)> {
         let checked = self.counters.iter().filter(|(key, _)| !self.is_lost(key));
         let wrong = checked.filter_map(|(key, operations)| {
-            Some(format!("counter {key}: {}", append::check(operations).err()?))
+            Some((Invariant::ExactCounters, format!("{key}: {}", append::check(operations).err()?)))
         });
         wrong.collect()
     }
 
-    /// Checks the history and returns all violations.
-    pub(crate) fn violations(&self) -> Vec<String> {
-        let checked = self.registers.iter().filter(|(key, _)| !self.is_lost(key));
-        let checked = checked.filter_map(|(key, operations)| {
-            let violation = register::check(operations).err()?;
-            Some(format!("NoLostAck: key {key}: {violation}"))
-        });
-        let checked = checked.chain(self.groups.check(|key| self.is_lost(key)).err());
-        let anomaly = serializable::check(&self.transactions, &self.snapshots).err();
-        let checked = checked.chain(anomaly.map(|it| format!("StrictlySerializable: {it}")));
-        self.violations.iter().cloned().chain(checked).chain(self.counter_violations()).collect()
+    /// Checks the history, and returns its first violation.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        for (key, operations) in self.registers.iter().filter(|(key, _)| !self.is_lost(key)) {
+            register::check(operations)
+                .map_err(|detail| Invariant::NoLostAck.violated(format!("key {key}: {detail}")))?;
+        }
+        for operations in self.libraries.values() {
+            register::check(operations)
+                .map_err(|detail| Invariant::NoStaleFunction.violated(detail))?;
+        }
+        serializable::check(&self.transactions, &self.snapshots)
+            .map_err(|detail| Invariant::StrictlySerializable.violated(detail))?;
+        self.groups
+            .check(|key| self.is_lost(key))
+            .map_err(|detail| Invariant::AtomicGroups.violated(detail))?;
+        let first = self.violations.iter().cloned().chain(self.counter_violations()).next();
+        first.map_or(Ok(()), |(invariant, detail)| Err(invariant.violated(detail)))
     }
 }
 
@@ -163,8 +184,8 @@ mod tests {
         history.record_absent("d", false);
         history.record_deleted("d");
         history.record_absent("d", true);
-        assert_eq!(history.violations(), Vec::<String>::new());
+        history.check().unwrap();
         history.record_absent("d", false);
-        assert_eq!(history.violations().len(), 1);
+        assert_eq!(history.check().unwrap_err().downcast_ref(), Some(&Invariant::NoResurrection));
     }
 }

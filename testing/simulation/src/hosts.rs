@@ -1,9 +1,11 @@
 //! Shell. The programs that run on the simulated hosts.
 
 pub(crate) mod backup;
+mod cache;
 pub(crate) mod client;
 pub(crate) mod controller;
 pub(crate) mod coordinator;
+mod database;
 pub(crate) mod directory;
 mod discovery;
 pub(crate) mod machine;
@@ -22,6 +24,7 @@ use shard_api::HostAddresses;
 
 use crate::plan::{Host, MACHINES, Workload};
 use crate::shared::Shared;
+use crate::violation::ClientFailure;
 
 /// The RESP port of shards and routers.
 pub(crate) const RESP_PORT: u16 = 6379;
@@ -34,14 +37,18 @@ pub(crate) fn any(port: u16) -> std::net::SocketAddr {
     (std::net::Ipv4Addr::UNSPECIFIED, port).into()
 }
 
-/// Runs one client of the run's workload.
+/// Runs one client of the run's workload, and then idles. Fails if it finds a violation.
 pub(crate) async fn run_client(shared: Rc<Shared>, number: usize) -> turmoil::Result {
-    match shared.workload {
-        Workload::Strings => client::run(shared, number).await,
-        Workload::Queues => queues::run(shared, number).await,
-        Workload::Transactions => transactions::run(shared, number).await,
-        Workload::Types => types::run(shared, number).await,
-    }
+    let outcome = match shared.workload {
+        Workload::Strings => return client::run(shared, number).await,
+        Workload::Queues => queues::run(&shared, number).await,
+        Workload::Transactions => transactions::run(&shared, number).await,
+        Workload::Types => types::run(&shared, number).await,
+        Workload::Cache => cache::run(&shared, number).await,
+    };
+    outcome.map_err(ClientFailure)?;
+    shared.n_finished.set(shared.n_finished.get() + 1);
+    std::future::pending().await
 }
 
 /// The addresses of the hosts of a replicated cluster.

@@ -15,6 +15,7 @@ mod replicated;
 mod shared;
 mod snapshot;
 mod trace;
+mod violation;
 mod watchdog;
 mod world;
 
@@ -59,6 +60,7 @@ fn main() -> ExitCode {
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     // turmoil would not notice a panic in the tasks of a data thread, which has its own `LocalSet`.
     shell::panic::abort_on_panic();
+    invariant::enable();
     if !trace {
         // With a trace, the thread may sleep because a pager is not reading it.
         watchdog::start(seed);
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
     let mut report = Report { seed, ..Report::default() };
     let outcome = run(plan.adapted_to(workload, seed), workload, Trace::new(trace), &mut report);
     report.violation = outcome.as_ref().err().map(|error| format!("{error:#}"));
+    report.invariant = outcome.as_ref().err().and_then(violation::invariant_of);
     println!("{}", serde_json::to_string(&report).unwrap_or_default());
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

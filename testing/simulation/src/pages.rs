@@ -12,12 +12,17 @@ use engine::Engine;
 use ring::{PageRange, RangeSet};
 use store::{Durability, Kind, OWNER_PAGE, Record, RecordKey, Store, StoreConfig};
 
+use crate::plan::DISTANT_EXPIRY_MS;
+use crate::violation::Invariant;
+
 /// The result of [`check`].
 pub(crate) struct Census {
     /// Number of pages that a key refers to.
     pub(crate) n_reachable: usize,
-    /// Number of pages that no key refers to, or whose key has a TTL.
+    /// Number of pages that no key refers to, or whose key is about to expire.
     pub(crate) n_garbage: usize,
+    /// Number of hashes with field TTLs.
+    pub(crate) n_expiring_hashes: usize,
     /// The type of each collection that has pages.
     pub(crate) paged: Vec<Kind>,
     /// The intents and decisions of transactions.
@@ -52,19 +57,30 @@ pub(crate) fn check(engine: Arc<dyn Engine>, ranges: &RangeSet) -> anyhow::Resul
             pages.insert(key, value);
         } else if key.as_transaction_record().is_some() {
             unfinished.push(key);
-        } else if kind.is_tree() && expiry_ms.is_none() && !flushes.hides(&key, version) {
+        } else if kind.is_tree()
+            && expiry_ms.is_none_or(|at_ms| at_ms == DISTANT_EXPIRY_MS)
+            && !flushes.hides(&key, version)
+        {
             heads.push((key, kind, Head::decode(&value)?));
         }
     }
     let n_pages = pages.len();
+    let n_expiring_hashes = heads.iter().filter(|(_, kind, _)| *kind == Kind::ExpiringHash).count();
     let mut paged = Vec::new();
     for (key, kind, head) in heads {
         let Some(range) = head.pages(&key) else { continue };
         read_whole(&key, &head, &mut Unread(&mut pages, range))
-            .with_context(|| format!("NoMissingPage: {}", key.key().escape_ascii()))?;
+            .with_context(|| key.key().escape_ascii().to_string())
+            .context(Invariant::NoMissingPage)?;
         paged.push(kind);
     }
-    Ok(Census { n_reachable: n_pages - pages.len(), n_garbage: pages.len(), paged, unfinished })
+    Ok(Census {
+        n_reachable: n_pages - pages.len(),
+        n_garbage: pages.len(),
+        n_expiring_hashes,
+        paged,
+        unfinished,
+    })
 }
 
 fn read_whole(key: &RecordKey, head: &Head, pages: &mut Unread<'_>) -> anyhow::Result<()> {

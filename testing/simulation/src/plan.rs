@@ -8,13 +8,19 @@ pub(crate) const MAX_SHARDS: usize = 6;
 pub(crate) const MACHINES: usize = 4;
 /// Number of replicas of each replicated shard.
 pub(crate) const REPLICAS: usize = 3;
-pub(crate) const ROUTERS: usize = 2;
+const MAX_ROUTERS: usize = 3;
+/// The numbers of workers that a router may have. Each one adds a connection to every shard.
+const WORKERS: [usize; 6] = [1, 1, 2, 2, 3, 4];
 /// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
 /// Number of queues that all clients of the queue workload share.
 pub(crate) const QUEUES: usize = 4;
 /// Maximum offset of a shard's wall clock, in either direction.
-pub(crate) const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
+const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
+/// The same in the cache workload, which can check expiry times only to within this margin.
+const MAX_CACHE_CLOCK_OFFSET_MS: u32 = 100;
+/// An expiry time that no run reaches, in Unix milliseconds.
+pub(crate) const DISTANT_EXPIRY_MS: u64 = 1 << 42;
 /// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
 const TICKS_MS: [u64; 3] = [1, 2, 4];
 /// The earliest and the latest time at which the fault phase may end.
@@ -24,10 +30,11 @@ const MIN_SCALES: u32 = 3;
 /// In a calm run, clients contend for this long, and then a router is dead for this long.
 pub(crate) const CONTENTION_MS: u64 = 3_000;
 pub(crate) const DEAD_ROUTER_MS: u64 = 5_500;
-/// The last digit of the replicated seeds that have a gray failure.
-pub(crate) const GRAY_FAILURE_SEED: u64 = 0;
 /// Number of brief faults that interrupt transactions without stopping the clients for long.
 const BRIEF_FAULTS: u32 = 16;
+const VOLATILE_POLICIES: [&str; 4] =
+    ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
+const ALLKEYS_POLICIES: [&str; 3] = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
 
 /// What the clients do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -41,6 +48,8 @@ pub(crate) enum Workload {
     Types,
     /// Run transactions, scripts and commands across shards, among plain commands on their keys.
     Transactions,
+    /// Overfill databases that evict, let hash fields expire, and replace functions.
+    Cache,
 }
 
 /// The configuration and event schedule of one run.
@@ -49,8 +58,6 @@ pub(crate) struct Plan {
     pub(crate) is_replicated: bool,
     /// Whether the only fault is the death of one router, so that waiting times can be checked.
     pub(crate) is_calm: bool,
-    /// The replicas of one shard have a gray failure, and nothing else disturbs the cluster.
-    pub(crate) has_gray_failure: bool,
     /// Whether the first router never learns that the ring supports transactions. It then renames
     /// keys and splits commands as during an upgrade.
     pub(crate) has_outdated_router: bool,
@@ -58,6 +65,15 @@ pub(crate) struct Plan {
     pub(crate) has_observers: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
+    pub(crate) routers: usize,
+    /// Number of workers of each router.
+    pub(crate) workers: [usize; MAX_ROUTERS],
+    /// The eviction policies of the cache workload, and the size that each shard stays below.
+    pub(crate) volatile_policy: &'static str,
+    pub(crate) allkeys_policy: &'static str,
+    pub(crate) eviction_bytes: u64,
+    /// Maximum offset of a shard's wall clock, in either direction.
+    pub(crate) max_clock_offset_ms: u32,
     /// Number of clients, each with one connection.
     pub(crate) clients: usize,
     /// Multiplies the time that clients wait between operations.
@@ -153,13 +169,21 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let faults_end_ms = rng.between(FAULTS_MS.0, FAULTS_MS.1).into();
+        // These settings have their own sequence, so that adding one changes no seed's faults.
+        let mut settings = Rng::new(seed.rotate_left(16));
+        let routers = 1 + settings.below(MAX_ROUTERS);
         let mut plan = Self {
             is_replicated: false,
             is_calm: false,
-            has_gray_failure: false,
-            has_outdated_router: seed.is_multiple_of(3),
+            has_outdated_router: seed.is_multiple_of(3) && routers > 1,
             has_observers: !seed.is_multiple_of(5),
             shards: rng.between(1, 4) as usize,
+            routers,
+            workers: std::array::from_fn(|_| settings.one_of(&WORKERS)),
+            volatile_policy: settings.one_of(&VOLATILE_POLICIES),
+            allkeys_policy: settings.one_of(&ALLKEYS_POLICIES),
+            eviction_bytes: settings.between(4_000, 12_000).into(),
+            max_clock_offset_ms: MAX_CLOCK_OFFSET_MS,
             clients: rng.between(2, 4) as usize,
             think_factor: 1,
             shared_keys: rng.between(4, 40),
@@ -197,7 +221,8 @@ impl Plan {
         let plan = Self::of(seed);
         Self {
             is_replicated: true,
-            has_gray_failure: seed % 10 == GRAY_FAILURE_SEED,
+            // A partition can leave one router with the old leader, and one with the new.
+            routers: plan.routers.max(2),
             shards: REPLICAS + plan.shards % 2,
             // A replicated write costs several times as much CPU time.
             think_factor: 4,
@@ -214,12 +239,25 @@ impl Plan {
     pub(crate) fn adapted_to(mut self, workload: Workload, seed: u64) -> Self {
         // Collections need hash tags, and their migration often lasts until the end of the run.
         self.hash_tags_at_ms.take_if(|_| workload != Workload::Strings);
-        if matches!(workload, Workload::Types | Workload::Transactions) {
+        if matches!(workload, Workload::Types | Workload::Transactions | Workload::Cache) {
             self.events.retain(|(_, event)| !matches!(event, Event::LoseVolume(_)));
         }
         // The setting for notifications could be lost with the only volume.
         self.has_observers &= !self.events.iter().any(|(_, it)| matches!(it, Event::LoseVolume(_)));
+        if workload == Workload::Cache {
+            self.has_outdated_router = false;
+            // A scan that takes no time could run forever within one tick.
+            self.disk_max_us = self.disk_max_us.max(100);
+            self.max_clock_offset_ms = MAX_CACHE_CLOCK_OFFSET_MS;
+            for (_, event) in &mut self.events {
+                if let Event::StepClock(_, offset_ms) = event {
+                    *offset_ms %= i64::from(MAX_CACHE_CLOCK_OFFSET_MS);
+                }
+            }
+        }
         if workload == Workload::Transactions {
+            // Another router must finish the commits of one that has died.
+            self.routers = self.routers.max(2);
             self.has_outdated_router = false;
             self.is_calm = seed % 10 == 7;
             self.shards = self.shards.max(2);
@@ -234,7 +272,7 @@ impl Plan {
 
     fn add_transaction_faults(&mut self, rng: &mut Rng) {
         if self.is_calm {
-            let router = Host::Router(rng.below(ROUTERS));
+            let router = Host::Router(rng.below(self.routers));
             self.faults_end_ms = CONTENTION_MS + DEAD_ROUTER_MS;
             self.events = vec![
                 (CONTENTION_MS, Event::Kill(router)),
@@ -243,7 +281,7 @@ impl Plan {
             return;
         }
         for number in 0..BRIEF_FAULTS + rng.between(1, 3) {
-            let router = Host::Router(rng.below(ROUTERS));
+            let router = Host::Router(rng.below(self.routers));
             let shard = rng.below(self.shards);
             let (start, end, max_ms) = match rng.below(4) {
                 0 if number < BRIEF_FAULTS => {
@@ -261,8 +299,8 @@ impl Plan {
             self.events.extend([(at, start), (at + u64::from(rng.between(20, max_ms)), end)]);
         }
         if rng.chance(30) {
-            // The other router finishes this one's commit, and forgets the decision.
-            let router = Host::Router(rng.below(ROUTERS));
+            // Another router finishes this one's commit, and forgets the decision.
+            let router = Host::Router(rng.below(self.routers));
             self.events.retain(|(at, _)| *at < self.faults_end_ms);
             self.events
                 .extend([Event::Heal, Event::Clog(router)].map(|it| (self.faults_end_ms, it)));
@@ -294,7 +332,7 @@ impl Plan {
     fn add_fault(&mut self, rng: &mut Rng) {
         let at = self.some_fault_time(rng);
         let length = u64::from(rng.between(50, 4_000));
-        let (host, other) = (Self::some_host(rng), Self::some_host(rng));
+        let (host, other) = (self.some_host(rng), self.some_host(rng));
         let shard = rng.below(MAX_SHARDS);
         let events = match rng.between(0, 11) {
             0 | 1 => vec![(at, Event::Kill(host)), (at + length, Event::Restart(host))],
@@ -306,7 +344,7 @@ impl Plan {
             4 => vec![(at, Event::CutOneWay(host, other)), (at + length, Event::Heal)],
             5 => vec![(at, Event::Isolate(host)), (at + length, Event::Heal)],
             6 => vec![(at, Event::Clog(host)), (at + length, Event::Unclog(host))],
-            7 => Self::swizzle(at, length, rng),
+            7 => self.swizzle(at, length, rng),
             8 => {
                 vec![(at, Event::Failover)]
             }
@@ -331,8 +369,8 @@ impl Plan {
     }
 
     /// Clogs several hosts one by one, then unclogs them in random order.
-    fn swizzle(at: u64, length: u64, rng: &mut Rng) -> Vec<(u64, Event)> {
-        let hosts: Vec<Host> = (0..rng.between(2, 5)).map(|_| Self::some_host(rng)).collect();
+    fn swizzle(&self, at: u64, length: u64, rng: &mut Rng) -> Vec<(u64, Event)> {
+        let hosts: Vec<Host> = (0..rng.between(2, 5)).map(|_| self.some_host(rng)).collect();
         let step = length / (hosts.len() as u64 * 2);
         let mut released = hosts.clone();
         for index in (1..released.len()).rev() {
@@ -358,10 +396,10 @@ impl Plan {
         }
     }
 
-    fn some_host(rng: &mut Rng) -> Host {
+    fn some_host(&self, rng: &mut Rng) -> Host {
         match rng.between(0, 9) {
             0..=6 => Host::Shard(rng.below(MAX_SHARDS)),
-            7 => Host::Router(rng.below(ROUTERS)),
+            7 => Host::Router(rng.below(self.routers)),
             8 => Host::Coordinator(rng.below(COORDINATORS)),
             _ => Host::Directory,
         }

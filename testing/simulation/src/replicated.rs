@@ -9,15 +9,17 @@ mod schedule;
 
 use std::rc::Rc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use handoff::Side;
 use ring::KeyHash;
 
 use crate::checks::{self, Stores};
+use crate::coverage::Situation;
 use crate::driver::{Cluster, Report};
 use crate::hosts::client::HOT_KEY;
 use crate::plan::{Host, MACHINES, Rng, Workload};
 use crate::shared::{Phase, Shared};
+use crate::violation::require;
 use fault::{Fault, Target};
 use infrastructure::Infrastructure;
 use observer::{Group, Observer};
@@ -35,7 +37,18 @@ pub(crate) struct World {
     infrastructure: Infrastructure,
     observer: Observer,
     steps: Vec<Step>,
+    /// The shard that all gray failures strike: the owner of the hot key before the first one.
+    gray_shard: Option<String>,
     rng: Rng,
+}
+
+/// What has happened to a shard during a gray failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trial {
+    NewTerm,
+    SameTerm,
+    /// The term is the same, but balancing has moved the hot key to another shard.
+    LoadMoved,
 }
 
 impl Cluster for World {
@@ -61,14 +74,22 @@ impl Cluster for World {
                 Step::Strike(fault, length_ms) => self.strike_any(fault, length_ms),
                 Step::Ambush(state, fault, length_ms) => self.ambush(state, fault, length_ms)?,
                 Step::Endure(fault, length_ms) => self.endure(fault, length_ms)?,
-                Step::ExpectNewLeader(fault, length_ms) => ensure!(
-                    self.run_alone(fault, length_ms, |group| group.serving_term)?,
-                    "LeaderReplaced: no new leader serves after {length_ms} ms of {fault:?}"
-                ),
-                Step::ExpectSameLeader(fault, length_ms) => ensure!(
-                    !self.run_alone(fault, length_ms, |group| group.term)?,
-                    "NoFlapping: {fault:?} has caused an election"
-                ),
+                Step::ExpectNewLeader(fault, length_ms) => {
+                    let trial = self.run_alone(fault, length_ms, |group| group.serving_term)?;
+                    // Only writes reveal a slow disk. The later steps presume a transfer.
+                    if trial == Trial::LoadMoved && fault == Fault::SlowLeaderDisk {
+                        break;
+                    }
+                    require!(
+                        trial == Trial::NewTerm,
+                        LeaderReplaced,
+                        "no new leader serves after {length_ms} ms of {fault:?}"
+                    );
+                }
+                Step::ExpectSameLeader(fault, length_ms) => {
+                    let trial = self.run_alone(fault, length_ms, |group| group.term)?;
+                    require!(trial != Trial::NewTerm, NoFlapping, "{fault:?} caused an election");
+                }
             }
             report.scales += u64::from(step == Step::Scale);
             report.faults += u64::from(!matches!(step, Step::Scale | Step::Wait(_)));
@@ -103,13 +124,14 @@ impl World {
         };
         let mut infrastructure =
             Infrastructure::new(Rc::clone(&shared), seed, &schedule, &mut rng)?;
-        infrastructure
-            .schedule(0..0, (0..MACHINES).flat_map(|it| fault::skew(it, &mut rng)).collect());
+        let skews = (0..MACHINES).flat_map(|machine| fault::skew(machine, &shared.plan, &mut rng));
+        infrastructure.schedule(0..0, skews.collect());
         Ok(Self {
             observer: Observer::new(Rc::clone(&shared)),
             shared,
             infrastructure,
             steps: schedule.steps,
+            gray_shard: None,
             rng,
         })
     }
@@ -133,7 +155,7 @@ impl World {
         let any = groups.get(self.rng.below(groups.len())).copied();
         let is_aimed = self.rng.chance(50);
         if let Some(group) = self.hot_group().filter(|_| is_aimed).or(any) {
-            self.strike(self.target(group), fault, 0, length_ms);
+            self.strike(&self.target(group), fault, 0, length_ms);
         }
     }
 
@@ -145,7 +167,7 @@ impl World {
             let target = self.observer.groups().find(is_in_state).map(|it| self.target(it));
             if let Some(target) = target {
                 let n_ticks = u64::from(self.rng.between(0, MAX_AMBUSH_DELAY_TICKS));
-                self.strike(target, fault, n_ticks * self.shared.plan.tick_ms, length_ms);
+                self.strike(&target, fault, n_ticks * self.shared.plan.tick_ms, length_ms);
                 break;
             }
         }
@@ -155,29 +177,45 @@ impl World {
     fn endure(&mut self, fault: Fault, length_ms: u64) -> anyhow::Result<()> {
         self.wait_until_converged()?;
         let group = self.hot_group().context("no shard owns the hot key")?;
-        let until_ms = self.strike(self.target(group), fault, 0, length_ms);
+        let until_ms = self.strike(&self.target(group), fault, 0, length_ms);
         self.run_until(until_ms + RECOVERY_MS)
     }
 
-    /// Runs a fault on the owner of the hot key, in a healthy cluster. Returns `true` as soon as
-    /// `term_of` that group has changed.
+    /// Runs a gray failure in a healthy cluster, until `term_of` the affected group changes.
     fn run_alone(
         &mut self,
         fault: Fault,
         length_ms: u64,
         term_of: fn(&Group) -> u64,
-    ) -> anyhow::Result<bool> {
+    ) -> anyhow::Result<Trial> {
         self.wait_until_converged()?;
-        let group = self.hot_group().context("no shard owns the hot key")?;
+        let owner = self.hot_group().context("no shard owns the hot key")?.shard.clone();
+        let shard = self.gray_shard.get_or_insert(owner).clone();
+        let group = self.group(&shard)?;
         let term = term_of(group);
-        let until_ms = self.strike(self.target(group), fault, 0, length_ms);
-        let mut is_changed = false;
-        while !is_changed && self.now_ms() < until_ms {
+        let until_ms = self.strike(&self.target(group), fault, 0, length_ms);
+        let mut trial = Trial::SameTerm;
+        let mut has_handed_off = false;
+        while trial != Trial::NewTerm && self.now_ms() < until_ms {
             self.step()?;
-            is_changed = self.hot_group().is_some_and(|group| term_of(group) != term);
+            let group = self.group(&shard)?;
+            has_handed_off |= group.has_handoff(Side::is_open);
+            if term_of(group) != term {
+                trial = Trial::NewTerm;
+            } else if self.hot_group().is_some_and(|owner| owner.shard != shard) {
+                trial = Trial::LoadMoved;
+            }
+        }
+        if has_handed_off {
+            self.shared.coverage.count(Situation::HandoffDuringGrayFailure);
         }
         self.infrastructure.heal();
-        Ok(is_changed)
+        Ok(trial)
+    }
+
+    fn group(&self, shard: &str) -> anyhow::Result<&Group> {
+        let group = self.observer.groups().find(|group| group.shard == shard);
+        group.with_context(|| format!("{shard} has no replica"))
     }
 
     fn hot_group(&self) -> Option<&Group> {
@@ -202,10 +240,10 @@ impl World {
     }
 
     /// Returns the time at which the fault ends.
-    fn strike(&mut self, target: Target, fault: Fault, delay_ms: u64, length_ms: u64) -> u64 {
+    fn strike(&mut self, target: &Target, fault: Fault, delay_ms: u64, length_ms: u64) -> u64 {
         self.log(&format!("{fault:?} strikes {target:?}"));
         let mut start_ms = self.now_ms() + delay_ms;
-        for effects in fault.stages(&target, &mut self.rng) {
+        for effects in fault.stages(target, &self.shared.plan, &mut self.rng) {
             self.infrastructure.schedule(start_ms..start_ms + length_ms, effects);
             start_ms += length_ms;
         }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use shard_api::ShardAddresses;
 use shell::simulation;
 use turmoil::Sim;
@@ -12,8 +12,9 @@ use turmoil::Sim;
 use crate::checks::{self, Stores};
 use crate::driver::{Cluster, Report};
 use crate::hosts::{self, HTTP_PORT, PEER_PORT, RESP_PORT};
-use crate::plan::{COORDINATORS, Event, Host, MAX_SHARDS, ROUTERS};
+use crate::plan::{COORDINATORS, Event, Host, MAX_SHARDS, Plan};
 use crate::shared::{Request, Shared};
+use crate::violation::from_host;
 
 /// An unreplicated cluster.
 pub(crate) struct World<'a> {
@@ -29,7 +30,7 @@ impl Cluster for World<'_> {
     }
 
     fn step(&mut self) -> anyhow::Result<()> {
-        self.sim.step().map_err(|error| anyhow!("a host has failed: {error}"))?;
+        self.sim.step().map_err(from_host)?;
         let requests = std::mem::take(&mut *self.shared.requests.borrow_mut());
         for request in requests {
             self.serve(request)?;
@@ -74,7 +75,7 @@ impl World<'_> {
 
     fn add_hosts(&mut self) -> anyhow::Result<()> {
         let shared = Rc::clone(&self.shared);
-        let hosts = all_hosts(shared.plan.clients);
+        let hosts = all_hosts(&shared.plan);
         for host in &hosts {
             let address = self.sim.lookup(host.name());
             shared.addresses.borrow_mut().insert(host.name(), address);
@@ -90,7 +91,7 @@ impl World<'_> {
                 let (shared, name) = (Rc::clone(&shared), host.name());
                 match host {
                     Host::Shard(_) => Box::pin(hosts::shard::run(shared, name)),
-                    Host::Router(_) => Box::pin(hosts::router::run(shared, name)),
+                    Host::Router(number) => Box::pin(hosts::router::run(shared, number)),
                     Host::Coordinator(number) => Box::pin(hosts::coordinator::run(shared, number)),
                     Host::Directory => Box::pin(hosts::directory::run(shared)),
                     Host::Client(number) => Box::pin(hosts::run_client(shared, number)),
@@ -272,7 +273,7 @@ impl World<'_> {
     }
 
     fn each_other(&self, host: Host, act: impl Fn(&Sim<'_>, String, String)) {
-        for other in all_hosts(self.shared.plan.clients) {
+        for other in all_hosts(&self.shared.plan) {
             if other != host {
                 act(&self.sim, host.name(), other.name());
             }
@@ -280,7 +281,7 @@ impl World<'_> {
     }
 
     fn heal(&self) {
-        let hosts = all_hosts(self.shared.plan.clients);
+        let hosts = all_hosts(&self.shared.plan);
         for (index, one) in hosts.iter().enumerate() {
             for other in hosts.iter().skip(index + 1) {
                 self.sim.repair(one.name(), other.name());
@@ -303,11 +304,11 @@ impl World<'_> {
     }
 }
 
-fn all_hosts(clients: usize) -> Vec<Host> {
+fn all_hosts(plan: &Plan) -> Vec<Host> {
     let shards = (0..MAX_SHARDS).map(Host::Shard);
-    let routers = (0..ROUTERS).map(Host::Router);
+    let routers = (0..plan.routers).map(Host::Router);
     let coordinators = (0..COORDINATORS).map(Host::Coordinator);
-    let clients = (0..clients).map(Host::Client);
+    let clients = (0..plan.clients).map(Host::Client);
     std::iter::once(Host::Directory)
         .chain(shards)
         .chain(routers)

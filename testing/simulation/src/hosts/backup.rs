@@ -25,9 +25,10 @@ use super::client::Connection;
 use super::transactions::logs;
 use super::{HTTP_PORT, RESP_PORT, below};
 use crate::coverage::Situation;
-use crate::plan::{Host, ROUTERS};
+use crate::plan::Host;
 use crate::shared::{Phase, Request, Shared};
 use crate::snapshot::{self, step_key};
+use crate::violation::{ClientFailure, Invariant, require};
 
 /// The time between snapshots. A shard refuses to hold commands more often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,7 @@ pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
     };
     tokio::select! {
         never = backup.count_up() => match never {},
-        result = backup.take_snapshots() => result.map_err(|error| format!("{error:#}"))?,
+        result = backup.take_snapshots() => result.map_err(ClientFailure)?,
     }
     std::future::pending().await
 }
@@ -97,8 +98,8 @@ impl Backup {
     async fn take_snapshots(&self) -> anyhow::Result<()> {
         while self.shared.phase.get() == Phase::Workload {
             sleep(INTERVAL).await;
-            let router = below(ROUTERS);
-            self.writer_router.send_replace(Some((router + 1) % ROUTERS));
+            let router = below(self.shared.plan.routers);
+            self.writer_router.send_replace(Some((router + 1) % self.shared.plan.routers));
             sleep(Duration::from_millis(next_u64() % (10 * self.shared.plan.latency_max_ms))).await;
             let first = self.n_acknowledged.get();
             let called = self.shared.history.borrow_mut().tick();
@@ -110,7 +111,8 @@ impl Backup {
             sleep(Duration::from_millis(next_u64() % MAX_READ_DELAY_MS)).await;
             if let Some(entries) = self.read(&taken).await? {
                 let is_lost = |key: &str| self.shared.history.borrow().is_lost(key);
-                snapshot::check(&taken.shards, &entries, steps, is_lost).context("OneInstant")?;
+                snapshot::check(&taken.shards, &entries, steps, is_lost)
+                    .context(Invariant::OneInstant)?;
                 let action = logs::in_snapshot(&entries);
                 if !action.is_empty() {
                     self.shared.coverage.count(Situation::SnapshotAmongTransactions);
@@ -153,7 +155,8 @@ impl Backup {
             while from.is_some() {
                 let query = PageQuery { from, to: None, offset: Some(offset) };
                 let path = format!("/{}/{}?{query}", taken.id, shard.name);
-                let page = self.send(Method::GET, below(ROUTERS), &path, Bytes::new()).await?;
+                let router = below(self.shared.plan.routers);
+                let page = self.send(Method::GET, router, &path, Bytes::new()).await?;
                 let Some(page) = page else { return Ok(None) };
                 let next = page.headers().get(NEXT_HEADER);
                 from = next.map(|next| anyhow::Ok(next.to_str()?.parse()?)).transpose()?;
@@ -191,7 +194,7 @@ impl Backup {
                     StatusCode::CONFLICT => self.shared.plan.hash_tags_at_ms.is_some(),
                     _ => false,
                 };
-                ensure!(is_expected, "{method} {url}: {status}: {problem:?}");
+                require!(is_expected, NoUnexplainedError, "{method} {url}: {status}: {problem:?}");
                 String::from_utf8_lossy(problem).into_owned()
             }
             Err(error) => error.to_string(),

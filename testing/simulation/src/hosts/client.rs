@@ -18,9 +18,8 @@ use shell::simulation::next_u64;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::RESP_PORT;
+use super::{RESP_PORT, below};
 use crate::collection::Words;
-use crate::plan::ROUTERS;
 use crate::shared::{Phase, Shared};
 
 /// The register of [`use_hot_key`].
@@ -79,11 +78,11 @@ impl Client {
         Self { shared, number, n_preloaded: 0, n_temporary: 0, deleted: Vec::new(), is_idle: false }
     }
 
-    /// The client of the first router only reads, so that no commit ever holds it up.
+    /// Only the client of the second router writes, so that no commit ever holds up the others.
     async fn run_hot_key(&mut self, router: usize) -> anyhow::Result<()> {
         let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
         while self.shared.phase.get() == Phase::Workload {
-            if router > 0 {
+            if router == 1 {
                 self.write(&mut connection, HOT_KEY).await?;
             }
             sleep(Duration::from_micros(next_u64() % MAX_HOT_KEY_THINK_US)).await;
@@ -103,8 +102,7 @@ impl Client {
 
     /// Runs the workload on one connection. Returns `Ok` once the final reads are done.
     async fn run_workload(&mut self) -> anyhow::Result<()> {
-        let router = next_u64() % ROUTERS as u64;
-        let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
+        let mut connection = Connection::to_any_router(&self.shared).await?;
         if self.number == 0 {
             self.preload(&mut connection).await?;
         }
@@ -418,6 +416,10 @@ impl Connection {
         let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
         let decoder = ReplyDecoder::new(Limits::default());
         Ok(Self { stream, decoder, input: BytesMut::new() })
+    }
+
+    pub(super) async fn to_any_router(shared: &Shared) -> anyhow::Result<Self> {
+        Self::open(&format!("router-{}:{RESP_PORT}", below(shared.plan.routers))).await
     }
 
     pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {

@@ -8,8 +8,8 @@ use rebalance::{ClusterState, Coordinator, CoordinatorConfig};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
+use super::database::colocated_databases;
 use super::directory::DirectoryStore;
-use super::types;
 use crate::plan::Workload;
 use crate::shared::{CLUSTER, Phase, Request, Shared};
 
@@ -43,7 +43,8 @@ pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
     let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
     config.virtual_nodes = shared.plan.virtual_nodes;
     config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
-    config.colocated = (shared.workload == Workload::Types).then(types::colocated_databases);
+    config.colocated =
+        matches!(shared.workload, Workload::Types | Workload::Cache).then(colocated_databases);
     if is_balanced(shared) {
         config.min_balanced_bytes = 1;
     }
@@ -52,8 +53,7 @@ pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
 
 /// Whether this run chooses tokens by size, although its shards hold little data. Half of them do.
 fn is_balanced(shared: &Shared) -> bool {
-    // The checks of a gray failure need the hot key to stay on one shard.
-    shared.plan.virtual_nodes.is_multiple_of(2) && !shared.plan.has_gray_failure
+    shared.plan.virtual_nodes.is_multiple_of(2)
 }
 
 /// Requests a new balance at regular times, until `faults_end_ms` or the start of the final reads.

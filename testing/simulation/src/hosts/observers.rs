@@ -8,17 +8,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use resp::Value;
 use shell::simulation::next_u64;
 use tokio::time::{Instant, sleep};
 
+use super::below;
 use super::client::Connection;
 use super::session::{Outcome, Session};
-use super::{RESP_PORT, below};
 use crate::coverage::Situation;
-use crate::plan::ROUTERS;
 use crate::shared::{Observed, Shared};
+use crate::violation::{Invariant, require};
 
 const PREFIX: &str = "observed-";
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
@@ -32,7 +32,7 @@ pub(super) async fn write(mut session: Session<'_>, shared: &Shared) -> anyhow::
     let Observed { is_configured, next_key, acknowledged, .. } = &shared.observed;
     while shared.plan.has_observers && session.think().await {
         if !is_configured.get() {
-            let reply = configure().await;
+            let reply = configure(shared).await;
             is_configured.set(is_configured.get() || matches!(reply, Ok(Value::Simple(_))));
             continue;
         }
@@ -50,8 +50,8 @@ pub(super) async fn write(mut session: Session<'_>, shared: &Shared) -> anyhow::
     Ok(())
 }
 
-async fn configure() -> anyhow::Result<Value> {
-    let mut connection = connect().await?;
+async fn configure(shared: &Shared) -> anyhow::Result<Value> {
+    let mut connection = Connection::to_any_router(shared).await?;
     connection.call(&["CONFIG", "SET", "notify-keyspace-events", "E$"]).await
 }
 
@@ -60,22 +60,21 @@ pub(super) async fn subscribe(mut session: Session<'_>, shared: &Shared) -> anyh
     let acknowledged = &shared.observed.acknowledged;
     let mut heard_of = BTreeSet::new();
     while shared.plan.has_observers && !is_over(shared) {
-        let Ok(mut client) = Observer::start(&["SUBSCRIBE", "__keyevent@0__:set"]).await else {
+        let Ok(mut client) = Observer::start(shared, &["SUBSCRIBE", "__keyevent@0__:set"]).await
+        else {
             continue;
         };
         let first = shared.observed.next_key.get();
         let mut received = BTreeSet::new();
         while let Ok((pushes, _)) = client.call(&["PING"]).await {
             for number in pushes.iter().filter_map(|push| number_of(push.get(2)?)) {
-                ensure!(received.insert(number), "NoSilentGap: two events for {}", key(number));
+                require!(received.insert(number), NoSilentGap, "two events for {}", key(number));
                 shared.coverage.count(Situation::KeyspaceEvent);
             }
             let missing =
                 acknowledged.borrow().range(first..).copied().find(|it| !received.contains(it));
-            if client.is_done(
-                shared,
-                missing.map(|it| format!("NoSilentGap: no event for {}", key(it))),
-            )? {
+            let owed = missing.map(|number| format!("no event for {}", key(number)));
+            if client.is_done(shared, owed).context(Invariant::NoSilentGap)? {
                 break;
             }
         }
@@ -89,7 +88,7 @@ pub(super) async fn subscribe(mut session: Session<'_>, shared: &Shared) -> anyh
                 Outcome::Refused | Outcome::Unknown => sleep(POLL_INTERVAL).await,
             }
         };
-        ensure!(exists || session.is_lost(&key), "NoFalseEvent: {key} was never written");
+        require!(exists || session.is_lost(&key), NoFalseEvent, "{key} was never written");
     }
     Ok(())
 }
@@ -102,7 +101,7 @@ pub(super) async fn cache(shared: &Shared) -> anyhow::Result<()> {
             &["CLIENT", "TRACKING", "ON"][..],
             &["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", PREFIX],
         ];
-        let Ok(mut client) = Observer::start(modes[below(2)]).await else { continue };
+        let Ok(mut client) = Observer::start(shared, modes[below(2)]).await else { continue };
         let mut absent = BTreeSet::new();
         loop {
             // The latest key may be in the middle of its write.
@@ -127,7 +126,7 @@ pub(super) async fn cache(shared: &Shared) -> anyhow::Result<()> {
             absent.extend((reply == Value::Null).then_some(number));
             absent.retain(|it| !shared.history.borrow().is_lost(&self::key(*it)));
             let stale = absent.intersection(&acknowledged.borrow()).next().copied();
-            if client.is_done(shared, stale.map(|it| format!("NoStaleCache: {}", self::key(it))))? {
+            if client.is_done(shared, stale.map(self::key)).context(Invariant::NoStaleCache)? {
                 break;
             }
         }
@@ -144,9 +143,9 @@ struct Observer {
 
 impl Observer {
     /// Connects, and sends the command that starts the messages.
-    async fn start(words: &[&str]) -> anyhow::Result<Self> {
+    async fn start(shared: &Shared, words: &[&str]) -> anyhow::Result<Self> {
         sleep(POLL_INTERVAL).await;
-        let mut connection = connect().await?;
+        let mut connection = Connection::to_any_router(shared).await?;
         for words in [&["HELLO", "3"], words] {
             let reply = connection.call(words).await?;
             ensure!(!matches!(reply, Value::Error(_)), "{reply:?}");
@@ -174,10 +173,6 @@ impl Observer {
         ensure!(waited < Some(DELIVERY_TIMEOUT), violation);
         Ok(false)
     }
-}
-
-async fn connect() -> anyhow::Result<Connection> {
-    Connection::open(&format!("router-{}:{RESP_PORT}", below(ROUTERS))).await
 }
 
 fn is_over(shared: &Shared) -> bool {

@@ -2,10 +2,9 @@
 //! queues, pops from them, fills and discards lists of its own, publishes and subscribes.
 //! It also runs the clients of [`observers`].
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
@@ -14,6 +13,7 @@ use super::subscriber::{self, CHANNEL};
 use super::{below, observers};
 use crate::plan::QUEUES;
 use crate::shared::Shared;
+use crate::violation::{Invariant, require};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum number of elements in one push. Two such pushes fill several pages.
@@ -22,26 +22,24 @@ const MAX_BATCH: u64 = 16;
 const OWN_LISTS: usize = 6;
 
 /// Runs the workload and the final reads. Fails if it finds a violation.
-pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
-    let session = || Session::new(&shared, number);
+pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
+    let session = || Session::new(shared, number);
     let work = async {
         tokio::try_join!(
             session().produce(),
             session().consume(),
             session().use_own_lists(),
             session().publish(),
-            observers::write(session(), &shared)
+            observers::write(session(), shared)
         )?;
         shared.n_idle.set(shared.n_idle.get() + 1);
         if number == 0 { session().check_queues().await } else { Ok(()) }
     };
     let observing = async {
-        tokio::try_join!(observers::subscribe(session(), &shared), observers::cache(&shared))
+        tokio::try_join!(observers::subscribe(session(), shared), observers::cache(shared))
     };
-    tokio::try_join!(work, subscriber::run(&shared, number), observing)
-        .map_err(|error| format!("{error:#}"))?;
-    shared.n_finished.set(shared.n_finished.get() + 1);
-    std::future::pending().await
+    tokio::try_join!(work, subscriber::run(shared, number), observing)?;
+    Ok(())
 }
 
 /// A list that only one client uses, and what it must contain.
@@ -121,7 +119,7 @@ impl Session<'_> {
             let ledger = &mut self.shared.ledgers.borrow_mut()[queue];
             ledger.received.extend(left);
             if !self.is_lost(waiting) {
-                ledger.check().with_context(|| format!("PoppedOnce: {waiting}"))?;
+                ledger.check().context(waiting.clone()).context(Invariant::PoppedOnce)?;
             }
         }
         Ok(())
@@ -172,7 +170,7 @@ impl Session<'_> {
 
     async fn verify(&mut self, OwnList { key, ids }: &OwnList) -> anyhow::Result<()> {
         let found = self.read(&["LRANGE", key, "0", "-1"]).await?;
-        ensure!(found == *ids || self.is_lost(key), "NoLostAck: {key} has {found:?}, not {ids:?}");
+        require!(found == *ids || self.is_lost(key), NoLostAck, "{key} has {found:?}, not {ids:?}");
         Ok(())
     }
 

@@ -9,8 +9,9 @@ use crate::plan::Host;
 use crate::shared::Shared;
 
 /// Runs the router until the simulation crashes the host.
-pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
-    let is_outdated = shared.plan.has_outdated_router && name == Host::Router(0).name();
+pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
+    let name = Host::Router(number).name();
+    let is_outdated = shared.plan.has_outdated_router && number == 0;
     let url = if shared.plan.is_replicated {
         discovery::start(&shared, is_outdated)?
     } else if is_outdated {
@@ -20,8 +21,8 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     };
     let source = Source::Coordinator(url.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
-    config.threads = 1;
-    shared.log(&format!("{name} starts"));
+    config.threads = shared.plan.workers[number];
+    shared.log(&format!("{name} starts with {} workers", config.threads));
     router::simulated::run(config).await?;
     Err(format!("{name} exited unexpectedly").into())
 }

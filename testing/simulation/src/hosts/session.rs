@@ -9,10 +9,9 @@ use shell::simulation::next_u64;
 use tokio::time::sleep;
 
 use super::client::Connection;
-use super::{RESP_PORT, below};
 use crate::collection::element;
-use crate::plan::ROUTERS;
 use crate::shared::{Phase, Shared};
+use crate::violation::Invariant;
 
 /// Maximum think time between operations.
 pub(super) const MAX_THINK_US: u64 = 60_000;
@@ -45,8 +44,7 @@ impl<'a> Session<'a> {
     /// Sends `words` followed by elements. Fails on an error that no fault explains.
     pub(super) async fn call(&mut self, words: &[&str], ids: &[u64]) -> anyhow::Result<Outcome> {
         if self.connection.is_none() {
-            let address = format!("router-{}:{RESP_PORT}", below(ROUTERS));
-            self.connection = Connection::open(&address).await.ok();
+            self.connection = Connection::to_any_router(self.shared).await.ok();
         }
         let Some(connection) = &mut self.connection else { return Ok(Outcome::Refused) };
         let elements: Vec<String> = ids.iter().copied().map(element).collect();
@@ -60,7 +58,9 @@ impl<'a> Session<'a> {
                     _ if error == "ERR no such key" && self.is_lost(words[1]) => {
                         (Outcome::Unknown, error)
                     }
-                    _ => bail!("{words:?}: {error}"),
+                    _ => {
+                        bail!(Invariant::NoUnexplainedError.violated(format!("{words:?}: {error}")))
+                    }
                 }
             }
             Ok(reply) => {

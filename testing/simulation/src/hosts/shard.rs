@@ -9,8 +9,9 @@ use std::time::Duration;
 use kvnode::simulated::Environment;
 use kvnode::{Addresses, Config, Durability, HandoffLimits, RingSource, StoreConfig};
 
-use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any};
+use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any, cache};
 use crate::clock::HostClock;
+use crate::plan::Workload;
 use crate::shared::{CLUSTER, Shared};
 
 /// Runs the shard until the simulation crashes the host. A host without a disk idles.
@@ -18,7 +19,7 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
     let Some(disk) = shared.disks.borrow().get(&name).cloned() else {
         return std::future::pending().await;
     };
-    let config = config(&shared, &name, disk.dir.clone());
+    let config = config(&shared, &name, disk.dir.clone())?;
     let host = shared.address(&name).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let probes = Rc::clone(&shared);
     let environment = Environment {
@@ -35,7 +36,7 @@ pub(crate) async fn run(shared: Rc<Shared>, name: String) -> turmoil::Result {
 }
 
 /// The configuration of a shard, or of a host of replicas.
-pub(crate) fn config(shared: &Shared, name: &str, dir: PathBuf) -> Config {
+pub(crate) fn config(shared: &Shared, name: &str, dir: PathBuf) -> anyhow::Result<Config> {
     let addresses = Addresses {
         resp: any(RESP_PORT),
         http: any(HTTP_PORT),
@@ -53,5 +54,9 @@ pub(crate) fn config(shared: &Shared, name: &str, dir: PathBuf) -> Config {
         trim_delay: Duration::ZERO,
         ..HandoffLimits::DEFAULT
     };
-    config
+    if shared.workload == Workload::Cache {
+        let policies = cache::policies(&shared.plan)?;
+        config = config.with_eviction(policies, Some(shared.plan.eviction_bytes));
+    }
+    Ok(config)
 }

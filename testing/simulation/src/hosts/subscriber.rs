@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use resp::Value;
-use shell::simulation::next_u64;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::RESP_PORT;
 use super::client::Connection;
-use crate::plan::ROUTERS;
 use crate::shared::Shared;
+use crate::violation::require;
 
 /// The name of the plain channel and of the shard channel.
 pub(super) const CHANNEL: &str = "news";
@@ -27,21 +25,26 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     let is_over = || shared.n_idle.get() == shared.plan.clients;
     while !is_over() {
         sleep(PING_INTERVAL).await;
-        let Ok(mut connection) = subscribe().await else { continue };
+        let Ok(mut connection) = subscribe(shared).await else { continue };
         let first = shared.history.borrow_mut().new_value();
         shared.log(&format!("client-{number} is subscribed from message {first}"));
         let (mut received, mut ended_at) = (BTreeSet::new(), None);
         while let Ok(Ok(ids)) = timeout(PING_TIMEOUT, ping(&mut connection)).await {
             for id in ids {
-                ensure!(received.insert(id), "client-{number} received message {id} twice");
+                require!(
+                    received.insert(id),
+                    NoSilentGap,
+                    "client-{number} received message {id} twice"
+                );
             }
             if is_over() {
                 let published = shared.published.borrow();
                 let missing = published.range(first..).find(|id| !received.contains(*id));
                 let Some(missing) = missing else { break };
-                ensure!(
+                require!(
                     ended_at.get_or_insert_with(Instant::now).elapsed() < DELIVERY_TIMEOUT,
-                    "NoSilentGap: client-{number} is still connected, but lacks message {missing}"
+                    NoSilentGap,
+                    "client-{number} is still connected, but lacks message {missing}"
                 );
             }
             sleep(PING_INTERVAL).await;
@@ -51,9 +54,8 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn subscribe() -> anyhow::Result<Connection> {
-    let router = next_u64() % ROUTERS as u64;
-    let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
+async fn subscribe(shared: &Shared) -> anyhow::Result<Connection> {
+    let mut connection = Connection::to_any_router(shared).await?;
     for command in ["subscribe", "ssubscribe"] {
         let mut reply = connection.call(&[command, CHANNEL]).await?;
         while word(&reply, 0) != Some(command) {

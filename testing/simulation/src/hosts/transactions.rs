@@ -4,10 +4,8 @@
 pub(super) mod logs;
 mod session;
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::ensure;
 use judge::key_group::Call;
 use judge::random::Random;
 use resp::Value;
@@ -16,9 +14,11 @@ use tokio::time::sleep;
 
 use super::below;
 use super::client::text_of;
+use crate::collection::words;
 use crate::coverage::Situation;
 use crate::shared::Shared;
-use session::{RETRY_INTERVAL, Session, eval, words};
+use crate::violation::require;
+use session::{RETRY_INTERVAL, Session, eval};
 
 /// Maximum TTL of the keys that a client rescues.
 const MAX_TTL_MS: usize = 200;
@@ -36,13 +36,7 @@ const INSPECT: &str = "local ttls = {redis.call('PTTL', KEYS[1]), redis.call('PT
     return {ttls, redis.call('LRANGE', KEYS[2], 0, -1), redis.call('EXISTS', KEYS[3])}";
 
 /// Runs the workload and the final reads. Fails if it finds a violation.
-pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
-    work(&shared, number).await.map_err(|error| format!("{error:#}"))?;
-    shared.n_finished.set(shared.n_finished.get() + 1);
-    std::future::pending().await
-}
-
-async fn work(shared: &Shared, number: usize) -> anyhow::Result<()> {
+pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
     let session = || Session::new(shared, number);
     session().wait_for_cluster().await;
     tokio::try_join!(logs::run(session()), logs::run(session()), use_groups(session()), async {
@@ -121,7 +115,7 @@ async fn rescue_keys(mut session: Session<'_>) -> anyhow::Result<()> {
             let found = text_of(&found);
             let is_rescued = reply.map_or(found != "0", |reply| reply == 1);
             let expected = if is_rescued { "[[-1 -1] [1 2 3 4] 1]" } else { "0" };
-            ensure!(found == expected, "Exclusion: {:?} are {found}", &request[0][3..]);
+            require!(found == expected, Exclusion, "{:?} are {found}", &request[0][3..]);
             let situation =
                 if is_rescued { Situation::KeysRescued } else { Situation::KeysExpired };
             session.shared.coverage.count(situation);

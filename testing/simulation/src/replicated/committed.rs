@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
-use anyhow::ensure;
 use bytes::Bytes;
 use engine::{ColumnFamily, Engine};
 use handoff::Decisions;
 use store::{Durability, MetaKey, Record, RecordKey, Store, StoreConfig};
+
+use crate::violation::require;
 
 /// The highest committed version of every key, on whichever shard.
 #[derive(Default)]
@@ -32,10 +33,11 @@ impl Versions {
             let (key, record) = entry?;
             let version = Record::decode(record)?.version;
             let before = self.0.insert(key.clone(), version).unwrap_or(0);
-            ensure!(version >= before, "VersionMonotone: {key:?} went from {before} to {version}");
-            ensure!(
+            require!(version >= before, VersionMonotone, "{key:?} went from {before} to {version}");
+            require!(
                 version <= limit,
-                "VersionMonotone: {key:?} has version {version}, but a new leader starts at {limit}"
+                VersionMonotone,
+                "{key:?} has version {version}, but a new leader starts at {limit}"
             );
         }
         Ok(())
@@ -49,9 +51,10 @@ pub(super) fn compare(one: &dyn Engine, other: &dyn Engine) -> anyhow::Result<()
     {
         let one = entries(one, family)?;
         let other = entries(other, family)?;
-        ensure!(
+        require!(
             one == other,
-            "ReplicasAgree: only one replica has {:?} in {family:?}",
+            ReplicasAgree,
+            "only one replica has {:?} in {family:?}",
             one.iter().chain(&other).find(|it| !one.contains(it) || !other.contains(it))
         );
     }

@@ -1,7 +1,7 @@
 //! Pure. The faults of a replicated run. A fault aims at the leader or the followers of a shard,
 //! and turns into effects on machines only when it strikes.
 
-use crate::plan::{Host, MACHINES, MAX_CLOCK_OFFSET_MS, ROUTERS, Rng};
+use crate::plan::{Host, MACHINES, Plan, Rng};
 
 /// The most that a clock runs fast or slow, in parts per million. Two clocks then differ by just
 /// under the 10% that leases tolerate.
@@ -120,11 +120,12 @@ impl Fault {
     ];
 
     /// Returns the effects of each stage of the fault. Most faults have one stage.
-    pub(super) fn stages(self, target: &Target, rng: &mut Rng) -> Vec<Vec<Effect>> {
+    pub(super) fn stages(self, target: &Target, plan: &Plan, rng: &mut Rng) -> Vec<Vec<Effect>> {
         let Target { shard, leader, followers } = target.clone();
         let own = Host::Shard(leader);
         let peers = (0..MACHINES).filter(|it| *it != leader).map(Host::Shard);
         let slow_disk = |machine| Effect::SlowDisk(machine, 400);
+        let power_loss = |machine| power_loss(machine, plan);
         vec![match self {
             Self::KillLeader => vec![Effect::KillReplica(leader, shard)],
             Self::KillLeaderMachine => vec![Effect::Kill(own)],
@@ -136,7 +137,8 @@ impl Fault {
             Self::FreezeLeader => vec![Effect::FreezeReplica(leader, shard)],
             Self::FreezeLeaderMachine => vec![Effect::Freeze(leader)],
             Self::IsolateLeader => {
-                let mut effects = cut(own, peers.clone().chain([Host::Router(1)]));
+                let mut effects =
+                    cut(own, peers.clone().chain((1..plan.routers).map(Host::Router)));
                 effects.extend(cut(Host::Router(0), peers));
                 effects.push(Effect::Drift(leader, -MAX_DRIFT_PPM));
                 effects.extend(followers.map(|it| Effect::Drift(it, MAX_DRIFT_PPM)));
@@ -150,7 +152,7 @@ impl Fault {
                 return vec![cut(own, [followers[0]]), cut(own, followers)];
             }
             Self::DropPackets => {
-                let others = servers().filter(|it| !matches!(it, Host::Shard(_)));
+                let others = servers(plan).filter(|it| !matches!(it, Host::Shard(_)));
                 let other = rng.one_of(&others.collect::<Vec<_>>());
                 vec![if rng.chance(50) {
                     Effect::Drop(own, other)
@@ -158,7 +160,7 @@ impl Fault {
                     Effect::Drop(other, own)
                 }]
             }
-            Self::CutLeaderFromRouters => cut(own, (0..ROUTERS).map(Host::Router)),
+            Self::CutLeaderFromRouters => cut(own, (0..plan.routers).map(Host::Router)),
             Self::CutLeaderFromOneRouter => cut(own, [Host::Router(0)]),
             Self::SlowLeaderDisk => vec![slow_disk(leader)],
             Self::SlowFollowerDisk => vec![slow_disk(followers[0])],
@@ -168,31 +170,34 @@ impl Fault {
                 let slow = followers.map(|it| Effect::SlowDisk(it, 700));
                 slow.into_iter().chain([Effect::Kill(own)]).collect()
             }
-            Self::SkewLeaderClock => skew(leader, rng).into(),
-            Self::KillRouter => vec![Effect::Kill(Host::Router(rng.below(ROUTERS)))],
+            Self::SkewLeaderClock => skew(leader, plan, rng).into(),
+            Self::KillRouter => vec![Effect::Kill(Host::Router(rng.below(plan.routers)))],
             Self::KillController => vec![Effect::Kill(Host::Coordinator(0))],
         }]
     }
 }
 
 /// All hosts but that of the clients.
-pub(super) fn servers() -> impl Iterator<Item = Host> {
+pub(super) fn servers(plan: &Plan) -> impl Iterator<Item = Host> + use<> {
     let machines = (0..MACHINES).map(Host::Shard);
-    (0..ROUTERS).map(Host::Router).chain(machines).chain([Host::Coordinator(0), Host::Directory])
+    (0..plan.routers)
+        .map(Host::Router)
+        .chain(machines)
+        .chain([Host::Coordinator(0), Host::Directory])
 }
 
 /// Gives a machine's clocks a random offset and drift.
-pub(super) fn skew(machine: usize, rng: &mut Rng) -> [Effect; 2] {
-    let offset_ms =
-        i64::from(rng.between(0, 2 * MAX_CLOCK_OFFSET_MS)) - i64::from(MAX_CLOCK_OFFSET_MS);
+pub(super) fn skew(machine: usize, plan: &Plan, rng: &mut Rng) -> [Effect; 2] {
+    let max_ms = plan.max_clock_offset_ms;
+    let offset_ms = i64::from(rng.between(0, 2 * max_ms)) - i64::from(max_ms);
     let drift = rng.one_of(&[-MAX_DRIFT_PPM, 0, MAX_DRIFT_PPM]);
     [Effect::StepClock(machine, offset_ms), Effect::Drift(machine, drift)]
 }
 
 /// A machine without power is silent: it neither closes nor refuses connections.
-fn power_loss(machine: usize) -> Vec<Effect> {
+fn power_loss(machine: usize, plan: &Plan) -> Vec<Effect> {
     let host = Host::Shard(machine);
-    let mut effects = cut(host, servers().filter(|it| *it != host));
+    let mut effects = cut(host, servers(plan).filter(|it| *it != host));
     effects.extend([Effect::Kill(host), Effect::PowerLoss(machine)]);
     effects
 }

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::anyhow;
 use engine::SimulatedVolume;
 use kvnode::simulated::ReplicaProbe;
 use kvnode::{LeaseDuration, volumes};
@@ -17,8 +16,9 @@ use super::fault::{Effect, servers};
 use super::schedule::Schedule;
 use crate::hosts::machine::Machine;
 use crate::hosts::{self, backup, client, controller, directory, router};
-use crate::plan::{Host, MACHINES, REPLICAS, ROUTERS, Rng};
+use crate::plan::{Host, MACHINES, REPLICAS, Rng};
 use crate::shared::{Request, Shared};
+use crate::violation::from_host;
 
 /// The wall-clock time at which a run starts, so that clocks can be set back.
 const START_TIME: Duration = Duration::from_secs(1_800_000_000);
@@ -56,13 +56,14 @@ impl Infrastructure {
         rng: &mut Rng,
     ) -> anyhow::Result<Self> {
         let mut sim = shared.network(seed).epoch(UNIX_EPOCH + START_TIME).build();
-        for host in servers() {
+        for host in servers(&shared.plan) {
             shared.addresses.borrow_mut().insert(host.name(), sim.lookup(host.name()));
         }
         // A tick costs more with each host, so the clients share one.
         add_host(&mut sim, &shared, Host::Client(0), run_clients);
-        for host in (0..ROUTERS).map(Host::Router) {
-            add_host(&mut sim, &shared, host, move |shared| router::run(shared, host.name()));
+        for number in 0..shared.plan.routers {
+            let host = Host::Router(number);
+            add_host(&mut sim, &shared, host, move |shared| router::run(shared, number));
         }
         let nodes = (0..MACHINES).map(|it| Node::new(&mut sim, &shared, it, schedule, rng));
         let nodes = nodes.collect::<anyhow::Result<_>>()?;
@@ -124,7 +125,7 @@ impl Infrastructure {
                 }
             });
         }
-        self.sim.step().map_err(|error| anyhow!("a host has failed: {error}"))?;
+        self.sim.step().map_err(from_host)?;
         for request in self.shared.requests.take() {
             if let Request::SetMaxLatency(one, other, ms) = request {
                 let latency = Duration::from_millis(ms);
@@ -170,7 +171,7 @@ impl Infrastructure {
                 simulation::set_clock_drift(self.nodes[node].address, ppm, self.now());
             }
             Effect::StepClock(node, ms) => {
-                simulation::set_clock_offset(self.nodes[node].address, ms)
+                simulation::set_clock_offset(self.nodes[node].address, ms);
             }
         }
     }
@@ -252,7 +253,7 @@ impl Node {
     ) -> anyhow::Result<Self> {
         let name = Host::Shard(number).name();
         let address = sim.lookup(name.as_str());
-        let mut config = hosts::shard::config(shared, &name, shared.new_dir(&name)?);
+        let mut config = hosts::shard::config(shared, &name, shared.new_dir(&name)?)?;
         // The log keeps a few memtables' worth, so a short outage can require a snapshot.
         config.store.memtable_bytes = rng.one_of(&[256, 1 << 10, 16 << 10]);
         config.lease = schedule.leases[number].and_then(LeaseDuration::from_millis);
@@ -301,7 +302,7 @@ async fn run_clients(shared: Rc<Shared>) -> turmoil::Result {
     for number in 0..shared.plan.clients {
         clients.spawn_local(hosts::run_client(Rc::clone(&shared), number));
     }
-    for router in 0..ROUTERS {
+    for router in 0..shared.plan.routers {
         clients.spawn_local(client::use_hot_key(Rc::clone(&shared), router));
     }
     clients.spawn_local(backup::run(shared));

@@ -22,6 +22,7 @@ use crate::checks::{self, Stores};
 use crate::coverage::Situation;
 use crate::plan::REPLICAS;
 use crate::shared::Shared;
+use crate::violation::require;
 
 /// The interval between the checks that read all records.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
@@ -139,9 +140,10 @@ impl Observer {
             let own_time = since_boot_of(nodes[replica.node].address, now);
             let left = raft.lease_until.unwrap_or_default().saturating_sub(own_time);
             let has_lease = !left.is_zero();
-            ensure!(
+            require!(
                 !has_lease || group.leader == replica.node,
-                "OneLease: the lease of {} lasts another {left:?}, but kv-{} leads term {}",
+                OneLease,
+                "the lease of {} lasts another {left:?}, but kv-{} leads term {}",
                 replica.name(),
                 group.leader,
                 group.term
@@ -243,7 +245,7 @@ impl Group {
             self.previous_leader = std::mem::replace(&mut self.leader, replica.node);
         }
         let is_rival = raft.is_leader && raft.term == self.term && replica.node != self.leader;
-        ensure!(!is_rival, "OneLeader: kv-{} also leads term {}", self.leader, self.term);
+        require!(!is_rival, OneLeader, "kv-{} also leads term {}", self.leader, self.term);
 
         let index = replica.volume.applied_index();
         let n_snapshots = replica.volume.n_installed_checkpoints();
@@ -319,7 +321,7 @@ impl Replica {
         {
             let raft = self.probe.raft();
             let still_leads = raft.is_leader && raft.term == notice.term;
-            ensure!(!still_leads, "TrueExit: {} still leads, despite {notice:?}", self.name());
+            require!(!still_leads, TrueExit, "{} still leads, despite {notice:?}", self.name());
         }
         Ok(())
     }

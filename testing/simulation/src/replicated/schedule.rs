@@ -5,7 +5,7 @@ use std::time::Duration;
 use handoff::{Side, SourceState, TargetState};
 
 use super::fault::Fault;
-use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, GRAY_FAILURE_SEED, MACHINES, REPLICAS, Rng};
+use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, REPLICAS, Rng};
 
 /// One step of the fault phase. A fault lasts for the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Schedule {
         };
         let turn = (seed / 10) as usize;
         match seed % 10 {
-            GRAY_FAILURE_SEED => schedule.steps.extend(GRAY_FAILURES[turn % GRAY_FAILURES.len()]),
+            0 => schedule.steps.extend(GRAY_FAILURES[turn % GRAY_FAILURES.len()]),
             5 => {
                 let (leases, step) = LEASE_TRIALS[turn % LEASE_TRIALS.len()];
                 schedule.leases = leases;

@@ -9,12 +9,13 @@ use judge::serializable::{Access, Action, Key, Outcome, Token, Transaction};
 use resp::Value;
 use tokio::time::sleep;
 
-use super::session::{RETRY_INTERVAL, Session, eval, words};
-use crate::collection::Words;
+use super::session::{RETRY_INTERVAL, Session, eval};
+use crate::collection::{Words, words};
 use crate::coverage::Situation;
 use crate::hosts::below;
 use crate::hosts::client::text_of;
 use crate::shared::Shared;
+use crate::violation::Invariant;
 
 /// After this many transactions, a new log replaces the oldest one in use.
 const TRANSACTIONS_PER_LOG: usize = 25;
@@ -238,7 +239,8 @@ async fn pipeline(
         if reply == Some(Value::Array(None)) {
             shared.coverage.count(Situation::WatchBroken);
         }
-        let action = request.action(reply).with_context(|| format!("the reply to {commands:?}"))?;
+        let action = request.action(reply).with_context(|| format!("the reply to {commands:?}"));
+        let action = action.context(Invariant::NoUnexplainedError)?;
         if request.form == (Form::Script { n_declared: 0 }) && action.outcome == Outcome::Committed
         {
             shared.coverage.count(Situation::UndeclaredKeys);

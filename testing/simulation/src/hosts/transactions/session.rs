@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
 use judge::client_error::ErrorKind;
 use resp::Value;
 use shell::simulation::next_u64;
 use tokio::time::{Instant, sleep};
 
-use crate::collection::Words;
+use crate::collection::{Words, words};
 use crate::coverage::Situation;
 use crate::hosts::client::{Connection, text_of};
 use crate::hosts::{RESP_PORT, below};
-use crate::plan::ROUTERS;
 use crate::shared::{Phase, Shared};
+use crate::violation::require;
 
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum think time between operations.
@@ -54,7 +53,7 @@ impl<'a> Session<'a> {
 
     async fn connect(&mut self) {
         while self.connection.is_none() {
-            self.router = below(ROUTERS);
+            self.router = below(self.shared.plan.routers);
             let address = format!("router-{}:{RESP_PORT}", self.router);
             let opening = tokio::time::timeout(4 * RETRY_INTERVAL, Connection::open(&address));
             match opening.await {
@@ -103,24 +102,20 @@ impl<'a> Session<'a> {
         match error {
             Some(ErrorKind::DiskFull) => self.shared.coverage.count(Situation::DiskFull),
             Some(ErrorKind::OutcomeUnknown) => {
-                self.shared.coverage.count(Situation::OutcomeUnknown)
+                self.shared.coverage.count(Situation::OutcomeUnknown);
             }
             _ => {}
         }
         if self.shared.plan.is_calm {
             let dead = self.shared.killed_router.get();
             if dead != Some(self.router) && waited >= MAX_CONTENDED_WAIT {
-                ensure!(dead.is_some(), "NoStarvation: {line}");
-                ensure!(waited < MAX_BLOCKED_WAIT, "PromptRecovery: {line}");
+                require!(dead.is_some(), NoStarvation, "{line}");
+                require!(waited < MAX_BLOCKED_WAIT, PromptRecovery, "{line}");
                 self.shared.coverage.count(Situation::BlockedByDeadRouter);
             }
         }
         Ok(reply)
     }
-}
-
-pub(super) fn words(line: &str) -> Words {
-    line.split_whitespace().map(str::to_owned).collect()
 }
 
 /// `rest` starts with the number of keys.
