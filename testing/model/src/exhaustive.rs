@@ -8,6 +8,7 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use handoff::invariants::Violation;
+use planted::Bug;
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 use crate::action::Action;
@@ -58,6 +59,9 @@ where
     let start = Instant::now();
     // With a single thread, `stateright` would not honour the timeout.
     let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
+    // Several threads would race to find a planted bug, possibly through different invariants.
+    let has_bug = Bug::ALL.iter().copied().any(planted::is);
+    let n_threads = if has_bug && limit.is_none() { 1 } else { n_threads };
     let mut search = model.checker().threads(n_threads).finish_when(HasDiscoveries::AnyFailures);
     if let Some(limit) = limit {
         search = search.timeout(limit);

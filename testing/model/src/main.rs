@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
+use handoff::invariants::Violation;
 
 use exhaustive::{Exploration, SearchResult, search};
 
@@ -94,7 +95,10 @@ fn main() -> ExitCode {
         let result = scenario.sample(n_runs);
         match &result {
             Ok(()) => println!("test {} ... ok\n  {n_runs} runs", scenario.name),
-            Err(violation) => println!("test {} ... FAILED\n  {violation}", scenario.name),
+            Err(violation) => {
+                println!("test {} ... FAILED", scenario.name);
+                print_violation(violation);
+            }
         }
         results.push(result.is_ok());
     }
@@ -112,7 +116,8 @@ fn report(name: &str, found: &SearchResult) -> bool {
         found.took.as_secs_f64()
     );
     if let Some((violation, actions)) = &found.counterexample {
-        println!("  {violation}\n  after {} steps:", actions.len());
+        print_violation(violation);
+        println!("  after {} steps:", actions.len());
         for (number, action) in (1..=MAX_PRINTED).zip(actions) {
             println!("  {number:>4} {action}");
         }
@@ -120,4 +125,9 @@ fn report(name: &str, found: &SearchResult) -> bool {
         println!("  found no state in which {property}");
     }
     found.is_exhausted
+}
+
+/// `cargo xtask mutations` reads the `invariant=` line.
+fn print_violation(Violation { invariant, detail }: &Violation) {
+    println!("  invariant={invariant}\n  {detail}");
 }

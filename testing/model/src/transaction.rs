@@ -11,6 +11,7 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use handoff::invariants::Violation;
 use shell::rng::SplitMix64;
 
 use world::{Event, World};
@@ -58,18 +59,23 @@ pub(crate) const SCENARIOS: [Scenario; 2] = [
 
 impl Scenario {
     /// Runs the first `n_runs` seeds, and describes the first violation.
-    pub(crate) fn sample(&self, n_runs: u64) -> Result<(), String> {
+    pub(crate) fn sample(&self, n_runs: u64) -> Result<(), Violation> {
         let mut reached = BTreeSet::new();
         for seed in 0..n_runs {
-            let world = self.run(seed).map_err(|violation| format!("seed {seed}: {violation}"))?;
+            let world = self.run(seed).map_err(|violation| Violation {
+                detail: format!("seed {seed}: {}", violation.detail),
+                ..violation
+            })?;
             reached.extend(world.history.reached);
         }
         let missing = self.required.iter().find(|required| !reached.contains(*required));
-        missing.map_or(Ok(()), |missing| Err(format!("no run had {missing}")))
+        missing.map_or(Ok(()), |missing| {
+            Err(Violation { invariant: "Coverage", detail: format!("no run had {missing}") })
+        })
     }
 
     /// Each run has its own weights, because frequent faults of one kind hide the others.
-    fn run(&self, seed: u64) -> Result<World, String> {
+    fn run(&self, seed: u64) -> Result<World, Violation> {
         let mut rng = SplitMix64::new(seed);
         let workload = [
             (Event::Deliver, [100; 4]),

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use handoff::invariants::Violation;
+
 pub(super) const N_KEYS: usize = 5;
 
 /// A value, which names its writer and is therefore unique for its key.
@@ -48,30 +50,34 @@ impl History {
         values: [Option<Cell>; N_KEYS],
         is_committed: impl Fn(u64) -> bool,
         now_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Violation> {
         let mut replayed = [None; N_KEYS];
         for operation in &self.operations {
             let is_committed = is_committed(operation.id);
             if is_committed && self.aborted.contains(&operation.id) {
-                return Err(format!("{operation:?} has committed, but was repeated"));
+                let detail = format!("{operation:?} has committed, but was repeated");
+                return Err(Violation { invariant: "AtMostOnce", detail });
             }
             if !is_committed && !self.acknowledged.contains(&operation.id) {
                 continue;
             }
             if !is_committed && !operation.writes.is_empty() {
-                return Err(format!("{operation:?} was acknowledged, but is lost"));
+                let detail = format!("{operation:?} was acknowledged, but is lost");
+                return Err(Violation { invariant: "NoLostAck", detail });
             }
             for (&key, &read) in &operation.reads {
                 // A locked key may outlast its expiry time, but not once it was seen to be gone.
                 if read != replayed[key] && read != live(replayed[key], operation.at_ms) {
-                    return Err(format!("{operation:?} should have read from {replayed:?}"));
+                    let detail = format!("{operation:?} should have read from {replayed:?}");
+                    return Err(Violation { invariant: "StrictlySerializable", detail });
                 }
                 replayed[key] = read;
             }
             operation.writes.iter().for_each(|(key, cell)| replayed[*key] = *cell);
         }
         if values.map(|cell| live(cell, now_ms)) != replayed.map(|cell| live(cell, now_ms)) {
-            return Err(format!("the shards have {values:?} instead of {replayed:?}"));
+            let detail = format!("the shards have {values:?} instead of {replayed:?}");
+            return Err(Violation { invariant: "StrictlySerializable", detail });
         }
         Ok(())
     }

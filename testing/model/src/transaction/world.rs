@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use commands::Growth;
+use handoff::invariants::Violation;
 use planted::Bug;
 use shell::rng::SplitMix64;
 use transactions::{
@@ -114,7 +115,7 @@ impl World {
         self.last_id
     }
 
-    pub(super) fn apply(&mut self, event: Event) -> Result<(), String> {
+    pub(super) fn apply(&mut self, event: Event) -> Result<(), Violation> {
         let shard = self.below(N_SHARDS);
         let key = self.below(N_KEYS);
         let id = self.next_id();
@@ -254,7 +255,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self) -> Result<(), String> {
+    fn deliver(&mut self) -> Result<(), Violation> {
         match take_any(&mut self.network, &mut self.rng) {
             Some(Message::Request { caller, shard, id, request }) => {
                 let is_owner = request.points().all(|it| self.owners[slot_number(it)] == shard);
@@ -264,7 +265,10 @@ impl World {
                 }
                 let fresh = Ticket(self.next_id());
                 let served = self.shards[shard].serve(id, request, fresh, self.now);
-                let (response, batch) = served.map_err(|error| error.to_string())?;
+                let (response, batch) = served.map_err(|error| Violation {
+                    invariant: "ValidSteps",
+                    detail: error.to_string(),
+                })?;
                 self.send_after(shard, batch, Message::Reply(caller, Ok(response)));
             }
             Some(Message::Reply(Some((task, index)), reply)) => {
@@ -337,7 +341,7 @@ impl World {
         }
     }
 
-    fn check_snapshot(&mut self) -> Result<(), String> {
+    fn check_snapshot(&mut self) -> Result<(), Violation> {
         if !self.shards.iter().all(|shard| shard.participant.allows_snapshot()) {
             return Ok(());
         }
@@ -352,7 +356,7 @@ impl World {
 
     /// Stops the faults and the clients. Within `limit`, every request must finish and leave
     /// nothing behind.
-    pub(super) fn settle(&mut self, limit: Duration) -> Result<(), String> {
+    pub(super) fn settle(&mut self, limit: Duration) -> Result<(), Violation> {
         let deadline = self.now + limit;
         self.network.append(&mut self.delayed);
         self.shards.iter_mut().for_each(|shard| shard.is_full = false);
@@ -372,7 +376,8 @@ impl World {
             }
             self.now += if self.network.is_empty() { TICK } else { Duration::from_millis(1) };
         }
-        Err(format!("requests, locks or records remain {limit:?} after the last fault"))
+        let detail = format!("requests, locks or records remain {limit:?} after the last fault");
+        Err(Violation { invariant: "EventuallyDone", detail })
     }
 
     fn is_settled(&self) -> bool {
