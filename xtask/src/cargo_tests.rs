@@ -17,12 +17,13 @@ const LOAD_TESTS: &str = "load_test_";
 /// The end-to-end tests that need the features `cloud` and `plot`.
 const FEATURE_TESTS: [&str; 2] = ["backup::s3::", "_plotted"];
 /// The programs that the tests run, each with its Debian package.
-const TOOLS: [(&str, &str); 5] = [
+const TOOLS: [(&str, &str); 6] = [
     ("curl", "curl"),
     ("openssl", "openssl"),
     ("redis-cli", "redis-tools"),
     ("redis-benchmark", "redis-tools"),
     ("redis-server", "redis-server"),
+    ("strace", "strace"),
 ];
 /// The number of backups that `--full` checks for consistency under load and faults.
 const FULL_BACKUPS: &str = "200";

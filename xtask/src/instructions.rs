@@ -61,10 +61,9 @@ pub(crate) fn prepare(options: Options) -> anyhow::Result<()> {
     packages::ensure_installed(&[("valgrind", "valgrind"), ("strace", "strace")], options.install)
 }
 
-/// Uses the flags and packages of the release build, so that nothing is compiled twice.
 fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut build = cargo(options, "build");
-    build.args(release::PACKAGES).args(["-p", PROGRAM, "--bin", PROGRAM]);
+    build.args(["-p", PROGRAM, "--bin", PROGRAM]);
     report.run("build of the hot paths", release::release(&mut build))
 }
 
