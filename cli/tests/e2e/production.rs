@@ -1,7 +1,7 @@
 //! The production profile: its shape, and the costs that docs/transactions.md states.
 
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
@@ -11,6 +11,10 @@ use e2e::{inventory, scenario, wait};
 use testkit::profile::{Costs, Profile, Volumes};
 
 const VOLUME_BYTES: u64 = 256 << 20;
+/// Gives even an unoptimized router time to send parallel requests before the first reply arrives.
+const STRETCH: u32 = 5;
+/// Long enough for the steps that follow a transaction's reply.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 async fn start(profile: Profile) -> anyhow::Result<LocalCluster> {
     let mut options = Options::shards(3).in_profile(profile).longest_lease();
@@ -24,7 +28,7 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
         return Ok(());
     }
     scenario(async {
-        let mut cluster = start(Profile::PRODUCTION).await?;
+        let mut cluster = start(Profile::PRODUCTION.stretched(STRETCH)).await?;
         let [one, other] = keys_on_two_shards(&cluster).await?;
         let value = "x".repeat(1_000);
         let set = require_cost(&cluster, &format!("SET {one} {value}"), 1, 1).await?;
@@ -48,7 +52,7 @@ async fn require_cost(
 ) -> anyhow::Result<Costs> {
     let testbed = cluster.testbed()?;
     let mut client = cluster.client().await?;
-    let (cost, elapsed) = wait::until(command, SETTLE_TIMEOUT, async || {
+    let (cost, elapsed) = wait::poll(command, SETTLE_TIMEOUT, MAX_PAUSE, async || {
         let before = testbed.costs()?;
         let started = Instant::now();
         let reply = client.words(command).await?;
@@ -61,7 +65,7 @@ async fn require_cost(
     .await?;
     ensure!(cost.round_trips == u64::from(round_trips), "{command}: {cost:?}");
     ensure!(cost.fsyncs >= u64::from(2 * commits), "{command}: {cost:?}");
-    let Profile { round_trip, fsync, .. } = Profile::PRODUCTION;
+    let Profile { round_trip, fsync, .. } = Profile::PRODUCTION.stretched(STRETCH);
     let delays = round_trip * round_trips + (round_trip + fsync) * commits;
     ensure!(elapsed >= delays, "{command} has bypassed a delay: {elapsed:?}");
     Ok(cost)

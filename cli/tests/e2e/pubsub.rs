@@ -66,7 +66,7 @@ pub(crate) async fn expect_closed(client: &mut Client) -> anyhow::Result<()> {
 }
 
 pub(crate) fn replicated() -> Options {
-    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(3) }.longest_lease()
+    Options::replicated(3).longest_lease()
 }
 
 /// Sends a signal to the leader of a shard, and waits until another replica leads.

@@ -385,13 +385,12 @@ fn the_longest_log_wins_after_a_power_loss() -> anyhow::Result<()> {
 }
 
 fn replicated(shards: u16) -> Options {
-    Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) }.longest_lease()
+    Options::replicated(shards).longest_lease()
 }
 
 /// For a test that tolerates an occasional election. Only an optimized leader can keep this lease.
 fn with_default_lease(shards: u16) -> Options {
-    let options = Options { extra_args: vec!["--copies=3".to_owned()], ..Options::shards(shards) };
-    if e2e::cluster::is_optimized() { options } else { options.longest_lease() }
+    if e2e::cluster::is_optimized() { Options::replicated(shards) } else { replicated(shards) }
 }
 
 /// Starts three shards on a data directory written by an earlier release.

@@ -1,10 +1,11 @@
 //! Shell. A file system of a given size, which can run out of space.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::fs::{FallocateFlags, fallocate};
 use stages::processes::output_of;
 
 /// A tmpfs is sized in whole pages.
@@ -61,10 +62,12 @@ impl Disk {
     pub fn fill_to(&self, percent: u64) -> io::Result<()> {
         let Usage { used_bytes, total_bytes } = self.usage()?;
         let missing = (total_bytes * percent).div_ceil(100).saturating_sub(used_bytes);
-        let mut ballast =
-            File::options().create(true).append(true).open(self.0.0.join("ballast"))?;
-        io::copy(&mut io::repeat(0).take(missing.next_multiple_of(PAGE_BYTES)), &mut ballast)
-            .map(drop)
+        let ballast = File::options().create(true).append(true).open(self.0.0.join("ballast"))?;
+        if missing > 0 {
+            let length = ballast.metadata()?.len() + missing.next_multiple_of(PAGE_BYTES);
+            fallocate(&ballast, FallocateFlags::empty(), 0, length)?;
+        }
+        Ok(())
     }
 
     /// Returns how full the file system is.

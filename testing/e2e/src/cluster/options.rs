@@ -42,6 +42,12 @@ impl Options {
         Self { shards, ..Self::default() }
     }
 
+    /// Like [`Self::shards`], with three replicas of each.
+    #[must_use]
+    pub fn replicated(shards: u16) -> Self {
+        Self { extra_args: vec!["--copies=3".to_owned()], ..Self::shards(shards) }
+    }
+
     /// Runs the router and each shard in a separate process.
     #[must_use]
     pub fn apart(self) -> Self {
