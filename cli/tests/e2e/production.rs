@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, is_optimized};
 use e2e::network::Party;
 use e2e::resp::Client;
 use e2e::{inventory, scenario, wait};
@@ -16,6 +16,15 @@ const STRETCH: u32 = 5;
 /// Long enough for the steps that follow a transaction's reply.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
+/// Unoptimized, the profile's sixteen processes miss their timeouts on a small, busy machine.
+fn can_run(profile: &Profile) -> bool {
+    if !is_optimized() {
+        stages::skips::record("needs an optimized build; run `cargo xtask test --only end-to-end`");
+        return false;
+    }
+    profile.is_available()
+}
+
 async fn start(profile: Profile) -> anyhow::Result<LocalCluster> {
     let mut options = Options::shards(3).in_profile(profile).longest_lease();
     options.extra_args.push("--disk-reserve-bytes=1MiB".to_owned());
@@ -24,7 +33,7 @@ async fn start(profile: Profile) -> anyhow::Result<LocalCluster> {
 
 #[test]
 fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> {
-    if !Profile::PRODUCTION.is_available() {
+    if !can_run(&Profile::PRODUCTION) {
         return Ok(());
     }
     scenario(async {
@@ -83,7 +92,7 @@ async fn keys_on_two_shards(cluster: &LocalCluster) -> anyhow::Result<[String; 2
 fn the_profile_has_its_routers_replicas_and_volumes() -> anyhow::Result<()> {
     let volumes = Some(Volumes { hosts: 3, bytes: VOLUME_BYTES });
     let profile = Profile { volumes, ..Profile::PRODUCTION };
-    if !profile.is_available() {
+    if !can_run(&profile) {
         return Ok(());
     }
     scenario(async {
