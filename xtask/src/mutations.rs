@@ -4,8 +4,8 @@
 mod tiers;
 mod trial;
 
-use std::collections::BTreeMap;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -13,17 +13,32 @@ use clap::builder::PossibleValuesParser;
 use planted::Bug;
 use stages::{Build, Options, Report, cargo, release};
 
-use trial::TierResult;
+use tiers::{Check, Tier};
+use trial::{Outcome, Trials};
 
 /// The cargo arguments that compile in the planted bugs.
 const FEATURE: [&str; 2] = ["--features", "planted/planted"];
 
 /// Enable one planted bug at a time and check that the tests catch it
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Arguments {
     /// Check only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = names())]
     bugs: Vec<String>,
+    /// Run only the checks of these tiers, and build nothing else
+    #[arg(long = "tier", value_name = "TIER", value_delimiter = ',')]
+    tiers: Vec<Tier>,
+}
+
+impl Arguments {
+    /// The checks of a bug that the flags select.
+    fn checks_of(&self, bug: Bug) -> Vec<Check> {
+        if !self.bugs.is_empty() && !self.bugs.iter().any(|name| name == bug.name()) {
+            return Vec::new();
+        }
+        let checks = tiers::required_checks(bug).iter().copied();
+        checks.filter(|check| self.tiers.is_empty() || self.tiers.contains(&check.tier())).collect()
+    }
 }
 
 fn names() -> PossibleValuesParser {
@@ -32,30 +47,58 @@ fn names() -> PossibleValuesParser {
 
 /// Checks every planted bug as part of the test suite.
 pub(crate) fn stage(report: &mut Report, _: Options) -> anyhow::Result<()> {
-    report.call("every planted bug is caught", || run(&Arguments { bugs: Vec::new() }))
+    report.call("every planted bug is caught", || run(&Arguments::default()))
 }
 
-/// Runs the task. Fails if a tier misses a bug that it must catch.
+/// Runs the task. Fails if a check misses a bug that it must catch, after running all others.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let Arguments { bugs } = arguments;
-    let (mut built, mut missed) = (BTreeMap::new(), Vec::new());
-    let is_chosen = |bug: &&Bug| bugs.is_empty() || bugs.iter().any(|name| name == bug.name());
-    for bug in Bug::ALL.iter().filter(is_chosen) {
-        for tier in tiers::required_tiers(*bug) {
-            if !built.contains_key(tier) {
-                let programs = trial::build(*tier)?;
-                trial::require_pass(*tier, &programs)?;
-                built.insert(*tier, programs);
+    let mut trials = Trials::default();
+    let mut missed = Vec::new();
+    for (is_model_only, place) in [(false, "in the product"), (true, "only in the model")] {
+        let mut n_tried = 0;
+        let mut n_caught = 0;
+        for &bug in Bug::ALL.iter().filter(|bug| bug.is_model_only() == is_model_only) {
+            let checks = arguments.checks_of(bug);
+            if checks.is_empty() {
+                continue;
             }
-            let outcome = trial::run(*tier, &built[tier], Some(*bug))?;
-            println!("{bug}, {tier}: {outcome}");
-            if !matches!(outcome, TierResult::Caught { .. }) {
-                missed.push(format!("{bug} by {tier}"));
+            n_tried += 1;
+            if is_caught(&mut trials, bug, &checks)? {
+                n_caught += 1;
+            } else {
+                missed.push(bug.name());
+            }
+        }
+        println!("caught {n_caught} of {n_tried} bugs that are planted {place}\n");
+    }
+    ensure!(
+        missed.is_empty(),
+        "not caught as xtask/src/mutations/tiers.rs expects: {}",
+        missed.join(", ")
+    );
+    Ok(())
+}
+
+/// Prints the outcome of each check, and returns whether all of them have caught the bug.
+fn is_caught(trials: &mut Trials, bug: Bug, checks: &[Check]) -> anyhow::Result<bool> {
+    let mut is_caught = true;
+    for &check in checks {
+        let started = Instant::now();
+        match trials.run(bug, check)? {
+            Outcome::Caught(seed) => {
+                let seed = seed.map_or_else(String::new, |seed| format!(", seed {seed}"));
+                println!("{bug}: {check}{seed}, {:.1} s", started.elapsed().as_secs_f64());
+            }
+            Outcome::Missed(failures) => {
+                is_caught = false;
+                println!("{bug}: MISSED by {check}; {} other failures", failures.len());
+                for failure in failures {
+                    println!("    {failure}");
+                }
             }
         }
     }
-    ensure!(missed.is_empty(), "not caught: {}", missed.join(", "));
-    Ok(())
+    Ok(is_caught)
 }
 
 /// Returns the command that builds the model checker with the planted bugs compiled in.

@@ -2,20 +2,25 @@
 //! process, so that a crash or a hang is reported like any other violation.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::num::{NonZero, ParseIntError};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use clap::Args;
+use planted::Bug;
 use serde::Deserialize;
 use stages::{Options, Report, cargo, root};
 
-/// Number of seeds that run in parallel.
-const JOBS: u64 = 2;
+/// The environment variable that gives the stage of the test suite a value for `--from`.
+const FIRST_SEED_VARIABLE: &str = "RINGKV_FIRST_SEED";
+/// About one seed in twenty is replayed. A prime meets every workload and schedule.
+const REPLAY_EVERY: u64 = 19;
 /// CPU time limit per seed, in seconds. Seeds run at low priority alongside other tests, so the
 /// wall-clock limit is much longer and only catches deadlocks.
 const SEED_CPU_LIMIT: &str = "--cpu=120";
@@ -24,55 +29,61 @@ const SEED_TIMEOUT_SECONDS: &str = "1800";
 const MAX_FAILURES: usize = 5;
 /// The workloads that unreplicated seeds run in turn.
 const WORKLOADS: [&str; 7] =
-    ["transactions", "strings", "queues", "strings", "transactions", "strings", "queues"];
+    ["transactions", "strings", "queues", "cache", "transactions", "strings", "queues"];
 /// The same for replicated seeds. The length has no factor in common with the periods of their
 /// schedules, so each workload meets each schedule.
 const REPLICATED_WORKLOADS: [&str; 7] =
-    ["transactions", "types", "queues", "transactions", "strings", "types", "strings"];
+    ["transactions", "types", "queues", "transactions", "strings", "types", "cache"];
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even the seeds of CI must reach.
-const COMMON_SITUATIONS: [&str; 6] = [
+const COMMON_SITUATIONS: [&str; 10] = [
     "FailoverDuringHandoff",
+    "FieldExpired",
+    "FieldTtlsTakenOver",
+    "FunctionReplaced",
     "GaveAndReceived",
+    "KeyEvicted",
     "ReplicasCompared",
     "SnapshotAmongTransactions",
     "UndeclaredKeys",
     "WatchHeld",
 ];
 /// The campaign that CI runs.
-const SHORT: Campaign =
-    Campaign { from: 1, seeds: 4, twice: 1, replicated: 8, replicated_twice: 1 };
+const SHORT: Campaign = Campaign { seeds: 4, replicated: 7, ..FULL };
 const FULL: Campaign =
-    Campaign { from: 1, seeds: 300, twice: 20, replicated: 1_000, replicated_twice: 1_000 };
+    Campaign { from: 1, seeds: 300, replicated: 1_000, replay_every: REPLAY_EVERY };
 
 /// Run the simulation with many seeds; the defaults are those of `cargo xtask test --full`
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Campaign {
-    /// The first seed
-    #[arg(long, value_name = "SEED", default_value_t = FULL.from)]
+    /// The first seed, or `random`
+    #[arg(long, value_name = "SEED", default_value_t = FULL.from, value_parser = parse_seed)]
     from: u64,
     /// Number of seeds with unreplicated shards
     #[arg(long, value_name = "N", default_value_t = FULL.seeds)]
     seeds: u64,
-    /// Run the first N of them twice to check that they are deterministic
-    #[arg(long, value_name = "N", default_value_t = FULL.twice)]
-    twice: u64,
     /// Number of seeds with replicated shards
     #[arg(long, value_name = "N", default_value_t = FULL.replicated)]
     replicated: u64,
-    /// Run the first N of those twice
-    #[arg(long, value_name = "N", default_value_t = FULL.replicated_twice)]
-    replicated_twice: u64,
+    /// Run the first seed and every Nth one after it twice, to check that they are deterministic
+    #[arg(long, value_name = "N", default_value_t = FULL.replay_every)]
+    replay_every: u64,
+}
+
+fn parse_seed(text: &str) -> Result<u64, ParseIntError> {
+    // 32 bits are easy to copy, and leave room for the following seeds.
+    if text == "random" { Ok(RandomState::new().hash_one(()) >> 32) } else { text.parse() }
 }
 
 impl Campaign {
     /// The flags of each seed, and whether it runs twice.
     fn runs(self) -> Vec<(String, bool)> {
+        let is_replayed = |seed: u64| (seed - self.from).is_multiple_of(self.replay_every);
         let unreplicated = (self.from..self.from + self.seeds)
-            .map(|seed| (flags(seed, workload_of(seed)), seed < self.from + self.twice));
+            .map(|seed| (flags(seed, workload_of(seed)), is_replayed(seed)));
         let replicated = (self.from..self.from + self.replicated)
-            .map(|seed| (replicated_flags(seed), seed < self.from + self.replicated_twice));
+            .map(|seed| (replicated_flags(seed), is_replayed(seed)));
         unreplicated.chain(replicated).collect()
     }
 
@@ -102,7 +113,11 @@ pub(crate) fn run(campaign: Campaign) -> anyhow::Result<()> {
 /// Runs the simulation as part of the test suite.
 pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("build of the simulation", || build(options))?;
-    let campaign = if options.full { FULL } else { SHORT };
+    let mut campaign = if options.full { FULL } else { SHORT };
+    if let Ok(seed) = std::env::var(FIRST_SEED_VARIABLE) {
+        campaign.from = parse_seed(&seed)
+            .with_context(|| format!("{FIRST_SEED_VARIABLE} must be a number or `random`"))?;
+    }
     report.call("simulation", || run_campaign(campaign))
 }
 
@@ -111,7 +126,7 @@ fn simulation_dir() -> PathBuf {
 }
 
 /// Returns the path of the executable that [`build`] produces.
-pub(crate) fn program() -> PathBuf {
+fn program() -> PathBuf {
     simulation_dir().join("target/debug/ringkv-sim")
 }
 
@@ -131,13 +146,13 @@ pub(crate) fn build(options: Options) -> anyhow::Result<()> {
 
 fn run_campaign(campaign: Campaign) -> anyhow::Result<()> {
     let started = Instant::now();
-    let program = program();
+    println!("the first seed is {}", campaign.from);
     let runs = campaign.runs();
     let next = AtomicUsize::new(0);
     let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
-        for _ in 0..JOBS {
-            scope.spawn(|| run_worker(&runs, &program, &next, &totals));
+        for _ in 0..std::thread::available_parallelism().map_or(1, NonZero::get) {
+            scope.spawn(|| run_worker(&runs, &next, &totals));
         }
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -169,14 +184,14 @@ const fn workload_of(seed: u64) -> &'static str {
     WORKLOADS[seed as usize % WORKLOADS.len()]
 }
 
-fn run_worker(runs: &[(String, bool)], program: &Path, next: &AtomicUsize, totals: &Mutex<Totals>) {
+fn run_worker(runs: &[(String, bool)], next: &AtomicUsize, totals: &Mutex<Totals>) {
     while let Some((flags, is_repeated)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
         if totals.lock().unwrap_or_else(PoisonError::into_inner).failures.len() >= MAX_FAILURES {
             return;
         }
-        let outcome = run_seed(program, flags);
+        let outcome = run_seed(flags, None);
         // Failures are debugged with `--trace`, so it must not change the run.
-        let second_run = is_repeated.then(|| run_seed(program, &format!("{flags} --trace")));
+        let second_run = is_repeated.then(|| run_seed(&format!("{flags} --trace"), None));
         let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
         totals.add(flags, outcome, second_run);
         if totals.seeds.is_multiple_of(100) {
@@ -188,7 +203,7 @@ fn run_worker(runs: &[(String, bool)], program: &Path, next: &AtomicUsize, total
 
 /// The JSON report that the simulation prints for one seed.
 #[derive(Debug, Default, Deserialize)]
-struct SeedReport {
+pub(crate) struct SeedReport {
     operations: u64,
     errors: u64,
     scales: u64,
@@ -198,14 +213,18 @@ struct SeedReport {
     simulated_ms: u64,
     coverage: BTreeMap<String, u64>,
     trace: String,
-    violation: Option<String>,
+    /// Why the run has failed, and the name of the invariant if it has violated one.
+    pub(crate) violation: Option<String>,
+    pub(crate) invariant: Option<String>,
 }
 
-fn run_seed(program: &Path, flags: &str) -> Result<SeedReport, String> {
+/// Runs one seed, with a planted bug if one is given. An error describes a crash or a timeout.
+pub(crate) fn run_seed(flags: &str, bug: Option<Bug>) -> Result<SeedReport, String> {
     let output = Command::new("timeout")
         .args(["--signal=KILL", SEED_TIMEOUT_SECONDS, "prlimit", SEED_CPU_LIMIT])
-        .arg(program)
+        .arg(program())
         .args(flags.split(' '))
+        .envs(bug.map(|bug| (planted::VARIABLE, bug.name())))
         // Errors are routine in a run, and capturing their backtraces is slow.
         .env("RUST_LIB_BACKTRACE", "0")
         // With `--trace`, a span filter in the caller's RUST_LOG would change the run.

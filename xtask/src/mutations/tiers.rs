@@ -1,118 +1,436 @@
-//! Pure. Maps each planted bug to the tiers of tests that must catch it.
+//! Pure. Maps each planted bug to the tests and invariants that must catch it.
 
 use std::fmt;
 
 use planted::Bug;
 
-use Tier::{ModelCheck, ReplicatedSimulation, Simulation, Unit};
+use Check::{Model, Replicated, Simulation, Unit};
 
-/// A group of tests that is run to catch a planted bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A kind of [`Check`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Tier {
-    /// The unit tests of a crate or module. The path starts with the name of the crate's directory.
-    Unit(&'static str),
-    /// A scenario of `testing/model`, searched exhaustively or up to the first violation.
-    ModelCheck(&'static str),
-    /// Seeds of `testing/simulation` with this workload, up to the first violation.
-    Simulation(&'static str),
-    /// Its replicated seeds, up to the first violation.
-    ReplicatedSimulation,
+    Unit,
+    Model,
+    Simulation,
+    Replicated,
 }
 
-impl Tier {
-    /// Returns the directory name of the tier's crate, and the filter argument for its executables.
-    pub(crate) fn directory_and_filter(self) -> (&'static str, &'static str) {
+/// What must fail when a planted bug is enabled.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Check {
+    /// The name of a crate's directory, and that of a test function in the crate.
+    Unit(&'static str, &'static str),
+    /// A scenario of `testing/model`, and the first invariant that it finds violated.
+    Model(&'static str, &'static str),
+    /// A workload of `testing/simulation`, and the invariant that some unreplicated seed violates.
+    Simulation(&'static str, &'static str),
+    /// The invariant that some replicated seed violates.
+    Replicated(&'static str),
+}
+
+impl Check {
+    pub(crate) const fn tier(self) -> Tier {
         match self {
-            Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
-            Self::ModelCheck(scenario) => ("model", scenario),
-            Self::Simulation(workload) => ("simulation", workload),
-            Self::ReplicatedSimulation => ("simulation", ""),
+            Unit(..) => Tier::Unit,
+            Model(..) => Tier::Model,
+            Simulation(..) => Tier::Simulation,
+            Replicated(_) => Tier::Replicated,
         }
     }
 }
 
-impl fmt::Display for Tier {
+impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unit(name) | Self::ModelCheck(name) => f.write_str(name),
-            Self::Simulation(workload) => write!(f, "simulation of {workload}"),
-            Self::ReplicatedSimulation => f.write_str("replicated simulation"),
+            Unit(directory, test) => write!(f, "{test} in {directory}"),
+            Model(scenario, invariant) => write!(f, "{invariant} in the model {scenario}"),
+            Simulation(name, invariant) => write!(f, "{invariant} in the simulation of {name}"),
+            Replicated(invariant) => write!(f, "{invariant} in the replicated simulation"),
         }
     }
 }
 
-/// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
-/// model checker's own code, returns the fastest tier for each. The barrier's bugs are left to
-/// the model, which shows that each condition is necessary, and to the simulation where a few seeds
-/// suffice. The replicated simulation must also catch the bugs in commits and fast failover.
-#[rustfmt::skip]
-pub(crate) const fn required_tiers(bug: Bug) -> &'static [Tier] {
-    match bug {
-        Bug::SkipEpochCheckOnShard | Bug::RetiredDiskRejoins => &[Unit("handoff")],
-        Bug::OverlappingHandoffs => &[Unit("handoff"), ModelCheck("anywhere")],
-        Bug::HandOffBeforeSettled => &[Unit("handoff"), ModelCheck("there-and-back")],
-        Bug::GrantOfOtherRing => &[Unit("handoff"), ModelCheck("change-after-loss")],
-        Bug::RequestForOtherVolume => &[Unit("handoff"), ModelCheck("late-receive")],
-        Bug::FenceOnlyFirstShard => &[Unit("rebalance")],
-        Bug::AckBeforeFsync => &[Unit("store::tests::pipeline"), ModelCheck("stream")],
-        Bug::DelNotTransferred => &[Unit("kvnode::executor"), ModelCheck("stream")],
-        Bug::DeltaNewestByArrival => &[Unit("store::tests::headers"), ModelCheck("overtaken")],
-        Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
-        Bug::DropWritesDuringCopy | Bug::ExecIgnoresWatch | Bug::ExecChecksFirstCommand
-        | Bug::ScriptChecksFirstKey | Bug::ServeMovingTags | Bug::NonAtomicWrites
-        | Bug::LimitKeepsWrites | Bug::WatchMissesRecreation
-        | Bug::ServeWithoutLease | Bug::EventBeforeCommit => &[Unit("kvnode::executor")],
-        Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
-        Bug::AckBeforeCommit
-        | Bug::ClockLimitNotInLog => &[Unit("kvnode::replication::storage"), ReplicatedSimulation],
-        Bug::CommitTailAtStart | Bug::SnapshotSkipsMemtable | Bug::UncommittedInTables
-        | Bug::WipedReplicaKeepsId => &[Unit("kvnode::replication::storage")],
-        Bug::RouterKeepsOldRing => &[Unit("router")],
-        Bug::CloseDropsCommands => &[Unit("kvnode::server"), Unit("router")],
-        Bug::RenameWithoutLock | Bug::CommitAfterAbort => {
-            &[Unit("kvnode::executor"), ModelCheck("rename-twice")]
+/// Returns the checks that must all catch the bug.
+pub(crate) fn required_checks(bug: Bug) -> &'static [Check] {
+    CHECKS.iter().find(|(bugs, _)| bugs.contains(&bug)).map_or(&[], |(_, checks)| checks)
+}
+
+/// Each bug has a check in the fastest tier that catches it. If it is planted in both the product
+/// and the model checker's own code, it has one for each. The barrier's bugs are left to the model,
+/// which shows that each condition is necessary, and to the simulation where a few seeds suffice.
+/// The replicated simulation must also catch the bugs in commits and fast failover.
+const CHECKS: &[(&[Bug], &[Check])] = &[
+    // Handoffs and the control plane.
+    (
+        &[Bug::SkipEpochCheckOnShard],
+        &[Unit("handoff", "receive_needs_free_ranges_and_a_new_epoch")],
+    ),
+    (
+        &[Bug::RetiredDiskRejoins],
+        &[Unit("handoff", "retiring_needs_an_empty_shard_and_a_recorded_ring_without_it")],
+    ),
+    (
+        &[Bug::OverlappingHandoffs],
+        &[
+            Unit("handoff", "give_needs_owned_ranges_no_open_handoff_and_a_new_epoch"),
+            Model("anywhere", "OneHandoff"),
+        ],
+    ),
+    (
+        &[Bug::HandOffBeforeSettled],
+        &[
+            Unit("handoff", "a_target_cannot_hand_off_ranges_before_its_source_confirms"),
+            Model("there-and-back", "OneHandoff"),
+        ],
+    ),
+    (
+        &[Bug::GrantOfOtherRing],
+        &[
+            Unit("handoff", "a_late_grant_of_an_older_ring_is_refused"),
+            Model("change-after-loss", "OneOwner"),
+        ],
+    ),
+    (
+        &[Bug::RequestForOtherVolume],
+        &[
+            Unit("handoff", "a_request_for_another_volume_is_refused"),
+            Model("late-receive", "EventuallyDone"),
+        ],
+    ),
+    (&[Bug::DeleteSourceAtStreamEnd], &[Model("stream", "NoDeleteBeforeOwned")]),
+    (
+        &[Bug::FenceOnlyFirstShard],
+        &[Unit("rebalance", "a_lost_volume_is_reassigned_only_after_the_loss_is_accepted")],
+    ),
+    (
+        &[Bug::AckBeforeFsync],
+        &[
+            Unit("store", "durability_always_releases_after_the_fsync_and_merges_queued_batches"),
+            Model("stream", "NoLostAck"),
+        ],
+    ),
+    (
+        &[Bug::DelNotTransferred],
+        &[
+            Unit("kvnode", "a_captured_removal_writes_a_tombstone"),
+            Model("stream", "NoDeniedWrite"),
+        ],
+    ),
+    (
+        &[Bug::DeltaNewestByArrival],
+        &[
+            Unit("store", "reapplying_an_older_record_does_not_undo_a_header"),
+            Model("overtaken", "NoLostAck"),
+        ],
+    ),
+    (
+        &[Bug::TargetServesOnFirstBatch],
+        &[Unit("kvnode", "target_resumes_from_its_confirmed_cursor_and_decides_once")],
+    ),
+    (&[Bug::TtlLostInTransfer], &[Unit("kvnode", "records_are_sent_as_they_are_stored")]),
+    (&[Bug::DropWritesDuringCopy], &[Unit("kvnode", "a_capture_contains_every_write")]),
+    (
+        &[Bug::RouterKeepsOldRing],
+        &[Unit("router", "the_router_follows_a_moved_shard_and_times_out_its_old_address")],
+    ),
+    (
+        &[Bug::OperatorDeletesPvcByName],
+        &[Unit("operator", "a_pvc_is_deleted_only_at_the_observed_uid_and_version")],
+    ),
+    (
+        &[Bug::ScaleSetBeforeDrainReport],
+        &[Unit(
+            "operator",
+            "a_leaving_shard_keeps_its_pod_until_it_has_retired_and_its_pvc_is_deleted_last",
+        )],
+    ),
+    // Commands.
+    (&[Bug::ExecIgnoresWatch], &[Unit("kvnode", "changing_a_watched_key_aborts_the_transaction")]),
+    (
+        &[Bug::ExecChecksFirstCommand],
+        &[Unit("kvnode", "a_transaction_waits_until_all_its_commands_can_run")],
+    ),
+    (
+        &[Bug::ScriptChecksFirstKey],
+        &[Unit("kvnode", "a_script_waits_until_all_of_its_keys_are_served")],
+    ),
+    (
+        &[Bug::ServeMovingTags],
+        &[Unit("kvnode", "migrated_keys_are_served_before_and_after_the_move")],
+    ),
+    (&[Bug::NonAtomicWrites], &[Unit("kvnode", "a_transaction_is_atomic")]),
+    (
+        &[Bug::LimitKeepsWrites],
+        &[Unit("kvnode", "every_limit_aborts_a_whole_transaction_or_script")],
+    ),
+    (
+        &[Bug::WatchMissesRecreation],
+        &[Unit("kvnode", "creating_and_deleting_a_watched_key_aborts_the_transaction")],
+    ),
+    (
+        &[Bug::ScriptOutOfMemoryCommits],
+        &[Unit("scripting", "keys_arguments_and_replies_count_as_memory")],
+    ),
+    (
+        &[Bug::CloseDropsCommands],
+        &[
+            Unit("kvnode", "commands_run_after_their_client_closes_without_reading"),
+            Unit(
+                "router",
+                "commands_are_executed_although_their_client_has_closed_without_reading",
+            ),
+        ],
+    ),
+    (
+        &[Bug::RenameWithoutLock],
+        &[
+            Unit("kvnode", "a_locked_key_blocks_commands_until_its_rename_is_decided"),
+            Model("rename-twice", "AtomicRename"),
+        ],
+    ),
+    (
+        &[Bug::CommitAfterAbort],
+        &[Unit("kvnode", "an_aborted_rename_cannot_commit"), Model("rename-twice", "AtomicRename")],
+    ),
+    (&[Bug::CommitForgottenEarly], &[Model("rename-twice", "AtomicRename")]),
+    // Replication.
+    (&[Bug::ServeWithoutLease], &[Unit("kvnode", "commands_are_held_without_a_lease")]),
+    (
+        &[Bug::AckBeforeCommit],
+        &[
+            Unit("kvnode", "a_commit_completes_only_when_its_proposal_does"),
+            Replicated("NoLostAck"),
+        ],
+    ),
+    (
+        &[Bug::ClockLimitNotInLog],
+        &[
+            Unit("kvnode", "the_next_leader_assigns_higher_versions_even_if_its_clock_is_behind"),
+            Replicated("ReplicasAgree"),
+        ],
+    ),
+    (&[Bug::CommitTailAtStart], &[Unit("kvnode", "a_later_leader_overwrites_uncommitted_entries")]),
+    (
+        &[Bug::SnapshotSkipsMemtable, Bug::WipedReplicaKeepsId],
+        &[Unit("kvnode", "a_snapshot_is_installed_completely_or_not_at_all")],
+    ),
+    (&[Bug::UncommittedInTables], &[Unit("kvnode", "tables_hold_no_uncommitted_entries")]),
+    (
+        &[Bug::ReadWithoutLease],
+        &[Unit("consensus", "pausing_all_replicas_expires_the_lease_but_keeps_the_leader")],
+    ),
+    (
+        &[Bug::LeaseFromResponse],
+        &[Unit("consensus", "a_lease_starts_at_the_request_even_if_responses_are_late")],
+    ),
+    (&[Bug::VoteAfterStart], &[Unit("consensus", "a_replica_does_not_vote_right_after_it_starts")]),
+    (
+        &[Bug::LeaseDuringTransfer],
+        &[Unit("consensus", "the_lease_stays_revoked_after_a_leadership_transfer_times_out")],
+    ),
+    (&[Bug::VoteForgotten], &[Unit("consensus", "a_replica_votes_once_per_term_across_restarts")]),
+    (
+        &[Bug::PromoteBeforeCatchUp],
+        &[Unit("consensus", "a_learner_is_not_promoted_until_it_has_caught_up")],
+    ),
+    (
+        &[Bug::DeposedLeaderFinishes],
+        &[Unit("consensus", "a_deposed_leader_does_not_complete_an_overwritten_proposal")],
+    ),
+    (
+        &[Bug::HangingLeaderStays],
+        &[Unit("consensus", "an_unhealthy_leader_transfers_leadership_to_a_healthier_replica")],
+    ),
+    (
+        &[Bug::LaggingSuccessor],
+        &[Unit("consensus", "leadership_returns_to_the_preferred_replica_once_it_is_stable")],
+    ),
+    (
+        &[Bug::NoVoteHoldoff],
+        &[Unit("consensus", "a_message_from_a_later_term_does_not_allow_voting_during_a_lease")],
+    ),
+    (
+        &[Bug::CommitBeforeEntries],
+        &[Unit("consensus", "a_crash_at_any_write_leaves_no_replaced_entry_committed")],
+    ),
+    (
+        &[Bug::HeartbeatCommitsBlindly],
+        &[Unit(
+            "consensus",
+            "a_replica_recovers_from_a_power_cut_that_brings_back_a_replaced_entry",
+        )],
+    ),
+    (
+        &[Bug::RemovedLeaderStays],
+        &[Unit("consensus", "a_leader_that_inherits_its_own_removal_has_no_lease_and_steps_down")],
+    ),
+    (
+        &[Bug::TwoChangesBehind],
+        &[Unit("consensus", "a_replica_starts_at_most_one_membership_change_behind_its_log")],
+    ),
+    (
+        &[Bug::ConfirmBeforeSync],
+        &[Unit("consensus", "histories_are_linearizable_under_faults_and_clock_drift")],
+    ),
+    (
+        &[
+            Bug::LeaseLongerThanAnnounced,
+            Bug::TimeoutFromOwnLease,
+            Bug::AnnouncementOutlivesTerm,
+            Bug::HoldoffNotRestored,
+        ],
+        &[
+            Unit("consensus", "histories_are_linearizable_under_faults_and_clock_drift"),
+            Replicated("OneLease"),
+        ],
+    ),
+    (
+        &[Bug::UnannouncedLeaseIsShort, Bug::NoDriftMargin],
+        &[
+            Unit(
+                "consensus",
+                "a_silent_leader_is_replaced_early_only_if_all_replicas_have_fast_failover",
+            ),
+            Replicated("OneLease"),
+        ],
+    ),
+    (
+        &[Bug::NoticeForAnyTerm],
+        &[
+            Unit("consensus", "an_exit_notice_for_another_replica_or_term_is_ignored"),
+            Replicated("OneLease"),
+        ],
+    ),
+    (
+        &[Bug::NoticeBeforeExit],
+        &[
+            Unit("consensus", "histories_are_linearizable_under_faults_and_clock_drift"),
+            Replicated("TrueExit"),
+        ],
+    ),
+    // The snapshot barrier.
+    (
+        &[Bug::SnapshotBeforeCommit, Bug::EarlyRelease, Bug::LapsedHoldConfirmed],
+        &[Model("barrier-faults", "OneInstant"), Simulation("strings", "OneInstant")],
+    ),
+    (&[Bug::HoldNeverLapses], &[Model("barrier-faults", "BoundedHold")]),
+    (&[Bug::ChangedClaimsConfirmed, Bug::GapAccepted], &[Model("barrier-handoff", "OneInstant")]),
+    (&[Bug::DeposedLeaderConfirms], &[Model("barrier-failover", "OneInstant")]),
+    (&[Bug::OverlapAccepted], &[Model("barrier-regrant", "OneInstant")]),
+    // Collections, messages and caches.
+    (
+        &[Bug::CollectUnservedPages],
+        &[Unit("kvnode", "an_interrupted_collection_is_found_again_but_only_while_served")],
+    ),
+    (&[Bug::EventBeforeCommit], &[Unit("kvnode", "an_event_waits_for_the_batch_of_its_write")]),
+    (&[Bug::PagesNotCaptured], &[Simulation("queues", "NoMissingPage")]),
+    (&[Bug::KeepGarbagePages], &[Simulation("queues", "NoGarbage")]),
+    (&[Bug::PeekPops], &[Simulation("queues", "PoppedOnce")]),
+    (
+        &[Bug::GapKeepsCaches, Bug::InvalidationOvertakesReply],
+        &[Simulation("queues", "NoStaleCache")],
+    ),
+    (&[Bug::GapKeepsSubscribers], &[Simulation("queues", "NoSilentGap")]),
+    (&[Bug::EvictsPersistentKeys], &[Simulation("cache", "EvictionByPolicy")]),
+    (&[Bug::FieldExpiryLostInTransfer], &[Simulation("cache", "FieldsExpireOnTime")]),
+    (&[Bug::AckBeforeCatalogSettles], &[Simulation("cache", "NoStaleFunction")]),
+    // Transactions across shards.
+    (
+        &[Bug::CommitWithMisses],
+        &[
+            Model("transaction-faults", "NoLostAck"),
+            Simulation("transactions", "NoUnexplainedError"),
+        ],
+    ),
+    (
+        &[
+            Bug::ReadsPassIntents,
+            Bug::SoftLockSurvivesWrite,
+            Bug::IntentsTimeOut,
+            Bug::SnapshotWithDecision,
+        ],
+        &[
+            Model("transaction-faults", "StrictlySerializable"),
+            Simulation("transactions", "StrictlySerializable"),
+        ],
+    ),
+    (
+        &[Bug::WritesPassLocks],
+        &[
+            Model("transaction-faults", "StrictlySerializable"),
+            Simulation("transactions", "NoMissingPage"),
+        ],
+    ),
+    (
+        &[Bug::FlushIgnoresLocks, Bug::TicketSurvivesHandoff],
+        &[
+            Model("transaction-faults", "StrictlySerializable"),
+            Simulation("transactions", "AtomicGroups"),
+        ],
+    ),
+    (
+        &[Bug::ExpiryIgnoresLocks],
+        &[
+            Model("transaction-faults", "StrictlySerializable"),
+            Simulation("transactions", "Exclusion"),
+        ],
+    ),
+    (
+        &[Bug::IntentsNotLoaded],
+        &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
+    ),
+    (
+        &[Bug::StepBeforeDurable],
+        &[
+            Model("transaction-faults", "NoLostAck"),
+            Simulation("transactions", "StrictlySerializable"),
+        ],
+    ),
+    (
+        &[Bug::RetryUnknownCommit],
+        &[
+            Model("transaction-faults", "AtMostOnce"),
+            Simulation("transactions", "StrictlySerializable"),
+        ],
+    ),
+    (
+        &[
+            Bug::ReadsNotConfirmed,
+            Bug::DecisionForgottenEarly,
+            Bug::BatchIgnoresWatch,
+            Bug::PipelinePassesTransaction,
+        ],
+        &[Simulation("transactions", "StrictlySerializable")],
+    ),
+    // In the simulation, the timeouts of tickets and attempts nearly always hide these two.
+    (&[Bug::ResolveKeepsTicket], &[Unit("transactions", "recovery_and_handoffs_end_tickets")]),
+    (
+        &[Bug::NoWounding],
+        &[
+            Unit("transactions", "an_older_attempt_wounds_a_younger_one_unless_it_has_prepared"),
+            Model("transaction-contention", "EventuallyDone"),
+        ],
+    ),
+    // Only in the model.
+    (&[Bug::DecideBeforeSync], &[Model("stream", "NoServeBeforeData")]),
+    (&[Bug::StreamUnsynced], &[Model("stream", "NoDeniedWrite")]),
+    (&[Bug::ResumeByPoint, Bug::ConfirmNewestSeen], &[Model("breaks", "NoLostAck")]),
+    (&[Bug::EndBeforeHold, Bug::TakeBackFrozen], &[Model("freeze", "OneOwner")]),
+    (&[Bug::ApplyAfterDecision, Bug::ReplyByOwnership], &[Model("freeze", "EventuallyDone")]),
+    (&[Bug::RepeatedReceiveDeletes], &[Model("there-and-back", "NoLostAck")]),
+    (&[Bug::RefuseWithoutRecord], &[Model("anywhere", "EventuallyDone")]),
+    (&[Bug::ServeUnadmitted], &[Model("loss", "OneOwner")]),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_bug_has_one_entry_and_only_the_model_checks_its_own_bugs() {
+        for &bug in Bug::ALL {
+            assert_eq!(CHECKS.iter().filter(|(bugs, _)| bugs.contains(&bug)).count(), 1, "{bug}");
+            assert!(!bug.is_model_only() || matches!(required_checks(bug), [Model(..)]), "{bug}");
         }
-        Bug::CommitForgottenEarly => &[ModelCheck("rename-twice")],
-        Bug::ReadWithoutLease | Bug::LeaseFromResponse | Bug::VoteAfterStart
-        | Bug::LeaseDuringTransfer | Bug::VoteForgotten | Bug::PromoteBeforeCatchUp
-        | Bug::DeposedLeaderFinishes | Bug::HangingLeaderStays | Bug::LaggingSuccessor
-        | Bug::NoVoteHoldoff | Bug::CommitBeforeEntries | Bug::HeartbeatCommitsBlindly
-        | Bug::RemovedLeaderStays | Bug::TwoChangesBehind
-        | Bug::ConfirmBeforeSync => &[Unit("consensus")],
-        Bug::LeaseLongerThanAnnounced | Bug::TimeoutFromOwnLease | Bug::UnannouncedLeaseIsShort
-        | Bug::AnnouncementOutlivesTerm | Bug::NoDriftMargin | Bug::HoldoffNotRestored
-        | Bug::NoticeForAnyTerm
-        | Bug::NoticeBeforeExit => &[Unit("consensus"), ReplicatedSimulation],
-        Bug::SnapshotBeforeCommit | Bug::EarlyRelease | Bug::LapsedHoldConfirmed => {
-            &[ModelCheck("barrier-faults"), Simulation("strings")]
-        }
-        Bug::HoldNeverLapses => &[ModelCheck("barrier-faults")],
-        Bug::ChangedClaimsConfirmed | Bug::GapAccepted => &[ModelCheck("barrier-handoff")],
-        Bug::DeposedLeaderConfirms => &[ModelCheck("barrier-failover")],
-        Bug::OverlapAccepted => &[ModelCheck("barrier-regrant")],
-        Bug::PagesNotCaptured | Bug::KeepGarbagePages | Bug::PeekPops
-        | Bug::GapKeepsCaches | Bug::InvalidationOvertakesReply
-        | Bug::GapKeepsSubscribers => &[Simulation("queues")],
-        Bug::CommitWithMisses | Bug::ReadsPassIntents | Bug::WritesPassLocks
-        | Bug::FlushIgnoresLocks | Bug::ExpiryIgnoresLocks | Bug::IntentsNotLoaded
-        | Bug::SoftLockSurvivesWrite | Bug::TicketSurvivesHandoff | Bug::IntentsTimeOut
-        | Bug::StepBeforeDurable | Bug::RetryUnknownCommit | Bug::SnapshotWithDecision => {
-            &[ModelCheck("transaction-faults"), Simulation("transactions")]
-        }
-        // In the product, the timeouts of tickets and attempts nearly always hide these two.
-        Bug::ResolveKeepsTicket => &[Unit("transactions")],
-        Bug::NoWounding => &[Unit("transactions"), ModelCheck("transaction-contention")],
-        Bug::ReadsNotConfirmed | Bug::DecisionForgottenEarly
-        | Bug::BatchIgnoresWatch | Bug::PipelinePassesTransaction => &[Simulation("transactions")],
-        Bug::CollectUnservedPages => &[Unit("kvnode")],
-        Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
-        Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync
-        | Bug::StreamUnsynced => &[ModelCheck("stream")],
-        Bug::ResumeByPoint | Bug::ConfirmNewestSeen => &[ModelCheck("breaks")],
-        Bug::EndBeforeHold | Bug::ApplyAfterDecision | Bug::ReplyByOwnership
-        | Bug::TakeBackFrozen => &[ModelCheck("freeze")],
-        Bug::RepeatedReceiveDeletes => &[ModelCheck("there-and-back")],
-        Bug::RefuseWithoutRecord => &[ModelCheck("anywhere")],
-        Bug::ServeUnadmitted => &[ModelCheck("loss")],
     }
 }
