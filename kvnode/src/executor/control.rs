@@ -74,7 +74,7 @@ impl Executor {
                 let _ = reported.send(self.report_renames());
             }
             ControlRequest::Databases(request) => {
-                databases::handle(&mut self.task_context(), request)
+                databases::handle(&mut self.task_context(), request);
             }
             ControlRequest::Eviction(request) => return self.control_eviction(request),
             ControlRequest::Barrier(request) => {

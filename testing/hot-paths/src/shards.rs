@@ -132,7 +132,7 @@ fn read_ranks() -> Operation {
     let commands = sampled_members()
         .map(|rank| Command::new(&["ZRANGE", "board", &rank.to_string(), &(rank + 9).to_string()]));
     each(commands, move |command| {
-        assert!(shard.run(command) && shard.reply().starts_with(b"*10\r\n"))
+        assert!(shard.run(command) && shard.reply().starts_with(b"*10\r\n"));
     })
 }
 
