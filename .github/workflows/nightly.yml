@@ -8,6 +8,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # The simulation prints the seed that it draws.
+  RINGKV_FIRST_SEED: random
+
 jobs:
   test:
     name: ${{ matrix.stages }}

@@ -15,7 +15,7 @@ const END_TO_END: &str = "e2e";
 /// The prefix of the end-to-end tests that need an optimized build.
 const LOAD_TESTS: &str = "load_test_";
 /// The end-to-end tests that need the features `cloud` and `plot`.
-const FEATURE_TESTS: [&str; 2] = ["backup::s3::", "_plotted"];
+const FEATURE_TESTS: [&str; 3] = ["backup::s3::", "bench::a_shard_sweep", "bench::a_timeline"];
 /// The programs that the tests run, each with its Debian package.
 const TOOLS: [(&str, &str); 6] = [
     ("curl", "curl"),

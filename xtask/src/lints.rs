@@ -7,10 +7,16 @@ use stages::{Options, Report, cargo, conda, packages, release, root};
 use crate::{compatibility, tidy};
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
+const SIMULATION_MANIFEST: &str = "--manifest-path=testing/simulation/Cargo.toml";
 
 /// Checks the formatting and the repository's own rules.
 pub(crate) fn format(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let formatted = report.run("rustfmt", cargo(options, "fmt").args(["--all", "--check"]));
+    let workspaces = [("rustfmt", "--all"), ("rustfmt of the simulation", SIMULATION_MANIFEST)];
+    let formatted = report.run_all(workspaces.map(|(name, selection)| {
+        let mut rustfmt = cargo(options, "fmt");
+        rustfmt.args([selection, "--check"]);
+        (name, rustfmt)
+    }));
     formatted.and(report.call("tidy", tidy::run))
 }
 

@@ -104,7 +104,7 @@ fn is_caught(trials: &mut Trials, bug: Bug, checks: &[Check]) -> anyhow::Result<
 /// Returns the command that builds the model checker with the planted bugs compiled in.
 pub(crate) fn model(options: Options) -> Command {
     let mut command = cargo(options, "build");
-    command.args(release::PACKAGES).args(["-p", "model", "--bin", "model"]).args(FEATURE);
+    command.args(["-p", "model", "--bin", "model"]).args(FEATURE);
     release::release(&mut command);
     command
 }

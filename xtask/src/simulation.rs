@@ -137,6 +137,8 @@ pub(crate) fn build(options: Options) -> anyhow::Result<()> {
     for subcommand in ["build"].into_iter().chain(options.full.then_some("test")) {
         let mut command = cargo(options, subcommand);
         command.env("CARGO_TARGET_DIR", simulation_dir().join("target"));
+        // Lint while compiling, because `cargo clippy` would check every dependency again.
+        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
         command.args(["--features", "planted"]);
         let status = command.arg("--quiet").current_dir(simulation_dir()).status()?;
         ensure!(status.success(), "`cargo {subcommand}` in testing/simulation failed");

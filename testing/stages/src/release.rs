@@ -9,10 +9,6 @@ use anyhow::Context;
 
 use crate::{Options, Report, cargo, root};
 
-/// The product and its test programs. They are always selected together, because another selection
-/// would enable other features of their dependencies and make Cargo rebuild those.
-pub const PACKAGES: [&str; 4] = ["-p", "ringkv", "-p", "e2e"];
-
 /// The Cargo profile of the shipped binary.
 const DIST_PROFILE: &str = "dist";
 
@@ -77,39 +73,4 @@ pub fn target_directory() -> PathBuf {
 fn target() -> Option<String> {
     cfg!(all(target_os = "linux", target_env = "gnu"))
         .then(|| format!("{}-unknown-linux-gnu", env::consts::ARCH))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Lists every dependency with the features that Cargo would enable for this selection.
-    fn dependencies(selection: &[&str]) -> Vec<String> {
-        let mut tree = cargo(Options::default(), "tree");
-        tree.args(["--locked", "--offline", "--prefix", "none", "--format", "{p} [{f}]"]);
-        tree.args(["--edges", "normal,build"]).args(PACKAGES).args(selection).current_dir(root());
-        let output = tree.output().expect("cargo tree");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let text = String::from_utf8_lossy(&output.stdout);
-        let lines = text.lines().filter(|line| !line.contains(" (/"));
-        lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-    }
-
-    /// The features of `syn` and `serde`. If they differ between two selections, every crate that
-    /// uses a derive is rebuilt.
-    fn syn(selection: &[&str]) -> Vec<String> {
-        let mut found = dependencies(selection);
-        found.retain(|line| line.starts_with("syn ") || line.starts_with("serde "));
-        found.sort_unstable();
-        found.dedup();
-        found
-    }
-
-    #[test]
-    fn release_builds_share_their_compiled_dependencies() {
-        let programs = syn(&[]);
-        assert!(programs.len() >= 2, "{programs:?}");
-        assert_eq!(programs, syn(&["-p", "hot-paths"]));
-        assert_eq!(programs, syn(&["-p", "model"]));
-    }
 }
