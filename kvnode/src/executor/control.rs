@@ -78,10 +78,15 @@ impl Executor {
             }
             ControlRequest::Eviction(request) => return self.control_eviction(request),
             ControlRequest::Barrier(request) => {
-                // Reading the time may correct TTLs, and those writes must precede a hold.
-                let now_ms = self.now_ms();
+                // Reading the time may correct TTLs. Those writes must precede a hold, and must not
+                // happen during one.
+                let started_at = since_boot();
+                let now_ms = match self.barrier.gate.check(started_at) {
+                    Ok(()) => self.now_ms(),
+                    Err(_) => self.data.clock.expiry_now(),
+                };
                 let Self { barrier, data, range_table, locks, .. } = self;
-                let mut context = BarrierContext { data, range_table, locks, now_ms };
+                let mut context = BarrierContext { data, range_table, locks, started_at, now_ms };
                 return barrier.handle(&mut context, request);
             }
             ControlRequest::MigrateTags { request, done } => {

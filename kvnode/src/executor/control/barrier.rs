@@ -30,6 +30,8 @@ pub(super) struct BarrierContext<'a> {
     pub(super) data: &'a ShardData,
     pub(super) range_table: &'a RangeTable,
     pub(super) locks: &'a mut Locks,
+    /// When the step started, as the time since boot.
+    pub(super) started_at: Duration,
     /// The time against which TTLs are checked, in Unix milliseconds.
     pub(super) now_ms: u64,
 }
@@ -76,7 +78,7 @@ impl Barrier {
         if !context.locks.unlisted.is_empty() {
             return Err(busy(Refusal::Committing));
         }
-        self.gate.check(since_boot()).map_err(busy)
+        self.gate.check(context.started_at).map_err(busy)
     }
 
     fn prepare(
