@@ -23,7 +23,7 @@ jobs:
         # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
         include:
           - stages: format,clippy,minimal,lints
-          - stages: unit,end-to-end,load,console,crash
+          - stages: unit,end-to-end,unoptimized,load,console,crash
           - stages: torture,upgrade
           - stages: compatibility
           - stages: operator-faults

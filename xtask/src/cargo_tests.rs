@@ -14,6 +14,8 @@ use crate::mutations;
 const END_TO_END: &str = "e2e";
 /// The prefix of the end-to-end tests that need an optimized build.
 const LOAD_TESTS: &str = "load_test_";
+/// The tests in the production profile, which need an optimized build too.
+const PRODUCTION_TESTS: &str = "production::";
 /// The end-to-end tests that need the features `cloud` and `plot`.
 const FEATURE_TESTS: [&str; 3] = ["backup::s3::", "bench::a_shard_sweep", "bench::a_timeline"];
 /// The programs that the tests run, each with its Debian package.
@@ -85,6 +87,13 @@ pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Resul
     let mut feature_tests = end_to_end_tests(Build::Test, options);
     feature_tests.args(FEATURE_TESTS);
     report.run_all([("end-to-end tests", tests), ("tests of optional features", feature_tests)])
+}
+
+/// Repeats the end-to-end tests on the test build, which checks for integer overflow.
+pub(crate) fn unoptimized(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut tests = end_to_end_tests(Build::Test, options);
+    tests.args(["--skip", LOAD_TESTS, "--skip", PRODUCTION_TESTS]);
+    report.run("end-to-end tests", &mut tests)
 }
 
 pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use stages::{Build, Options, Report, packages};
 use crate::releases::Commit;
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
-const CASES: [&str; 13] = [
+const CASES: [&str; 14] = [
     "--nemesis none --no-scale",
     "--nemesis kill --no-scale",
     "--nemesis pause --no-scale",
@@ -22,6 +22,7 @@ const CASES: [&str; 13] = [
     "--nemesis stop --copies 3 --in-memory --failovers 10",
     "--nemesis kill,pause --copies 3 --in-memory --failovers 4 --clients 2",
     "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
+    "--nemesis kill,pause,partition --production",
 ];
 /// The indexes of the cases that CI runs. Partitions of three replicas need the complete build: an
 /// unoptimized harness cannot relay the traffic of eighteen processes in time.

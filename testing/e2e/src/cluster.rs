@@ -426,10 +426,11 @@ pub fn binary() -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Whether the [`binary`] is optimized, as one in `RINGKV_BIN` is taken to be.
+/// Whether the [`binary`] is optimized, as any outside the test build is taken to be.
 #[must_use]
 pub fn is_optimized() -> bool {
-    !cfg!(debug_assertions) || std::env::var_os("RINGKV_BIN").is_some()
+    let unoptimized = stages::Build::Test.program("ringkv");
+    std::env::var_os("RINGKV_BIN").map_or(!cfg!(debug_assertions), |path| path != unoptimized)
 }
 
 /// Returns a [`testkit::free_address`] as text.

@@ -93,7 +93,7 @@ impl LocalCluster {
     pub fn stop(&mut self) -> anyhow::Result<()> {
         let status = self.terminate()?;
         ensure!(status.success(), "ringkv local failed ({status}):\n{}", self.output());
-        Ok(())
+        invariants::check(&self.logs())
     }
 
     /// Stops the cluster if it is running, and starts it with the same ports, options and data.
@@ -119,6 +119,10 @@ impl LocalCluster {
         waited.with_context(|| format!("ringkv local did not start:\n{}", self.output()))
     }
 
+    fn logs(&self) -> [PathBuf; 2] {
+        [self.log.clone(), self.log.with_file_name("data").join("logs")]
+    }
+
     fn terminate(&mut self) -> anyhow::Result<ExitStatus> {
         if self.child.try_wait()?.is_none() {
             kill_process(Pid::from_child(&self.child), Signal::TERM)?;
@@ -135,7 +139,7 @@ impl Drop for LocalCluster {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
-        invariants::assert_held(&[self.log.clone(), self.log.with_file_name("data").join("logs")]);
+        invariants::assert_held(&self.logs());
     }
 }
 

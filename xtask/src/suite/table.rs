@@ -42,6 +42,10 @@ pub(super) const STAGES: &[Stage] = &[
         .about("local clusters of real processes")
         .covers(&[DataPath, Manual])
         .needs(&[TESTS, OPTIMIZED]),
+    Stage::new("unoptimized", FULL, cargo_tests::unoptimized)
+        .about("the end-to-end tests, with overflow checks and debug assertions")
+        .covers(&[DataPath])
+        .needs(&[TESTS]),
     Stage::new(SUITES, WHEN_NEEDED, cargo_tests::build_suites)
         .about("the fault, compatibility and Kubernetes suites")
         .needs(&[TESTS]),
