@@ -16,6 +16,7 @@ use shell::clock::since_boot;
 use store::Durability;
 
 use self::barrier::BarrierContext;
+use self::requests::BarrierRequest;
 use super::range_table::Stats;
 use super::transaction::Capture;
 use super::{
@@ -77,18 +78,7 @@ impl Executor {
                 databases::handle(&mut self.task_context(), request);
             }
             ControlRequest::Eviction(request) => return self.control_eviction(request),
-            ControlRequest::Barrier(request) => {
-                // Reading the time may correct TTLs. Those writes must precede a hold, and must not
-                // happen during one.
-                let started_at = since_boot();
-                let now_ms = match self.barrier.gate.check(started_at) {
-                    Ok(()) => self.now_ms(),
-                    Err(_) => self.data.clock.expiry_now(),
-                };
-                let Self { barrier, data, range_table, locks, .. } = self;
-                let mut context = BarrierContext { data, range_table, locks, started_at, now_ms };
-                return barrier.handle(&mut context, request);
-            }
+            ControlRequest::Barrier(request) => return self.control_barrier(request),
             ControlRequest::MigrateTags { request, done } => {
                 let now_ms = self.now_ms();
                 let result = tag_migration::run_step(&mut self.task_context(), request, now_ms);
@@ -96,6 +86,19 @@ impl Executor {
             }
         }
         false
+    }
+
+    fn control_barrier(&mut self, request: BarrierRequest) -> bool {
+        // Reading the time may correct TTLs. Those writes must precede a hold, and must not
+        // happen during one.
+        let started_at = since_boot();
+        let now_ms = match self.barrier.gate.check(started_at) {
+            Ok(()) => self.now_ms(),
+            Err(_) => self.data.clock.expiry_now(),
+        };
+        let Self { barrier, data, range_table, locks, .. } = self;
+        let mut context = BarrierContext { data, range_table, locks, started_at, now_ms };
+        barrier.handle(&mut context, request)
     }
 
     /// Returns whether held commands should be retried.
