@@ -29,8 +29,9 @@ const TOOLS: [(&str, &str); 6] = [
 ];
 /// The number of backups that `--full` checks for consistency under load and faults.
 const FULL_BACKUPS: &str = "200";
-/// The number of random histories of TLS changes that `--full` checks in the operator.
-const FULL_TLS_CASES: &str = "40";
+/// The number of cases that the slowest randomized unit tests check with `--full`.
+const FULL_CASES: [(&str, &str); 3] =
+    [("RINGKV_FUZZ_INPUTS", "10000"), ("RINGKV_MODEL_WALKS", "256"), ("RINGKV_TLS_CASES", "40")];
 
 /// Checks or installs the programs that some tests need. Only CI requires them, because those tests
 /// record their own skips.
@@ -73,7 +74,9 @@ pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> 
     for target in integration_tests(options)?.iter().filter(|name| *name != END_TO_END) {
         tests.args(["--test", target]);
     }
-    tests.envs(options.full.then_some(("RINGKV_TLS_CASES", FULL_TLS_CASES)));
+    if options.full {
+        tests.envs(FULL_CASES);
+    }
     report.run("unit and integration tests", &mut tests)
 }
 

@@ -2,14 +2,14 @@
 //! These tests are fast and do not need libFuzzer.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::{env, fs};
 
 use judge::random::Random;
 
 use crate::TARGETS;
 
-/// Number of mutated inputs per target.
-const MUTATIONS: u32 = 10_000;
+/// Number of mutated inputs per target, unless `RINGKV_FUZZ_INPUTS` sets it.
+const MUTATIONS: u32 = 2_000;
 
 const CORPORA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
 
@@ -37,6 +37,7 @@ fn every_target_has_a_corpus_and_passes_on_it() {
 
 #[test]
 fn every_target_passes_on_mutated_inputs() {
+    let mutations = env::var("RINGKV_FUZZ_INPUTS").map_or(MUTATIONS, |text| text.parse().unwrap());
     for (name, target) in TARGETS {
         let directory = format!("{CORPORA}/{name}");
         let inputs: Vec<Vec<u8>> = names(&directory)
@@ -44,7 +45,7 @@ fn every_target_passes_on_mutated_inputs() {
             .map(|input| fs::read(format!("{directory}/{input}")).unwrap())
             .collect();
         let mut random = Random::new(1);
-        for _ in 0..MUTATIONS {
+        for _ in 0..mutations {
             let mut input = random.one_of(&inputs).clone();
             (0..=random.below(4)).for_each(|_| mutate(&mut input, &inputs, &mut random));
             // The test harness shows this output if the target panics.

@@ -8,6 +8,9 @@ use crate::scenario::{Limits, Scenario, ranges};
 use crate::scenarios::small;
 use crate::world::World;
 
+/// Number of walks through each scenario, unless `RINGKV_MODEL_WALKS` sets it.
+const WALKS: u32 = 48;
+
 /// Takes one random step per choice, and then checks that the state converges.
 fn walk(scenario: Scenario, choices: &[usize]) {
     let mut world = World::new(&scenario);
@@ -46,7 +49,14 @@ fn storm() -> Scenario {
     }
 }
 
+fn config() -> ProptestConfig {
+    let walks = std::env::var("RINGKV_MODEL_WALKS").map_or(WALKS, |text| text.parse().unwrap());
+    ProptestConfig::with_cases(walks)
+}
+
 proptest! {
+    #![proptest_config(config())]
+
     #[test]
     fn random_walks_violate_no_invariant(choices in prop::collection::vec(0..1_000_usize, 150)) {
         for scenario in small() {
