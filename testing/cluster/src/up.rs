@@ -163,7 +163,8 @@ pub(crate) fn wait_for_api_server(layout: &Layout) -> anyhow::Result<()> {
 /// Applies a manifest as the admin.
 pub(crate) fn apply(layout: &Layout, manifest: &Path) -> anyhow::Result<()> {
     let manifest = manifest.display().to_string();
-    kubectl(layout, &["apply", "--filename", &manifest]).map(drop)
+    // Validation downloads the OpenAPI schema, which a starting API server is slow to build.
+    kubectl(layout, &["apply", "--validate=false", "--filename", &manifest]).map(drop)
 }
 
 fn wait_for_nodes(layout: &Layout) -> anyhow::Result<()> {
