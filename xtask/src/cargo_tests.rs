@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::{env, thread};
 
 use serde::Deserialize;
 use stages::processes::output_of;
@@ -32,6 +33,8 @@ const FULL_BACKUPS: &str = "200";
 /// The number of cases that the slowest randomized unit tests check with `--full`.
 const FULL_CASES: [(&str, &str); 3] =
     [("RINGKV_FUZZ_INPUTS", "10000"), ("RINGKV_MODEL_WALKS", "256"), ("RINGKV_TLS_CASES", "40")];
+/// The number of tests that run at once on a machine with fewer cores.
+const MIN_THREADS: usize = 4;
 
 /// Checks or installs the programs that some tests need. Only CI requires them, because those tests
 /// record their own skips.
@@ -70,6 +73,7 @@ pub(crate) fn build_optimized(report: &mut Report, options: Options) -> anyhow::
 /// Runs everything that `cargo test` does, except for the end-to-end tests.
 pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = Build::Test.runner(options);
+    overlap_waits(&mut tests, options);
     tests.args(["--lib", "--bins"]);
     for target in integration_tests(options)?.iter().filter(|name| *name != END_TO_END) {
         tests.args(["--test", target]);
@@ -82,6 +86,7 @@ pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> 
 
 pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = end_to_end_tests(options.build, options);
+    overlap_waits(&mut tests, options);
     tests.args(["--skip", LOAD_TESTS]);
     if options.build >= Build::Complete {
         return report.run("end-to-end tests", &mut tests);
@@ -103,6 +108,20 @@ pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> 
     let mut tests = end_to_end_tests(options.build, options);
     tests.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
     report.run("load tests", tests.arg(LOAD_TESTS))
+}
+
+/// Many tests mostly wait for timeouts, so two at once leave two cores idle. CI and full runs give
+/// that time to the background lane instead.
+fn overlap_waits(tests: &mut Command, options: Options) {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    if options.ci || options.full || !(2..MIN_THREADS).contains(&cores) {
+        return;
+    }
+    for variable in ["RUST_TEST_THREADS", "NEXTEST_TEST_THREADS"] {
+        if env::var_os(variable).is_none() {
+            tests.env(variable, MIN_THREADS.to_string());
+        }
+    }
 }
 
 fn end_to_end_tests(build: Build, options: Options) -> Command {
