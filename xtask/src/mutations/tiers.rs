@@ -152,7 +152,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
     ),
     (
         &[Bug::ScriptChecksFirstKey],
-        &[Unit("kvnode", "a_script_waits_until_all_of_its_keys_are_served")],
+        &[Unit("kvnode", "a_frozen_key_holds_clients_and_rejects_routers")],
     ),
     (
         &[Bug::ServeMovingTags],
