@@ -6,7 +6,6 @@ use shard_api::router_protocol::RangeRefusal;
 use super::range_table::{Admission, RangeTable};
 
 /// Returns the served range that contains `point`, or the reason why the point is not served.
-#[inline]
 pub(super) fn check_point(
     range_table: &RangeTable,
     point: Point,
