@@ -3,7 +3,7 @@
 use commands::collection::Work;
 use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, check_key_length};
+use resp::commands::{CommandSpec, Id, Keys, Kind, check_key_length};
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
@@ -75,10 +75,18 @@ pub fn collect_keys(
     keys: &mut Vec<RecordKey>,
 ) -> Result<(), CommandError> {
     let start = keys.len();
-    for index in spec.key_positions(command) {
-        let key = command.arg(index).unwrap_or_default();
-        check_key_length(key).map_err(CommandError::limit)?;
-        keys.push(RecordKey::of(hash, key));
+    let record_key = |key: &[u8]| {
+        check_key_length(key).map(|()| RecordKey::of(hash, key)).map_err(CommandError::limit)
+    };
+    // Most commands have one key, for which the general iterator is measurably slower.
+    if let Keys { first: 1, last: 1, .. } = spec.keys
+        && let Some(key) = command.arg(1)
+    {
+        keys.push(record_key(key)?);
+    } else {
+        for index in spec.key_positions(command) {
+            keys.push(record_key(command.arg(index).unwrap_or_default())?);
+        }
     }
     if matches!(spec.id, Id::Move | Id::Copy)
         && let Some((index, database)) = commands::destination(spec.id, command)?
