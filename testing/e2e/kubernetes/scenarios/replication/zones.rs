@@ -57,6 +57,9 @@ fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Res
         fixture.settle_spread()?;
         fixture.require_no_errors("a pod moves within its zone", Duration::MAX)?;
 
+        // The drain has moved the leaders out of that zone, so the third one fails.
+        let spared = [zone, &zones[&fixture.client_node]];
+        let zone = zones.values().find(|zone| !spared.contains(zone)).context("too few zones")?;
         let in_zone = zones.keys().filter(|node| zones[*node] == *zone);
         let dead = in_zone.map(|node| nodes::power_off(settings, node));
         let dead = dead.collect::<anyhow::Result<Vec<Undo>>>()?;
