@@ -51,6 +51,10 @@ autoscaling:
 virtualNodes: null
 placement: null
 
+# "0.3" keeps the formats of release 0.3.0, so that you can roll back, and "0.4" finalizes an upgrade
+# at once. With null, an upgrade is finalized after seven days of healthy running.
+clusterVersion: null
+
 # Enables hash tags on a cluster that was created before ringkv supported them. This cannot be
 # undone.
 hashTags: null
@@ -71,7 +75,7 @@ eviction:
 durability: null
 
 storage:
-  # Size of each volume. It can be increased but not decreased.
+  # Minimum size of each volume. Lowering it leaves the volumes as they are.
   size: 10Gi
   # If set, the volumes grow by themselves before they are full, up to this size.
   maxSize: ""

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use commands::Growth;
 use handoff::{ClusterId, Shard};
 use resp::redis::ScriptCache;
-use ring::RangeSet;
+use ring::{ClusterVersion, RangeSet};
 use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
@@ -147,8 +147,7 @@ impl Executor {
                 has_written: false,
                 waiters: Waiters::default(),
                 written_points: None,
-                supports_collections: false,
-                supports_redis_7_4: false,
+                cluster_version: ClusterVersion::default(),
                 random: SplitMix64::new(OsRng.next_u64()),
             },
             identity,

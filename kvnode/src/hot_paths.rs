@@ -13,7 +13,7 @@ use net::link::LENGTH_BYTES;
 use prometheus_client::registry::Registry;
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
-use ring::{HashTags, Point, RingRange};
+use ring::{ClusterVersion, HashTags, Point, RingRange};
 use shard_api::RangeClaim;
 use shell::clock::Clock;
 use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
@@ -123,9 +123,7 @@ fn range_table() -> RangeTable {
         admission: Admission::Admitted,
         ring_epoch: 2,
         hash_tags: HashTags::On,
-        supports_collections: true,
-        supports_transactions: true,
-        supports_redis_7_4: true,
+        version: ClusterVersion::NEWEST,
         ranges: (0..N_RANGES).filter_map(range).collect(),
         ..RangeTable::waiting("")
     }

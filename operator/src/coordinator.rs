@@ -10,6 +10,7 @@ use kube::Client;
 use kube::runtime::reflector::ObjectRef;
 use net::Tls;
 use rebalance::{AutoBalance, ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
+use ring::ClusterVersion;
 use shard_api::{Secret, ShardAddresses};
 use tokio::sync::{mpsc, watch};
 
@@ -22,10 +23,16 @@ const POLL_IDLE: Duration = Duration::from_secs(2);
 /// Minimum interval between reconciles triggered by progress, since each may write the status.
 const MIN_TRIGGER_INTERVAL: Duration = Duration::from_secs(1);
 
-type Settings = (ClusterId, crd::Rebalance, bool, Secret);
+type Settings = (ClusterId, crd::Rebalance, bool, Option<ClusterVersion>, Secret);
 
 fn settings(cluster: &ValidCluster, token: Secret) -> Settings {
-    (cluster.id, cluster.spec.rebalance, cluster.spec.restore.is_some(), token)
+    (
+        cluster.id,
+        cluster.spec.rebalance,
+        cluster.spec.restore.is_some(),
+        cluster.pinned_version,
+        token,
+    )
 }
 
 fn auto_balance(spec: crd::AutoBalance) -> AutoBalance {
@@ -67,8 +74,7 @@ impl RunningCoordinator {
             auto_balance: spec.rebalance.auto.map(auto_balance),
             restoring: spec.restore.is_some(),
             colocated: cluster.colocated(),
-            // Each reconcile states this anew.
-            is_rolled_out: false,
+            initial_version: cluster.pinned_version.unwrap_or(ClusterVersion::NEWEST),
             poll_idle: POLL_IDLE,
             token: Some(token.clone().into()),
             tls,

@@ -9,11 +9,13 @@ use crd::{
 };
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
+use rebalance::UpgradeStage;
 use shard_api::LeaderChangeCause;
 
 use crate::observed::{ObservedState, Peer};
 use crate::plan::{Plan, PodReplacement, Step};
 use crate::quantity::from_bytes;
+use crate::upgrade::stage_of;
 use crate::validate::ValidCluster;
 
 /// Maximum length of an event's note, in characters.
@@ -198,9 +200,14 @@ pub(crate) fn between(
             events.push(warning(&new.reason, action, &new.message));
         }
     }
-    if let Some((_, true, new)) = changed(ConditionType::StartedEmpty) {
-        events.push(warning(&new.reason, "Bootstrap", &new.message));
+    for (of, action) in
+        [(ConditionType::StartedEmpty, "Bootstrap"), (ConditionType::SettingsErased, "Upgrade")]
+    {
+        if let Some((_, true, new)) = changed(of) {
+            events.push(warning(&new.reason, action, &new.message));
+        }
     }
+    events.extend(of_upgrade(before, after));
     events.extend(of_backups(before, after).chain(of_security(before, after)));
     events.extend(changed(ConditionType::Restored).and_then(|_| of_restore(after)));
     if let Some((_, _, new)) = changed(ConditionType::BackedUp)
@@ -213,6 +220,23 @@ pub(crate) fn between(
     events.extend(announced.map(of_announcement));
     events.extend(of_rebalance(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
+}
+
+/// Returns an event if an upgrade has reached a stage that users should know of.
+fn of_upgrade(before: &KvClusterStatus, after: &KvClusterStatus) -> Option<Event> {
+    let stage = stage_of(after).filter(|stage| stage.is_news_after(stage_of(before)))?;
+    let reason = match stage {
+        UpgradeStage::Open => "RollbackWindowOpen",
+        UpgradeStage::Closing => "RollbackWindowClosing",
+        UpgradeStage::Finalized => "UpgradeFinalized",
+        UpgradeStage::PinIgnored => "ClusterVersionIgnored",
+        _ => "ClusterVersionPinned",
+    };
+    let note = &after.version.as_ref()?.message;
+    Some(match stage.needs_attention() {
+        true => warning(reason, "Upgrade", note),
+        false => normal(reason, "Upgrade", note),
+    })
 }
 
 fn of_announcement(VolumeReplacement { claim, reason, time }: &VolumeReplacement) -> Event {

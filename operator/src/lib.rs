@@ -26,6 +26,7 @@ mod security;
 mod status;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod validate;
 mod view;
 mod volumes;

@@ -11,15 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crd::ExitReport;
 use crd::names::{
     CLUSTER_ID_LABEL, Component, STORAGE_HTTP_PORT, STORAGE_PEER_PORT, STORAGE_RESP_PORT,
 };
+use crd::{ExitReport, PodSettings};
 use handoff::ClusterId;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
+use rebalance::Upgrade;
 use shard_api::ShardAddresses;
 use shard_api::health::Findings;
 
@@ -73,6 +74,8 @@ pub(crate) struct ObservedState {
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
     pub(crate) rollout: ObservedRollout,
+    /// The decision of the rollback window, once there is a ring.
+    pub(crate) upgrade: Option<Upgrade>,
     /// The components that have a pod whose API token has been revoked.
     pub(crate) revoked_tokens: Vec<Component>,
     /// Nodes by name. Empty if the operator may not read them.
@@ -105,6 +108,8 @@ pub(crate) struct ObservedStatefulSet {
     pub(crate) image: Option<String>,
     /// What a quota would charge for a pod from that template.
     pub(crate) demand: Demand,
+    /// The node selector, affinity and tolerations of that template.
+    pub(crate) scheduling: PodSettings,
     /// The size in the PVC template, which is immutable.
     pub(crate) pvc_size: Option<String>,
     /// The storage class in that template.
@@ -186,6 +191,7 @@ impl ObservedStatefulSet {
             update_revision: status.and_then(|status| status.update_revision.clone()),
             image: template.and_then(|spec| rollout::image(spec, Component::Storage)),
             demand: template.map(Demand::of).unwrap_or_default(),
+            scheduling: template.map(rollout::scheduling).unwrap_or_default(),
             pvc_size: pvc.map(requested_size),
             pvc_class: pvc.and_then(storage_class),
             restarted_at: annotations.and_then(|all| all.get(RESTARTED_AT)).cloned(),

@@ -94,7 +94,7 @@ impl Reconcile<'_> {
         let are_secrets_usable = blocker.is_none();
         let (mut observation, coordinator, mut hosting) =
             Box::pin(self.observe_processes(objects)).await?;
-        let decisions = self.decide(&mut observation, &mut hosting).await;
+        let decisions = self.decide(&mut observation, &mut hosting, are_secrets_usable).await;
         let outcome = match blocker {
             None => self.act(&decisions, &coordinator, &mut hosting).await,
             Some(error) => {

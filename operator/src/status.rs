@@ -14,13 +14,14 @@ use crd::{
 };
 use handoff::Incarnation;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus};
+use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus, UpgradeStage};
 
 pub(crate) use self::balance::balance_request;
 pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
 use crate::error::EXPANSION_REMEDY;
 use crate::quantity::bytes;
+use crate::upgrade::version_status;
 use crate::view::View;
 
 const NO_ROUTER: &str = "no router is ready, so clients cannot connect; check the router pods";
@@ -70,6 +71,8 @@ impl View<'_> {
         let status = KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
+            operator_version: before.operator_version.clone(),
+            version: self.observed.upgrade.as_ref().map(version_status),
             replicas: to_i32(self.observed.pods.len()),
             ready_replicas: to_i32(ready),
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
@@ -214,6 +217,11 @@ impl View<'_> {
         if !self.observed.are_routers_current {
             let message = format!("Deployment {} is rolling out", self.cluster.names().router());
             return ConditionState::yes(reason::ROLLING, message);
+        }
+        if let Some(upgrade) = &self.observed.upgrade
+            && upgrade.status.stage == UpgradeStage::Finalizing
+        {
+            return ConditionState::yes(reason::FINALIZING, &upgrade.status.message);
         }
         if growing_volumes > 0 {
             let message = format!("expanding {growing_volumes} volumes");

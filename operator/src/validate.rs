@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crd::names::Names;
-use crd::{Backup, JobSettings, KvCluster, KvClusterSpec};
+use crd::{Backup, JobSettings, KvCluster, KvClusterSpec, SKIP_NODE_CHECK};
 use handoff::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
-use ring::{DatabaseSet, MAX_MEMBERS, MAX_VIRTUAL_NODES};
+use ring::{ClusterVersion, DatabaseSet, MAX_MEMBERS, MAX_VIRTUAL_NODES};
 
 use crate::quantity::bytes;
 
@@ -33,6 +33,10 @@ pub(crate) struct ValidCluster {
     pub(crate) max_storage_bytes: Option<u128>,
     /// The replication factor: `spec.copies`, or the current one if that is not set.
     pub(crate) replication_factor: usize,
+    /// `spec.clusterVersion`.
+    pub(crate) pinned_version: Option<ClusterVersion>,
+    /// Whether [`SKIP_NODE_CHECK`] is set.
+    pub(crate) skips_node_check: bool,
     /// The spec, with `image` always set.
     pub(crate) spec: KvClusterSpec,
 }
@@ -129,6 +133,11 @@ pub(crate) fn validate(
         storage_bytes: storage_bytes("size", &spec.storage.size)?,
         max_storage_bytes: max_size.map(|size| storage_bytes("maxSize", size)).transpose()?,
         replication_factor: if spec.copies == Some(3) { 3 } else { 1 },
+        pinned_version: spec.cluster_version.as_deref().map(cluster_version).transpose()?,
+        skips_node_check: cluster
+            .annotations()
+            .get(SKIP_NODE_CHECK)
+            .is_some_and(|value| value == "true"),
         spec,
     })
 }
@@ -225,6 +234,10 @@ pub(crate) fn check_job(section: &str, job: &JobSettings) -> Result<(), String> 
         return Ok(());
     };
     Err(format!("spec.{section}.{problem}"))
+}
+
+fn cluster_version(text: &str) -> Result<ClusterVersion, String> {
+    text.parse().map_err(|remedy| format!("spec.clusterVersion is {text:?}; {remedy}, or omit it"))
 }
 
 fn storage_bytes(field: &str, size: &str) -> Result<u128, String> {

@@ -4,7 +4,7 @@ mod class;
 mod growth;
 
 pub(crate) use self::growth::GrowthTimer;
-use crate::quantity::bytes;
+use crate::quantity::{bytes, from_bytes};
 use crate::view::View;
 
 impl View<'_> {
@@ -24,12 +24,64 @@ impl View<'_> {
         let shards = self.cluster.shards();
         let largest = self.observed.largest_volume(&shards);
         if self.pending_class().is_none() {
-            return self.cluster.max_storage_bytes.is_some() && size < largest;
+            // Otherwise a new volume is expanded to the size in the spec, which fits the data.
+            let may_outgrow_spec =
+                self.cluster.max_storage_bytes.is_some() || self.is_size_lowered();
+            // A mistyped size may be the reason why a new cluster has got no volume.
+            let is_unused =
+                self.document.is_none() && self.observed.pods_with_volume().count() == 0;
+            return (may_outgrow_spec && size < largest)
+                || (is_unused && size > self.cluster.storage_bytes.max(largest));
         }
         // Every volume is about to get the template's size, and may be unable to change it later.
         let desired = self.cluster.storage_bytes.max(largest);
         // The volume that is being replaced may have been the largest.
         let is_bound = |pod: &String| self.observed.pvcs.get(pod).is_some_and(|pvc| pvc.is_bound);
         size < desired || size > desired && shards.iter().all(is_bound)
+    }
+
+    /// Whether every PVC requests more than `spec.storage.size`.
+    fn is_size_lowered(&self) -> bool {
+        let requests = self.used_pvcs().filter_map(|(_, pvc)| bytes(&pvc.size));
+        requests.min() > Some(self.cluster.storage_bytes)
+    }
+
+    /// Describes the volumes if one is larger than the spec could have made it.
+    pub(crate) fn describe_larger_volumes(&self) -> Option<String> {
+        let largest = self.observed.largest_volume(&self.cluster.shards());
+        let limit = self.cluster.max_storage_bytes.unwrap_or(self.cluster.storage_bytes);
+        (largest > limit).then(|| {
+            format!(
+                "spec.storage asks for {}, but the volumes have up to {} and cannot shrink; they \
+                 stay as they are",
+                from_bytes(limit),
+                from_bytes(largest)
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::stable_cluster;
+
+    #[test]
+    fn a_lower_size_is_reported_and_new_volumes_match_the_existing_ones() {
+        let mut case = stable_cluster(2);
+        case.observed.stateful_set.as_mut().unwrap().pvc_size = Some("1Gi".to_owned());
+        assert_eq!(case.view(|view| view.describe_larger_volumes()), None);
+        for (pod, steps) in [("demo-0", &[][..]), ("demo-1", &["recreate the StatefulSet"])] {
+            case.pvc(pod).size = "2Gi".to_owned();
+            case.pvc(pod).capacity = "2Gi".to_owned();
+            assert_eq!(case.steps(), steps);
+            let message = case.view(|view| view.describe_larger_volumes()).unwrap();
+            assert!(message.contains("asks for 1Gi, but the volumes have up to 2Gi"), "{message}");
+        }
+        case.observed.stateful_set.as_mut().unwrap().pvc_size = Some("2Gi".to_owned());
+        assert_eq!(case.steps(), [""; 0]);
+
+        case.observed.pvcs.clear();
+        case.document = None;
+        assert_eq!(case.steps(), ["recreate the StatefulSet"], "no volume has that size");
     }
 }

@@ -1,5 +1,5 @@
 // The parts of the page that only display an overview: health, totals, progress, problems,
-// events, keys, transactions, the backup and the certificates.
+// events, keys, transactions, the backup, the certificates and the version.
 
 /** @import { Child, Description, Tone } from "./dom.js" */
 /** @import { Certificate, Collection, ListedKey, Overview } from "./types.js" */
@@ -385,12 +385,15 @@ export function showPanels(overview) {
   render(byId("events"), eventList(overview));
   showKeys(status);
   showTransactions(router.transactions);
+  const version = status?.version;
   const enableTls = kubernetes ? "Turn it on with `spec.tls`" : "Turn it on with `--tls-dir`";
   render(
     byId("backup"),
     backupFact(overview),
     ...certificates.map((certificate) => certificateFact(certificate, overview.now_ms)),
     certificates.length === 0 && fact("Certificates", "TLS is off", note(...prose(enableTls))),
+    version &&
+      fact("Cluster version", version.current, note(...prose(format.sentence(version.message)))),
   );
 }
 

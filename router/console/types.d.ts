@@ -36,6 +36,8 @@ export interface Status {
   lost: { server: { name: string } }[];
   /** The shard is null while it is unreachable. */
   colocated_databases: { database: number; shard: string | null }[];
+  /** Missing until the operator, and the router that answers, have been upgraded. */
+  version?: { current: string; message: string } | null;
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
   large_keys: (ListedKey & { bytes: number; collection?: Collection })[];
 }

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::{LatencyMonitor, SlowLog};
+use ring::Feature;
 use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
@@ -275,7 +276,8 @@ impl Metrics {
     }
 
     fn register_transactions(&self, registry: &mut Registry, table: &Table) {
-        let is_enabled = table.document.as_ref().is_some_and(|it| it.supports_transactions());
+        let is_enabled =
+            table.document.as_ref().is_some_and(|ring| ring.allows(Feature::Transactions));
         let help = "1 if the cluster allows transactions across shards";
         registry.register("transactions_enabled", help, ConstGauge::new(i64::from(is_enabled)));
         for (field, help, select) in transactions::COUNTERS {

@@ -24,6 +24,7 @@ pvcRetentionPolicy:
   whenScaled: Retain
   whenDeleted: Delete
   whenReplaced: Retain
+clusterVersion: 0.3
 image: registry.example.com/ringkv:0.3.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:

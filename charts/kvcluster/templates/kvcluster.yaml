@@ -53,6 +53,9 @@ spec:
   {{- with .Values.image }}
   image: {{ . | quote }}
   {{- end }}
+  {{- with .Values.clusterVersion }}
+  clusterVersion: {{ . | quote }}
+  {{- end }}
   {{- with .Values.imagePullPolicy }}
   imagePullPolicy: {{ . }}
   {{- end }}

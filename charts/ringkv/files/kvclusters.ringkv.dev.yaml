@@ -50,6 +50,10 @@ spec:
       name: Storage
       priority: 1
       type: string
+    - jsonPath: .status.version.oldestRelease
+      name: Oldest release
+      priority: 1
+      type: string
     - jsonPath: .status.backup.lastSuccess.time
       name: Last backup
       priority: 1
@@ -309,6 +313,19 @@ spec:
                   rule: >-
                     has(self.credentialsSecret) || has(self.serviceAccountName) ||
                     !self.location.matches('^(s3|gs|az)://')
+              clusterVersion:
+                description: |-
+                  Pins the cluster version, which decides the stored formats. With "0.3", you can roll back to
+                  release 0.3.0; "0.4" finalizes an upgrade once it is rolled out. If unset, an upgrade is
+                  finalized after seven days of healthy running. The version never decreases.
+                maxLength: 16
+                nullable: true
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    clusterVersion must be "0.3" or "0.4"; omit it to finalize an upgrade after
+                    seven days
+                  rule: self in ['0.3', '0.4']
               colocatedDatabases:
                 description: |-
                   Numbers of the databases whose keys all stay on one shard, which speeds up commands and
@@ -3175,9 +3192,8 @@ spec:
                   size:
                     default: 10Gi
                     description: |-
-                      Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
-                      expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to
-                      `status.volumeSize`.
+                      Minimum size of each volume, such as `10Gi`. Raising it expands the volumes if the storage
+                      class allows that. Lowering it leaves them as they are.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -3417,8 +3433,8 @@ spec:
                   The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
                   `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
                   `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
-                  and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled and
-                  StartedEmpty are present only while they are true.
+                  and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled,
+                  SettingsErased and StartedEmpty are present only while they are true.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -3482,6 +3498,10 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              operatorVersion:
+                description: The release of the operator that last reconciled the cluster.
+                nullable: true
+                type: string
               pendingStorageClass:
                 description: The storage class that the volumes are moving to, until all of them have it.
                 nullable: true
@@ -3666,6 +3686,52 @@ spec:
                 - digest
                 - mode
                 type: object
+              version:
+                description: The cluster version, and whether an upgrade can still be rolled back.
+                nullable: true
+                properties:
+                  current:
+                    description: The cluster version, such as `0.3`.
+                    type: string
+                  healthySeconds:
+                    description: |-
+                      For how long the cluster has been rolled out and healthy, in steps of ten minutes. A change
+                      of `image` or `pinned` resets it.
+                    format: int64
+                    type: integer
+                  image:
+                    description: The image on which that time was spent.
+                    type: string
+                  message:
+                    description: What the stage means, and what you can do.
+                    type: string
+                  oldestRelease:
+                    description: The oldest release that can run the cluster, such as `0.3.0`.
+                    type: string
+                  pinned:
+                    description: Whether the version was pinned during that time.
+                    type: boolean
+                  secondsLeft:
+                    description: >-
+                      Healthy running time until the upgrade is finalized, in the stages `Open` and
+                      `Closing`.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  stage:
+                    description: |-
+                      The stage of the upgrade: `AwaitingRollout`, `Open`, `Closing`, `Finalizing`, `Finalized`,
+                      `Pinned`, `LongPinned`, `PinIgnored` or `NeedsHashTags`.
+                    type: string
+                required:
+                - current
+                - healthySeconds
+                - image
+                - message
+                - oldestRelease
+                - pinned
+                - stage
+                type: object
               volumeReplacements:
                 description: >-
                   PVCs that the operator will delete unless the reason for replacing them goes
@@ -3694,7 +3760,7 @@ spec:
                   type: object
                 type: array
               volumeSize:
-                description: Size of the smallest volume. `storage.size` cannot be set below it.
+                description: Size of the smallest volume.
                 maxLength: 32
                 nullable: true
                 type: string
@@ -3727,8 +3793,6 @@ spec:
           rule: "!has(oldSelf.spec.tls) || has(self.spec.tls) || (has(oldSelf.spec.tls.clients.allowPlaintext) && oldSelf.spec.tls.clients.allowPlaintext)"
         - message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
-        - message: "storage.size cannot shrink below status.volumeSize, the current size of the volumes: keep that size, or create a new KvCluster and copy the data"
-          rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
         - message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
           rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
         - message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"

@@ -21,6 +21,8 @@ mod secrets;
 mod settings;
 mod supervised;
 mod supervisor;
+mod upgrade;
+mod upgrade_file;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -46,6 +48,7 @@ use self::secrets::{SecretPaths, Secrets};
 use self::settings::Settings;
 use self::supervised::ProcessMode;
 use self::supervisor::RunOptions;
+use self::upgrade_file::Pin;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
@@ -149,6 +152,10 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     #[arg(value_parser = BoolishValueParser::new())]
     leases: Option<bool>,
+    /// Cluster version: 0.3 keeps the formats of release 0.3.0, so that you can roll back; 0.4
+    /// finalizes an upgrade now; auto does so after seven days [default: auto; saved]
+    #[arg(long, value_name = "VERSION")]
+    cluster_version: Option<Pin>,
     #[command(flatten)]
     limits: Limits,
     #[command(flatten)]
@@ -179,6 +186,7 @@ Examples:
   ringkv local --durability everysec               faster writes; a power failure can lose 1 s
   ringkv local --password-file password.txt        require AUTH, now and after restarts
   ringkv local --tls-dir tls                       require TLS; see `ringkv certs`
+  ringkv local --cluster-version 0.3               keep the data readable by release 0.3.0
 
 Options marked \"saved\" are stored in the data directory, and apply until a later start overrides
 them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.
@@ -259,6 +267,11 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let secrets = open_secrets(args, &data, &cluster)?;
     let ring = FileRingStore::new(data.ring_document());
     let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
+    let upgrade = data.load_upgrade().map_err(Failure::storage)?;
+    let upgrade = upgrade.at_start(args.cluster_version, document.as_ref());
+    if args.cluster_version.is_some() {
+        data.store_upgrade(&upgrade).map_err(Failure::storage)?;
+    }
     conversion::convert(&data, &mut cluster, document.as_ref()).map_err(Failure::storage)?;
     data.store(&cluster).map_err(Failure::storage)?;
     let certificates = Certificates::open(public_tls, &data, cluster.cluster_id, &terminal)?;
@@ -280,6 +293,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
         secrets,
         certificates,
         mode,
+        upgrade,
         hash_tags: !args.without_hash_tags,
         replace_after: Duration::from_secs(cluster.replace_after.unwrap_or(REPLACE_AFTER).into()),
         terminal,

@@ -27,7 +27,7 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// colocated_databases, balance, hot_keys, large_keys, problems and router
+    /// colocated_databases, balance, version, hot_keys, large_keys, problems and router
     #[arg(long)]
     json: bool,
 }
@@ -92,12 +92,9 @@ fn shard_table(status: &Status) -> String {
 
 /// Renders a response as `ringkv status` prints it.
 pub(crate) fn report(response: &StatusResponse) -> String {
-    let is_whole = |shard: &ShardStatus| {
-        shard.ready && shard.replication.as_ref().is_none_or(|it| it.in_sync >= it.desired)
-    };
     let problems = response.problems.as_deref().map(|listed| match listed {
         // During a startup or a change, a router lists a problem only once it has lasted.
-        [] if !response.status.shards.iter().all(is_whole) => {
+        [] if !response.status.shards.iter().all(ShardStatus::is_healthy) => {
             "not every shard and replica is ready\n".to_owned()
         }
         _ => problems::text(listed),
@@ -191,6 +188,7 @@ fn text(status: &Status) -> String {
         humanize::plural(keys, "key"),
         caveat,
     );
+    text.extend(status.version.iter().map(|version| format!("{version}\n")));
     for ColocatedDatabase { database, shard } in &status.colocated_databases {
         let shard = shard.as_deref().unwrap_or("an unreachable shard");
         text.push_str(&format!("database {database} is colocated on {shard}\n"));

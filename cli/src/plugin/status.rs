@@ -1,6 +1,7 @@
 //! Shell. `kubectl ringkv status`: what the operator reports, followed by what a router sees.
 
 use clap::Args;
+use rebalance::VersionStatus;
 use serde_json::{Value, json};
 
 use super::OutputOptions;
@@ -50,8 +51,11 @@ pub(super) async fn run(args: &StatusArgs, options: KubectlOptions) -> Result<()
 
 async fn ask_router(cluster: &Cluster, login: &LoginOptions) -> Result<StatusResponse, Failure> {
     let json: Value = Routers::new(cluster, login).await?.get("/status").await?;
-    let response = StatusResponse::try_from(json);
-    response.map_err(|error| Failure::other(format!("invalid response from /status: {error}")))
+    let mut response = StatusResponse::try_from(json)
+        .map_err(|error| Failure::other(format!("invalid response from /status: {error}")))?;
+    // The summary shows it, because it matters most when no router is running.
+    response.status.version = None;
+    Ok(response)
 }
 
 /// Describes what only the KvCluster knows.
@@ -69,6 +73,8 @@ fn summary(cluster: &Value) -> String {
     ];
     let fact = |(title, value): (&str, &Value)| Some(format!("  {title:20}{}", value.as_str()?));
     lines.extend(facts.into_iter().filter_map(fact));
+    let version = serde_json::from_value::<VersionStatus>(status["version"].clone());
+    lines.extend(version.iter().map(VersionStatus::to_string));
     if status["observedGeneration"] != cluster["metadata"]["generation"] {
         lines.push("the operator has not seen the latest spec; check that it is running".into());
     }
@@ -89,7 +95,7 @@ fn is_notable(condition: &Value) -> bool {
     match text(&condition["type"]) {
         // These repeat other conditions, or the progress below.
         "Ready" | "Reconciling" | "Stalled" | "Rebalancing" => false,
-        "Degraded" | "Progressing" => {
+        "Degraded" | "Progressing" | "SettingsErased" => {
             condition["status"] != "False" || condition["reason"] == crd::condition_reasons::PAUSED
         }
         _ => condition["status"] != "True",
@@ -133,6 +139,9 @@ mod tests {
                 "observedGeneration": 3,
                 "phase": "Unavailable",
                 "ready": "1/2",
+                "version": {
+                    "current": "0.3", "oldestRelease": "0.3.0", "stage": "Open", "message": "2 d",
+                },
                 "backup": { "lastSuccess": { "time": "2030-01-01T03:00:00Z" } },
                 "conditions": [
                     condition("Ready", "False", "RoutersUnavailable", "no router is ready"),
@@ -157,6 +166,7 @@ mod tests {
 kvcluster/demo in namespace shop: Unavailable
   shards ready        1/2
   last backup         2030-01-01T03:00:00Z
+cluster version 0.3: 2 d
 the operator has not seen the latest spec; check that it is running
 Available is False (RoutersUnavailable): no router is ready
 Progressing is False (Paused)

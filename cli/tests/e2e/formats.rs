@@ -34,6 +34,7 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
                 cluster.wait_settled(1).await?;
                 require_contents(&cluster).await?;
             }
+            cluster.wait_version("0.3", "Open").await?;
             cluster.stop().await?;
         }
         Ok(())
@@ -51,6 +52,7 @@ fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()
             cluster.change("/scale", json!({ "servers": shards })).await?;
             cluster.wait_settled(shards).await?;
             require_contents_of_0_3_0(&cluster).await?;
+            cluster.wait_version("0.3", "Open").await?;
             cluster.stop().await?;
         }
         Ok(())

@@ -30,6 +30,7 @@ mod renames;
 mod replication;
 mod rescale;
 mod restart;
+mod rollback_window;
 mod scripts;
 mod self_test;
 mod storm;

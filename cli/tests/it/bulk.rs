@@ -132,7 +132,7 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
 async fn a_ring_that_waits_for_its_restore_can_be_restored_but_not_backed_up() {
     let mut cluster = Cluster::start("--nodes 1 --virtual-nodes 4");
     cluster.run("backup saved");
-    cluster.restart_with_ring(|document| document.format = ring::RESTORING_FORMAT);
+    cluster.restart_with_ring(|document| document.restoring = true);
     assert!(cluster.send_commands("GET a").starts_with("-LOADING"));
     let client = client(&cluster);
     assert_eq!(client.marker().await.unwrap(), None);
@@ -140,7 +140,7 @@ async fn a_ring_that_waits_for_its_restore_can_be_restored_but_not_backed_up() {
     assert!(matches!(error, Error::Restoring), "{error}");
 
     assert!(cluster.run("restore saved").starts_with("restored backup"));
-    cluster.restart_with_ring(|document| document.format = ring::DEFAULT_FORMAT);
+    cluster.restart_with_ring(|document| document.restoring = false);
     client.snapshot(MAX_PAUSE).await.unwrap().close().await;
     cluster.stop();
 }

@@ -20,7 +20,7 @@ use std::ops::{ControlFlow, Range};
 
 use btree::{PageNo, PageSource, Tree};
 use bytes::Bytes;
-use ring::PageRange;
+use ring::{Feature, PageRange};
 use store::{Kind, OWNER_EXPIRY_MS, OWNER_PAGE, RecordKey};
 
 use super::{CommandError, Context, Entry, Keyspace, Value};
@@ -341,7 +341,7 @@ impl Collection {
     /// Writes the changed pages that the stored head does not reach, to free their memory.
     #[cold]
     fn spill(&mut self, keyspace: &mut dyn Keyspace) -> Result<(), CommandError> {
-        if !keyspace.supports_collections() {
+        if !keyspace.cluster_version().allows(Feature::Collections) {
             return Err(CommandError::limit(NOT_SUPPORTED));
         }
         let pages = self.head.tree.spill();
@@ -395,7 +395,7 @@ impl Collection {
     fn write(self, keyspace: &mut dyn Keyspace) -> Result<Option<PageRange>, CommandError> {
         let Self { key, kind, expiry_ms, mut head, has_owner_page, .. } = self;
         let is_deleted = head.tree.is_empty() && kind != Kind::Stream;
-        if !is_deleted && !keyspace.supports_collections() {
+        if !is_deleted && !keyspace.cluster_version().allows(Feature::Collections) {
             return Err(CommandError::limit(NOT_SUPPORTED));
         }
         head.tree.split_root()?;

@@ -9,6 +9,7 @@ pub(crate) mod ttl;
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use ring::Feature;
 use store::RecordKey;
 
 use super::collection::{
@@ -176,7 +177,8 @@ fn into_tree(
 /// Whether a hash has outgrown a single value, and the shard can store it as a collection.
 pub(super) fn should_be_collection(ctx: &Context<'_>, n_fields: usize, n_bytes: usize) -> bool {
     let max_bytes = MAX_SMALL_BYTES.min(ctx.max_value_bytes);
-    (n_fields > MAX_SMALL_FIELDS || n_bytes > max_bytes) && ctx.keyspace.supports_collections()
+    (n_fields > MAX_SMALL_FIELDS || n_bytes > max_bytes)
+        && ctx.keyspace.cluster_version().allows(Feature::Collections)
 }
 
 /// Stores a hash that was small before the change, or deletes the key if no field is left.

@@ -33,7 +33,7 @@ use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
-use ring::PageRange;
+use ring::{ClusterVersion, PageRange};
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
@@ -91,10 +91,8 @@ pub trait Keyspace {
     fn check_time(&mut self) -> Result<(), CommandError>;
     /// Returns a number other than 0 that no collection on this shard's ranges has used before.
     fn new_generation(&mut self) -> u64;
-    /// Whether every replica of the cluster can store trees, and every slot has a single owner.
-    fn supports_collections(&self) -> bool;
-    /// See [`ring::RingDocument::supports_redis_7_4`].
-    fn supports_redis_7_4(&self) -> bool;
+    /// The cluster version, which decides what may be stored.
+    fn cluster_version(&self) -> ClusterVersion;
     /// Returns what is remembered of the accesses to a key, which may be only a sample.
     fn access(&self, key: &RecordKey) -> Option<KeyAccess>;
     /// The setting `notify-keyspace-events`.

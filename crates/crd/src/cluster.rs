@@ -41,7 +41,6 @@ use crate::{rules, schemas};
     validation = rules::TLS_ADDED,
     validation = rules::TLS_REMOVED,
     validation = rules::CLIENT_CA_REMOVED,
-    validation = rules::SIZE_GROWS,
     validation = rules::CLASS_NEEDS_REPLICATION,
     validation = rules::BALANCING_NEEDS_PLACEMENT,
     validation = rules::REPLICATION_NEEDS_PODS,
@@ -71,6 +70,12 @@ use crate::{rules, schemas};
         priority = 1
     ),
     printcolumn(name = "Storage", type_ = "string", json_path = ".spec.storage.size", priority = 1),
+    printcolumn(
+        name = "Oldest release",
+        type_ = "string",
+        json_path = ".status.version.oldestRelease",
+        priority = 1
+    ),
     printcolumn(
         name = "Last backup",
         type_ = "date",
@@ -143,6 +148,13 @@ pub struct KvClusterSpec {
     #[schemars(length(max = 512))]
     #[x_kube(validation = rules::IMAGE)]
     pub image: Option<String>,
+    /// Pins the cluster version, which decides the stored formats. With "0.3", you can roll back to
+    /// release 0.3.0; "0.4" finalizes an upgrade once it is rolled out. If unset, an upgrade is
+    /// finalized after seven days of healthy running. The version never decreases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = rules::CLUSTER_VERSION)]
+    pub cluster_version: Option<String>,
     /// Image pull policy. If unset, the Kubernetes default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::pull_policy")]
@@ -225,9 +237,8 @@ pub enum Durability {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = rules::MAX_SIZE_AT_LEAST)]
 pub struct Storage {
-    /// Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
-    /// expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to
-    /// `status.volumeSize`.
+    /// Minimum size of each volume, such as `10Gi`. Raising it expands the volumes if the storage
+    /// class allows that. Lowering it leaves them as they are.
     #[serde(default = "defaults::storage_size")]
     #[schemars(length(max = 32))]
     #[x_kube(validation = rules::SIZE_IS_A_QUANTITY)]

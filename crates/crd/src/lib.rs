@@ -29,7 +29,7 @@ pub use exit_report::ExitReport;
 pub use pods::{PodSettings, RouterSettings, ServiceSettings, ServiceType, StoragePodSettings};
 pub use status::{
     BalanceStatus, ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus,
-    ShardSummary, VolumeReplacement, condition_reasons,
+    ShardSummary, VersionStatus, VolumeReplacement, condition_reasons,
 };
 pub use tls::{
     ACTIVATE_CLIENT_CA, ClientTls, InternalTls, PREPARE_CLIENT_CA, RENEW_CERTIFICATES,
@@ -44,3 +44,6 @@ pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";
 pub const BALANCE: &str = "ringkv.dev/balance";
 /// The annotation that replaces the cluster token whenever its value changes.
 pub const ROTATE_TOKEN: &str = "ringkv.dev/rotate-token";
+/// The annotation that, if it is `true`, lets a rolling update replace a storage pod although no
+/// node matches the new one.
+pub const SKIP_NODE_CHECK: &str = "ringkv.dev/skip-node-check";

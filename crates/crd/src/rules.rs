@@ -129,14 +129,10 @@ pub(crate) const PLACEMENT_IMMUTABLE: Rule = (
      or create a new KvCluster and copy the data",
 );
 
-/// Attached to the whole resource, because it reads the actual volume size from the status.
-pub(crate) const SIZE_GROWS: Rule = (
-    "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || \
-     quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
-     (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
-     quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)",
-    "storage.size cannot shrink below status.volumeSize, the current size of the volumes: keep \
-     that size, or create a new KvCluster and copy the data",
+/// A lower version than before is accepted, so that `helm rollback` does not fail.
+pub(crate) const CLUSTER_VERSION: Rule = (
+    "self in ['0.3', '0.4']",
+    "clusterVersion must be \"0.3\" or \"0.4\"; omit it to finalize an upgrade after seven days",
 );
 
 /// Rejects exponents and the milli suffix, which Kubernetes allows in other quantities.

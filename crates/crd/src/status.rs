@@ -23,6 +23,12 @@ pub struct KvClusterStatus {
     /// The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// The release of the operator that last reconciled the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operator_version: Option<String>,
+    /// The cluster version, and whether an upgrade can still be rolled back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<VersionStatus>,
     /// Number of storage pods, including those that are joining or leaving.
     #[serde(default)]
     pub replicas: i32,
@@ -40,7 +46,7 @@ pub struct KvClusterStatus {
     /// A short summary of what the cluster is doing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// Size of the smallest volume. `storage.size` cannot be set below it.
+    /// Size of the smallest volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
@@ -89,8 +95,8 @@ pub struct KvClusterStatus {
     /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
     /// `copies` is 3, BackedUp with `backup`, Restored with `restore`, Tls with `tls`, Users with
     /// `auth.usersSecret`, Colocated with `colocatedDatabases`, AutoGrowth with `storage.maxSize`,
-    /// and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled and
-    /// StartedEmpty are present only while they are true.
+    /// and Hibernated from `hibernated` until the cluster has woken up. Reconciling, Stalled,
+    /// SettingsErased and StartedEmpty are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -113,6 +119,31 @@ impl KvClusterStatus {
         let Some(ring) = &self.ring else { return Ok(None) };
         RingDocument::from_json(ring.to_string().as_bytes()).map(Some)
     }
+}
+
+/// The cluster version and the state of the rollback window.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct VersionStatus {
+    /// The cluster version, such as `0.3`.
+    pub current: String,
+    /// The oldest release that can run the cluster, such as `0.3.0`.
+    pub oldest_release: String,
+    /// The stage of the upgrade: `AwaitingRollout`, `Open`, `Closing`, `Finalizing`, `Finalized`,
+    /// `Pinned`, `LongPinned`, `PinIgnored` or `NeedsHashTags`.
+    pub stage: String,
+    /// Healthy running time until the upgrade is finalized, in the stages `Open` and `Closing`.
+    // It is written even if it is null, because a merge patch keeps a field that it omits.
+    pub seconds_left: Option<i64>,
+    /// What the stage means, and what you can do.
+    pub message: String,
+    /// For how long the cluster has been rolled out and healthy, in steps of ten minutes. A change
+    /// of `image` or `pinned` resets it.
+    pub healthy_seconds: i64,
+    /// The image on which that time was spent.
+    pub image: String,
+    /// Whether the version was pinned during that time.
+    pub pinned: bool,
 }
 
 /// The location of a colocated database.
@@ -230,6 +261,8 @@ pub enum ConditionType {
     Hibernated,
     /// The cluster took over PVCs that turned out to be empty.
     StartedEmpty,
+    /// Fields of the spec were lost to the CRD of an earlier release.
+    SettingsErased,
     /// The cluster is serving and is in its desired state.
     Ready,
     /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
@@ -256,6 +289,7 @@ impl ConditionType {
             Self::AutoGrowth => "AutoGrowth",
             Self::Hibernated => "Hibernated",
             Self::StartedEmpty => "StartedEmpty",
+            Self::SettingsErased => "SettingsErased",
             Self::Ready => "Ready",
             Self::Reconciling => "Reconciling",
             Self::Stalled => "Stalled",
@@ -285,6 +319,10 @@ pub mod condition_reasons {
     pub const BALANCING: &str = "Balancing";
     /// Progressing: a rolling update is replacing the pods one at a time.
     pub const ROLLING: &str = "Rolling";
+    /// Progressing: the shards are recording a new cluster version.
+    pub const FINALIZING: &str = "Finalizing";
+    /// SettingsErased: the message lists the fields, with their last values.
+    pub const FIELDS_PRUNED: &str = "FieldsPruned";
     /// Progressing: a storage pod is restarting.
     pub const RESTARTING: &str = "Restarting";
     /// Progressing: volumes are being expanded.

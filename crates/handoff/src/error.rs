@@ -1,6 +1,6 @@
 //! Pure. The errors with which a shard refuses ownership requests and handoff events.
 
-use ring::{MAX_EPOCH, RingRange};
+use ring::{ClusterVersion, MAX_EPOCH, RingRange};
 
 use crate::{Epoch, HandoffId, Incarnation, MAX_TERM, Shard};
 
@@ -27,6 +27,12 @@ pub enum OwnershipError {
     StaleRing { requested: Epoch, recorded: Epoch },
     #[error("a different ring document is already recorded for epoch {epoch}")]
     OtherRing { epoch: Epoch },
+    #[error(
+        "cluster version {recorded} is already recorded and cannot be lowered; run the release \
+         that finalized the upgrade or, if the ring document is an old copy, remove it so that it \
+         is rebuilt"
+    )]
+    VersionLowered { recorded: ClusterVersion },
     #[error("the ring document omits dead incarnation {incarnation}, which must stay listed")]
     DeadForgotten { incarnation: String },
     #[error("ring epoch {requested} must be recorded first; the recorded epoch is {recorded}")]

@@ -36,11 +36,7 @@ fn accept_if_repeat(
 /// the members or what a shard may store, because the coordinator would not notice.
 fn are_interchangeable(one: &RingDocument, other: &RingDocument) -> bool {
     one.members == other.members
-        && one.supports_collections() == other.supports_collections()
-        && one.supports_store_format_13() == other.supports_store_format_13()
-        && one.supports_transactions() == other.supports_transactions()
-        && one.supports_redis_7_4() == other.supports_redis_7_4()
-        && one.supports_chosen_tokens() == other.supports_chosen_tokens()
+        && one.version() == other.version()
         && one.colocated_databases == other.colocated_databases
         && one.closed_databases == other.closed_databases
 }
@@ -50,7 +46,7 @@ impl Decisions {
     ///
     /// # Errors
     /// Fails if the document is for another cluster, is older than the recorded one, conflicts with
-    /// it at the same epoch, or omits a dead incarnation.
+    /// it at the same epoch, lowers the cluster version, or omits a dead incarnation.
     pub fn record_ring(&mut self, document: RingDocument) -> Result<Acceptance, OwnershipError> {
         let own = self.cluster.to_string();
         if document.cluster != own {
@@ -68,6 +64,9 @@ impl Decisions {
             }
             if document.epoch == recorded.epoch && !are_interchangeable(&document, recorded) {
                 return Err(OwnershipError::OtherRing { epoch: recorded.epoch });
+            }
+            if document.version() < recorded.version() {
+                return Err(OwnershipError::VersionLowered { recorded: recorded.version() });
             }
             let mut dead = recorded.dead.iter();
             if let Some(dead) = dead.find(|dead| !document.is_dead(&dead.name, &dead.incarnation)) {

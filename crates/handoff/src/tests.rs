@@ -5,7 +5,7 @@ mod header;
 mod requests;
 mod tables;
 
-use ring::{DEFAULT_FORMAT, Member, Phase, Placement, Point, RangeSet, RingDocument, RingRange};
+use ring::{Member, NEWEST_FORMAT, Phase, Placement, Point, RangeSet, RingDocument, RingRange};
 
 use crate::{ClusterId, Decisions, HandoffId, HandoffTerms, Incarnation, RequestHeader, Shard};
 
@@ -44,7 +44,8 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
         tokens: Vec::new(),
     };
     RingDocument {
-        format: DEFAULT_FORMAT,
+        format: NEWEST_FORMAT,
+        restoring: false,
         cluster: CLUSTER.to_string(),
         epoch,
         term: 1,

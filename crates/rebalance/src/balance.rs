@@ -13,7 +13,9 @@ use std::array;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ring::{MAX_CHOSEN_TOKENS, Placement, Point, RangeMap, Ring, RingDocument, RingRange, SLOTS};
+use ring::{
+    Feature, MAX_CHOSEN_TOKENS, Placement, Point, RangeMap, Ring, RingDocument, RingRange, SLOTS,
+};
 
 use crate::status::ChangeError;
 pub(crate) use measurement::Measurement;
@@ -45,10 +47,10 @@ const MIN_GAIN_BOUNDS: (f64, f64) = (0.05, 0.1);
 pub(crate) type Room = BTreeMap<String, f64>;
 
 /// Checks that the tokens of this ring may be chosen.
-pub(crate) const fn check_supported(document: &RingDocument) -> Result<(), ChangeError> {
+pub(crate) fn check_supported(document: &RingDocument) -> Result<(), ChangeError> {
     match document.placement {
         Placement::Classic => Err(ChangeError::ClassicPlacement),
-        Placement::Balanced if document.supports_chosen_tokens() => Ok(()),
+        Placement::Balanced if document.allows(Feature::ChosenTokens) => Ok(()),
         Placement::Balanced => Err(ChangeError::OlderRing),
     }
 }

@@ -3,12 +3,7 @@
 use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Shard};
-use ring::{
-    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DocumentError, FIRST_FORMAT,
-    HashTags, MIGRATING_FORMAT, Move, REDIS_7_4_FORMAT, REDIS_7_4_RESTORING_FORMAT,
-    RESTORING_FORMAT, Ring, RingDocument, SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT,
-    TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT,
-};
+use ring::{ClusterVersion, DocumentError, Feature, HashTags, Mode, Move, Ring, RingDocument};
 use shard_api::{Count, ShardState};
 
 use crate::action::Plan;
@@ -55,8 +50,8 @@ pub(crate) fn desired_document(
     if next.is_restoring() && desired.is_restored {
         return next.restored().map(Some).map_err(to_reasons);
     }
-    if is_upgrade_complete(&next, desired, observed) {
-        return next.upgraded().map(Some).map_err(to_reasons);
+    if let Some(version) = next_version(&next, desired, observed) {
+        return next.upgraded_to(version).map(Some).map_err(to_reasons);
     }
     if document.hash_tags().moving().is_some() || !document.closed_databases.is_empty() {
         // Membership changes wait while keys are unavailable, as they would prolong that.
@@ -78,7 +73,7 @@ pub(crate) fn desired_document(
     if next != *document || !desired.hash_tags || document.hash_tags() != HashTags::Off {
         return Ok((next != *document).then_some(next));
     }
-    let outdated = observed.states.values().filter(|state| state.ring_format < MIGRATING_FORMAT);
+    let outdated = observed.states.values().filter(|state| !knows(state, Mode::Migrating));
     let outdated: Vec<String> = outdated
         .map(|state| {
             format!(
@@ -94,16 +89,23 @@ pub(crate) fn desired_document(
     }
 }
 
-/// Whether every process that may come to hold or route a key supports the next format.
-fn is_upgrade_complete(
+/// Whether a shard can read any document in this mode.
+fn knows(state: &ShardState, mode: Mode) -> bool {
+    state.ring_format >= mode.format(ClusterVersion::V0_1)
+}
+
+/// Returns the next cluster version, if it is desired and every shard supports it.
+fn next_version(
     document: &RingDocument,
     desired: &DesiredState,
     observed: &Observed,
-) -> bool {
-    let Some(format) = document.next_format() else { return false };
-    desired.is_rolled_out
-        && document.listed().all(|member| observed.states.contains_key(&member.name))
-        && observed.states.values().all(|state| state.ring_format >= format)
+) -> Option<ClusterVersion> {
+    let next = document.version().next()?;
+    let is_due = document.mode() == Mode::Serving
+        && next <= desired.max_version
+        && next <= observed.versions()?.supported
+        && document.listed().all(|member| observed.states.contains_key(&member.name));
+    is_due.then_some(next)
 }
 
 /// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
@@ -211,7 +213,7 @@ pub(crate) fn first_document(
     let mut waiting = Vec::new();
     for name in members {
         match observed.states.get(name) {
-            Some(state) if config.restoring && state.ring_format < TAGGED_RESTORING_FORMAT => {
+            Some(state) if config.restoring && !knows(state, Mode::Restoring) => {
                 waiting.push(format!("{name} runs a version that cannot be restored; upgrade it"));
             }
             Some(state) => found.push((name, state.shard.incarnation.to_string())),
@@ -222,38 +224,22 @@ pub(crate) fn first_document(
         return Err(waiting);
     }
     let members = found.iter().map(|(name, incarnation)| (*name, &**incarnation));
-    let readable = observed.states.values().map(|state| state.ring_format).min();
-    let preferred: &[u32] = match (config.restoring, config.hash_tags) {
-        (true, _) => &[
-            RESTORING_FORMAT,
-            REDIS_7_4_RESTORING_FORMAT,
-            TRANSACTIONS_RESTORING_FORMAT,
-            SUMMARIES_RESTORING_FORMAT,
-            COLLECTIONS_RESTORING_FORMAT,
-            TAGGED_RESTORING_FORMAT,
-        ],
-        (false, true) => &[
-            DEFAULT_FORMAT,
-            REDIS_7_4_FORMAT,
-            TRANSACTIONS_FORMAT,
-            SUMMARIES_FORMAT,
-            COLLECTIONS_FORMAT,
-            TAGGED_FORMAT,
-        ],
-        (false, false) => &[],
-    };
-    let format = preferred.iter().copied().find(|format| Some(*format) <= readable);
-    let format = format.unwrap_or(FIRST_FORMAT);
-    let (cluster, placement) = (config.cluster_id.to_string(), config.placement);
-    let mut document = RingDocument::bootstrap_with_format(
-        format,
-        &cluster,
-        placement,
+    let readable = observed.readable_format();
+    let mode = if config.restoring { Mode::Restoring } else { Mode::Serving };
+    let newest = ClusterVersion::all().rfind(|version| {
+        *version <= config.initial_version && Some(mode.format(*version)) <= readable
+    });
+    let tagged = newest.filter(|_| config.hash_tags || config.restoring);
+    let mut document = RingDocument::bootstrap_at(
+        tagged.unwrap_or_default(),
+        if tagged.is_some() { mode } else { Mode::Untagged },
+        &config.cluster_id.to_string(),
+        config.placement,
         config.virtual_nodes,
         members,
     )
     .map_err(|error| vec![error.to_string()])?;
-    if document.supports_collections() {
+    if document.allows(Feature::Collections) {
         document.colocated_databases = config.colocated.unwrap_or_default();
     }
     Ok(document)

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ring::{DatabaseSet, HashTags, RingDocument, colocated_slot};
+use ring::{DatabaseSet, Feature, HashTags, RingDocument, colocated_slot};
 
 use crate::status::ColocatedDatabase;
 use crate::view::{Observed, View};
@@ -58,7 +58,7 @@ impl Colocation<'_> {
     /// Explains why the ring cannot colocate databases at all, if it cannot.
     pub(crate) fn obstacle(self) -> Option<&'static str> {
         match self.document.hash_tags() {
-            _ if self.document.supports_collections() => None,
+            _ if self.document.allows(Feature::Collections) => None,
             HashTags::On => Some("not all shards and routers support it yet; finish the upgrade"),
             HashTags::Off | HashTags::Migrating(_) => Some(
                 "hash tags are off; turn them on with `ringkv hash-tags`, or with hashTags in the \

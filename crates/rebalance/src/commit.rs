@@ -31,7 +31,10 @@ impl<S: RingStore> Driver<S> {
             return Ok(false);
         };
         if plan.commit.is_none() {
-            next = self.prepare(next).await?;
+            // A new version moves no data, and must not hold up the change that would make room.
+            if next.version() == document.version() {
+                next = self.prepare(next).await?;
+            }
             self.check_desired_is_current()?;
         }
         self.commit(next).await?;

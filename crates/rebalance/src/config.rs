@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use handoff::ClusterId;
 use net::Tls;
-use ring::{DatabaseSet, Placement};
+use ring::{ClusterVersion, DatabaseSet, Placement};
 use shard_api::Token;
 
 use crate::balance::AutoBalance;
@@ -41,9 +41,12 @@ pub struct CoordinatorConfig {
     /// The databases to colocate, or `None` to keep those of the ring, until
     /// [`Coordinator::set_colocated`](crate::Coordinator::set_colocated) is called.
     pub colocated: Option<DatabaseSet>,
-    /// Whether all replicas and routers are known to run the same release as the shards' leaders,
-    /// until [`Coordinator::set_rolled_out`](crate::Coordinator::set_rolled_out) is called.
-    pub is_rolled_out: bool,
+    /// The cluster version of a new ring, as far as its shards support it.
+    pub initial_version: ClusterVersion,
+    /// The cluster version to upgrade to, until
+    /// [`Coordinator::set_max_version`](crate::Coordinator::set_max_version) is called. The default
+    /// allows no upgrade.
+    pub max_version: ClusterVersion,
     /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
     /// The rate limit for each source's handoff streams, in bytes per second; `None` for no limit.
@@ -77,7 +80,8 @@ impl CoordinatorConfig {
             hash_tags: true,
             restoring: false,
             colocated: None,
-            is_rolled_out: true,
+            initial_version: ClusterVersion::NEWEST,
+            max_version: ClusterVersion::default(),
             parallel_handoffs: DEFAULT_PARALLEL_HANDOFFS,
             max_bytes_per_second: None,
             auto_balance: None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::Shard;
-use ring::DatabaseSet;
+use ring::{ClusterVersion, DatabaseSet};
 use shard_api::{RingMembership, ShardClient};
 use shell::clock::SystemClock;
 use tokio::sync::watch;
@@ -50,7 +50,7 @@ impl Coordinator {
             members,
             leavers: leavers.map(|one| one.name.clone()).collect(),
             colocated: config.colocated,
-            is_rolled_out: config.is_rolled_out,
+            max_version: config.max_version,
             ..DesiredState::default()
         };
         let membership = document.as_ref().map(|document| {
@@ -146,10 +146,10 @@ impl Coordinator {
         self.shared.update_desired(|desired| desired.colocated = databases);
     }
 
-    /// States whether all replicas and routers run the same release as the shards' leaders. The
-    /// coordinator cannot see their versions, and upgrades the ring's format only while they do.
-    pub fn set_rolled_out(&self, is_rolled_out: bool) {
-        self.shared.update_desired(|desired| desired.is_rolled_out = is_rolled_out);
+    /// Allows an upgrade to this cluster version. The coordinator sees only the shards' leaders, so
+    /// the caller must know that all replicas and routers run the same release as they do.
+    pub fn set_max_version(&self, version: ClusterVersion) {
+        self.shared.update_desired(|desired| desired.max_version = version);
     }
 
     /// Opens a ring that was created for a restore to clients. Does nothing on any other ring.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use handoff::Shard;
-use ring::{DatabaseSet, MAX_MEMBERS};
+use ring::{ClusterVersion, DatabaseSet, MAX_MEMBERS};
 
 use crate::status::{ChangeError, MemberChange};
 
@@ -24,8 +24,8 @@ pub struct DesiredState {
     pub is_restored: bool,
     /// The databases to colocate. `None` keeps those of the ring.
     pub colocated: Option<DatabaseSet>,
-    /// Whether all replicas and routers run the same release as the shards' leaders.
-    pub is_rolled_out: bool,
+    /// The cluster version to upgrade to, as far as the shards support it.
+    pub max_version: ClusterVersion,
     /// The ID of a requested balance, until its ring document has been committed.
     pub balance_request: Option<String>,
     /// The ID of the last request that has been carried out.

@@ -384,6 +384,7 @@ impl<S: RingStore> Driver<S> {
                 completed_request: self.desired.completed_balance.clone(),
                 oversized_slots: self.shared.counter.oversized_slots.borrow().clone(),
             },
+            shard_versions: observation.observed.versions(),
             desired_members: self.desired.members.clone(),
             ..Status::default()
         };

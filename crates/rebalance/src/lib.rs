@@ -29,6 +29,7 @@ mod status;
 mod store;
 mod tag_migration;
 mod term;
+mod upgrade;
 mod view;
 
 #[cfg(test)]
@@ -47,7 +48,8 @@ pub use status::{
     BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, Excess, HandoffProgress,
     HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot, PairProgress, Preview,
     PreviewMove, PreviewRequest, PreviewShard, Rebalance, ReplicationStatus, ShardRole,
-    ShardStatus, Status, SurvivingReplica,
+    ShardStatus, ShardVersions, Status, SurvivingReplica, UpgradeStage, VersionStatus,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
+pub use upgrade::{RollbackWindow, Upgrade, UpgradeInput, WindowRecord};
 pub use view::Observed;

@@ -125,16 +125,10 @@ impl<'a> Planner<'a> {
                 // The shard recorded a document that was never committed, so supersede it.
                 let epoch = self.plan.commit.as_ref().map_or(0, |next| next.epoch);
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
-                // It may already use the newer store format, so an upgrade is not taken back.
-                let is_upgraded = self.view.shards.iter().any(|one| {
-                    one.supports_chosen_tokens
-                        || one.supports_redis_7_4 && !document.supports_redis_7_4()
-                        || one.supports_transactions && !document.supports_transactions()
-                        || one.supports_store_format_13 && !document.supports_store_format_13()
-                        || one.supports_collections && !document.supports_collections()
-                });
-                let next = document.upgraded().ok().filter(|_| is_upgraded);
-                let next = next.unwrap_or_else(|| document.clone());
+                // A shard may already use the formats of the version that it has recorded.
+                let recorded = self.view.shards.iter().map(|one| one.version).max();
+                let next = document.upgraded_to(recorded.unwrap_or_default());
+                let next = next.unwrap_or_else(|_| document.clone());
                 self.plan.commit = Some(RingDocument { epoch, ..next });
             }
             if !missing.is_empty() || state.ring_epoch > document.epoch {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
+use ring::Feature;
 use shard_api::ShardClient;
 
 use crate::balance::{Measurement, Room};
@@ -25,7 +26,7 @@ pub(crate) async fn measure(
         return Ok(None);
     };
     let view = View::new(document, observed);
-    if !document.supports_chosen_tokens() || !view.unowned().is_empty() {
+    if !document.allows(Feature::ChosenTokens) || !view.unowned().is_empty() {
         return Ok(None);
     }
     let owners = view.shards.iter().filter(|state| !state.owned.is_empty());

@@ -2,6 +2,7 @@
 
 mod balance;
 mod preview;
+mod version;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use shard_api::{HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
 
 pub use balance::{BalanceStatus, Excess, OversizedSlot};
 pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard};
+pub use version::{ShardVersions, UpgradeStage, VersionStatus};
 
 /// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -51,6 +53,12 @@ pub struct Status {
     /// The state of balancing by size and load.
     #[serde(default)]
     pub balance: BalanceStatus,
+    /// The cluster version. Filled in by the owner of the rollback window.
+    #[serde(default)]
+    pub version: Option<VersionStatus>,
+    /// What the shards report about versions. Only the coordinator's process knows this.
+    #[serde(skip)]
+    pub shard_versions: Option<ShardVersions>,
     /// The cluster's hottest keys, highest rate first. Filled in by the router.
     #[serde(default)]
     pub hot_keys: Vec<ListedKey<HotKey>>,
@@ -161,6 +169,14 @@ pub struct ShardStatus {
     /// Whether a backup or export is reading from it. Only the coordinator's process knows this.
     #[serde(skip)]
     pub has_open_snapshot: bool,
+}
+
+impl ShardStatus {
+    /// Whether it is serving, with all desired replicas in sync.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.ready && self.replication.as_ref().is_none_or(|group| group.in_sync >= group.desired)
+    }
 }
 
 /// The status of a shard's replica group.

@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 
 use handoff::{Epoch, HandoffId, Shard};
-use ring::{RangeMap, RangeSet, Ring, RingDocument};
+use ring::{ClusterVersion, RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{Phase, Role, ShardState};
 
 use crate::action::Handoff;
+use crate::status::ShardVersions;
 
 /// The result of polling every shard once, keyed by shard name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,6 +21,21 @@ pub struct Observed {
     pub states: BTreeMap<String, ShardState>,
     /// The error for each shard that did not.
     pub unreachable: BTreeMap<String, String>,
+}
+
+impl Observed {
+    /// The newest ring format that all reachable shards read; `None` if none is reachable.
+    pub(crate) fn readable_format(&self) -> Option<u32> {
+        self.states.values().map(|state| state.ring_format).min()
+    }
+
+    /// What those shards report about cluster versions.
+    pub(crate) fn versions(&self) -> Option<ShardVersions> {
+        Some(ShardVersions {
+            recorded: self.states.values().map(|state| state.version).max()?,
+            supported: ClusterVersion::newest_within(self.readable_format()?),
+        })
+    }
 }
 
 /// Whether a particular volume is available.

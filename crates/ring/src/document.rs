@@ -10,14 +10,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::placement::{CANDIDATES, TokenLayout, token};
-use crate::{DatabaseSet, HashTags, Point, TagMigration};
+use crate::{ClusterVersion, DatabaseSet, Feature, HashTags, Point, TagMigration};
 pub use error::DocumentError;
-pub use format::{
-    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT,
-    MIGRATING_FORMAT, NEWEST_FORMAT, REDIS_7_4_FORMAT, REDIS_7_4_RESTORING_FORMAT,
-    RESTORING_FORMAT, SUMMARIES_FORMAT, SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT,
-    TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT, TRANSACTIONS_RESTORING_FORMAT,
-};
+pub use format::{Mode, NEWEST_FORMAT};
 pub use member::{DeadShard, Member};
 
 /// Maximum number of members in a document.
@@ -36,8 +31,11 @@ pub const MAX_DEAD: usize = 100_000;
 /// The desired state of the ring. The shards themselves are authoritative for current ownership.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RingDocument {
-    /// The JSON format version, from [`FIRST_FORMAT`] to [`NEWEST_FORMAT`].
+    /// The JSON format, up to [`NEWEST_FORMAT`]. See [`Self::version`] and [`Self::mode`].
     pub format: u32,
+    /// Marks [`Mode::Restoring`] from format 15 on. Use [`Self::is_restoring`] to read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restoring: bool,
     /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
     /// Increases with each committed change to the document.
@@ -100,19 +98,22 @@ impl RingDocument {
         virtual_nodes: u16,
         members: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, DocumentError> {
-        Self::bootstrap_with_format(DEFAULT_FORMAT, cluster, placement, virtual_nodes, members)
+        let version = ClusterVersion::NEWEST;
+        Self::bootstrap_at(version, Mode::Serving, cluster, placement, virtual_nodes, members)
     }
 
-    /// Like [`Self::bootstrap`], but in the given format, for shards that cannot read the default.
-    pub fn bootstrap_with_format<'a>(
-        format: u32,
+    /// Like [`Self::bootstrap`], but with the given version and mode.
+    pub fn bootstrap_at<'a>(
+        version: ClusterVersion,
+        mode: Mode,
         cluster: &str,
         placement: Placement,
         virtual_nodes: u16,
         members: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, DocumentError> {
         let mut document = Self {
-            format,
+            format: NEWEST_FORMAT,
+            restoring: false,
             cluster: cluster.to_owned(),
             epoch: 1,
             term: 0,
@@ -126,6 +127,7 @@ impl RingDocument {
             colocated_databases: DatabaseSet::EMPTY,
             closed_databases: DatabaseSet::EMPTY,
         };
+        document.encode_format(version, mode);
         document.check_virtual_nodes()?;
         document.add_members(members)?;
         document.validate()?;
@@ -211,11 +213,12 @@ impl RingDocument {
     /// Returns the next document, which starts the migration to hash tags. Returns the document
     /// unchanged if the migration has already started or the ring has hash tags.
     pub fn with_hash_tags(&self) -> Result<Self, DocumentError> {
-        if self.format != FIRST_FORMAT {
+        if self.mode() != Mode::Untagged {
             return Ok(self.clone());
         }
         self.next_with(|next| {
-            (next.format, next.tag_migration) = (MIGRATING_FORMAT, Some(TagMigration::default()));
+            next.encode_format(self.version(), Mode::Migrating);
+            next.tag_migration = Some(TagMigration::default());
             Ok(())
         })
     }
@@ -226,7 +229,7 @@ impl RingDocument {
         self.next_with(|next| {
             next.tag_migration = next.tag_migration.and_then(|done| done.next(may_start));
             if next.tag_migration.is_none() {
-                next.format = TAGGED_FORMAT;
+                next.encode_format(self.version(), Mode::Serving);
             }
             Ok(())
         })
@@ -280,7 +283,8 @@ impl RingDocument {
     /// Returns a function from (index, salt) to token. If the ring has hash tags or is migrating to
     /// them, tokens are aligned to slot boundaries so that no slot is split between shards.
     fn token_fn<'a>(&self, name: &'a str) -> impl Fn(u16, u8) -> Point + use<'a> {
-        let (placement, splits_slots) = (self.placement, self.format == FIRST_FORMAT);
+        let placement = self.placement;
+        let splits_slots = self.mode() == Mode::Untagged;
         move |index, salt| {
             let token = token(placement, name, index, salt);
             if splits_slots { token } else { token.slot_start() }
@@ -292,7 +296,7 @@ impl RingDocument {
     pub fn hash_tags(&self) -> HashTags {
         match self.tag_migration {
             Some(migration) => HashTags::Migrating(migration),
-            None if self.format == FIRST_FORMAT => HashTags::Off,
+            None if self.mode() == Mode::Untagged => HashTags::Off,
             None => HashTags::On,
         }
     }
@@ -301,13 +305,16 @@ impl RingDocument {
     pub fn validate(&self) -> Result<(), DocumentError> {
         format::check(self.format)?;
         let (format, found) = (self.format, self.tag_migration);
-        let is_migrating = format == MIGRATING_FORMAT;
+        if self.restoring && self.version() < ClusterVersion::V0_4 {
+            return Err(DocumentError::RestoringField(format));
+        }
+        let is_migrating = self.mode() == Mode::Migrating;
         // Migration progress must be present in the migration's format, and only there.
         if !found.map_or(!is_migrating, |found| is_migrating && found.is_valid()) {
             return Err(DocumentError::TagMigration { format, found });
         }
         let databases = self.colocated_databases | self.closed_databases;
-        if !databases.is_empty() && !self.supports_collections() {
+        if !databases.is_empty() && !self.allows(Feature::Collections) {
             return Err(DocumentError::Colocation(format));
         }
         check_id("cluster", &self.cluster)?;

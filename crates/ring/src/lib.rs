@@ -15,6 +15,7 @@ mod point;
 mod range;
 mod ring;
 mod seal;
+mod version;
 
 pub use count::{Count, MIN_LARGE_KEY_BYTES, PartialCount};
 pub use database_set::DatabaseSet;
@@ -22,12 +23,8 @@ pub use diff::{Move, diff};
 pub use digits::InvalidDigits;
 pub use distribution::{Distribution, ShardShare};
 pub use document::{
-    COLLECTIONS_FORMAT, COLLECTIONS_RESTORING_FORMAT, DEFAULT_FORMAT, DeadShard, DocumentError,
-    FIRST_FORMAT, MAX_CHOSEN_TOKENS, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES,
-    MAX_VIRTUAL_NODES, MIGRATING_FORMAT, Member, NEWEST_FORMAT, Phase, Placement, REDIS_7_4_FORMAT,
-    REDIS_7_4_RESTORING_FORMAT, RESTORING_FORMAT, RingDocument, SUMMARIES_FORMAT,
-    SUMMARIES_RESTORING_FORMAT, TAGGED_FORMAT, TAGGED_RESTORING_FORMAT, TRANSACTIONS_FORMAT,
-    TRANSACTIONS_RESTORING_FORMAT, is_valid_name,
+    DeadShard, DocumentError, MAX_CHOSEN_TOKENS, MAX_DEAD, MAX_EPOCH, MAX_MEMBERS, MAX_NAME_BYTES,
+    MAX_VIRTUAL_NODES, Member, Mode, NEWEST_FORMAT, Phase, Placement, RingDocument, is_valid_name,
 };
 pub use hash_tags::{HashTags, MIGRATION_PARTS, TagMigration};
 pub use key_hash::{KeyHash, SLOTS, colocated_slot, database_of};
@@ -37,3 +34,4 @@ pub use point::Point;
 pub use range::{RangeMap, RangeSet, RingRange};
 pub use ring::Ring;
 pub use seal::{has_valid_checksum, with_checksum};
+pub use version::{ClusterVersion, Feature, InvalidPin, NeedsVersion};

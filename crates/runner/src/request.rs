@@ -10,7 +10,7 @@ use resp::commands::{CommandSpec, lookup};
 use resp::redis::{
     Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
 };
-use ring::{KeyHash, Point};
+use ring::{ClusterVersion, KeyHash, Point};
 use shard_api::router_protocol::attempt::Mode;
 use store::RecordKey;
 
@@ -60,8 +60,8 @@ pub struct Request {
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
     catalog: Option<Arc<Catalog>>,
-    /// See [`ring::RingDocument::supports_redis_7_4`]. True unless the router clears it.
-    pub supports_redis_7_4: bool,
+    /// The cluster version, which is the newest unless the router lowers it.
+    pub cluster_version: ClusterVersion,
 }
 
 impl Request {
@@ -77,7 +77,7 @@ impl Request {
             error: None,
             avoided_slots: Vec::new(),
             catalog: None,
-            supports_redis_7_4: true,
+            cluster_version: ClusterVersion::NEWEST,
         };
         if let Err(error) = request.parse_commands() {
             request.keys.clear();

@@ -9,6 +9,7 @@ mod profile;
 mod replica;
 mod snapshot;
 mod tag_migration;
+mod version;
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub use leader_change::{LeaderChange, LeaderChangeCause};
 pub use profile::{MAX_LISTED_SLOTS, MAX_PROFILE_WAIT, Profile, Weights};
 pub use replica::{ExitedLeader, Membership, ReplicaState, SyncState};
 pub use ring::Count;
-use ring::{NEWEST_FORMAT, PartialCount, RangeMap, RangeSet, RingDocument};
+use ring::{ClusterVersion, NEWEST_FORMAT, PartialCount, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
@@ -47,21 +48,9 @@ pub struct ShardState {
     /// The newest ring document format that the shard can read.
     #[serde(default = "first_ring_format")]
     pub ring_format: u32,
-    /// Whether the persisted ring document lets the shard store collections.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub supports_collections: bool,
-    /// Whether the persisted ring document lets the shard use store formats 13 and 14.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub supports_store_format_13: bool,
-    /// Whether the persisted ring document allows transactions across shards.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub supports_transactions: bool,
-    /// Whether the persisted ring document allows the features of Redis 7.4.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub supports_redis_7_4: bool,
-    /// Whether the persisted ring document allows chosen tokens.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub supports_chosen_tokens: bool,
+    /// The cluster version in the persisted ring document.
+    #[serde(flatten, with = "version")]
+    pub version: ClusterVersion,
     /// Whether the shard may serve: it has recovered, and has itself read a ring document that
     /// admits it.
     pub admitted: bool,
@@ -118,17 +107,7 @@ impl ShardState {
             term: decisions.term(),
             ring_epoch: decisions.ring_epoch(),
             ring_format: NEWEST_FORMAT,
-            supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
-            supports_store_format_13: decisions
-                .ring()
-                .is_some_and(RingDocument::supports_store_format_13),
-            supports_transactions: decisions
-                .ring()
-                .is_some_and(RingDocument::supports_transactions),
-            supports_redis_7_4: decisions.ring().is_some_and(RingDocument::supports_redis_7_4),
-            supports_chosen_tokens: decisions
-                .ring()
-                .is_some_and(RingDocument::supports_chosen_tokens),
+            version: decisions.ring().map(RingDocument::version).unwrap_or_default(),
             admitted,
             admission_error: None,
             read_error: None,

@@ -131,15 +131,13 @@ impl Executor {
             "the broker publishes the keyspace events that the shard reports"
         );
         invariant!(
-            data.supports_collections == range_table.supports_collections
-                && data.supports_redis_7_4 == range_table.supports_redis_7_4,
+            data.cluster_version == range_table.version,
             "commands see the features of the current range table"
         );
     }
 
     fn publish(&mut self, range_table: RangeTable) {
-        self.data.supports_collections = range_table.supports_collections;
-        self.data.supports_redis_7_4 = range_table.supports_redis_7_4;
+        self.data.cluster_version = range_table.version;
         let previous = std::mem::replace(&mut self.range_table, range_table);
         let RangeTable { ranges, hash_tags, .. } = &self.range_table;
         if (previous.ranges.ranges(), previous.hash_tags) != (ranges.ranges(), *hash_tags) {

@@ -22,7 +22,7 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
-use ring::Point;
+use ring::{Feature, Point};
 use runner::Call;
 use shard_api::router_protocol::{RangeRefusal, alone, parse_in, parse_origin, routing_key};
 use store::RecordKey;
@@ -117,7 +117,7 @@ impl Executor {
             Reach::Slot
         } else if id == Id::RingkvAlone {
             Reach::Shard
-        } else if self.range_table.supports_transactions {
+        } else if self.range_table.version.allows(Feature::Transactions) {
             Reach::SlotOrEscape
         } else {
             Reach::Slot

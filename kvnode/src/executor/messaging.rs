@@ -10,7 +10,7 @@ use commands::{CommandError, Session};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Reply, Subscriptions};
-use ring::RingRange;
+use ring::{Feature, RingRange};
 use runner::Limits;
 use shard_api::router_protocol::RangeRefusal;
 use shard_api::router_protocol::attempt::WaiterId;
@@ -187,7 +187,7 @@ pub(super) fn stage(
     range_table: &RangeTable,
     limits: Limits,
 ) -> Result<Reply, NotRun> {
-    if !range_table.supports_collections {
+    if !range_table.version.allows(Feature::Collections) {
         return Err(CommandError::limit(NOT_UPGRADED).into());
     }
     // In both cases, routers no longer expect messages from this process.

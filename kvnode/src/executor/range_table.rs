@@ -5,7 +5,7 @@ use bytes::Bytes;
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
-use ring::{DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
+use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
 use shard_api::router_protocol::notifications::NotificationSetting;
 use shard_api::router_protocol::{
     AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
@@ -30,14 +30,8 @@ pub(crate) struct RangeTable {
     pub(crate) ring_epoch: Epoch,
     /// Which keys are placed by their hash tags, according to that document.
     pub(crate) hash_tags: HashTags,
-    /// Whether lists, sets, sorted sets, streams and large hashes may be stored.
-    pub(crate) supports_collections: bool,
-    /// Whether flushes and the indexes of databases may be stored.
-    pub(crate) supports_store_format_13: bool,
-    /// Whether routers may run transactions across shards.
-    pub(crate) supports_transactions: bool,
-    /// See [`ring::RingDocument::supports_redis_7_4`].
-    pub(crate) supports_redis_7_4: bool,
+    /// The cluster version, according to that document.
+    pub(crate) version: ClusterVersion,
     /// The colocated databases, according to that document.
     pub(crate) colocated: DatabaseSet,
     /// The databases whose keys are not served, because their placement is changing.
@@ -63,10 +57,7 @@ impl RangeTable {
             admission: Admission::Waiting(reason.into()),
             ring_epoch: 0,
             hash_tags: HashTags::Off,
-            supports_collections: false,
-            supports_store_format_13: false,
-            supports_transactions: false,
-            supports_redis_7_4: false,
+            version: ClusterVersion::default(),
             colocated: DatabaseSet::EMPTY,
             closed: DatabaseSet::EMPTY,
             ranges: RangeMap::default(),

@@ -208,10 +208,14 @@ fn reply_of(outcome: CommandOutcome) -> (Reply, BatchNo) {
 fn serving() -> RangeTable {
     let mut range_table = RangeTable::waiting("");
     (range_table.admission, range_table.hash_tags) = (Admission::Admitted, HashTags::On);
-    range_table.supports_collections = true;
-    range_table.supports_redis_7_4 = true;
+    range_table.version = ClusterVersion::NEWEST;
     range_table.ranges.insert(RingRange::FULL, RangeClaim { epoch: 1, frozen: false });
     range_table
+}
+
+/// Like [`serving`], in a cluster that has not been upgraded beyond this version.
+fn serving_at(version: ClusterVersion) -> RangeTable {
+    RangeTable { version, ..serving() }
 }
 
 /// The range that contains only the key's point.

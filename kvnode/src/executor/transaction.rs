@@ -25,7 +25,7 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Reply};
-use ring::{Point, RangeSet};
+use ring::{ClusterVersion, Point, RangeSet};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::clock::since_boot;
@@ -79,9 +79,7 @@ pub(super) struct ShardData {
     /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
     pub(super) written_points: Option<Vec<Point>>,
     /// Follows the range table.
-    pub(super) supports_collections: bool,
-    /// Follows the range table.
-    pub(super) supports_redis_7_4: bool,
+    pub(super) cluster_version: ClusterVersion,
     /// The generator behind commands such as SPOP.
     pub(super) random: SplitMix64,
 }

@@ -6,57 +6,34 @@ use std::path::Path;
 use bytes::Bytes;
 use engine::format::{self, Generation};
 use handoff::{ClusterId, Decisions, Incarnation, Shard};
-use ring::RingDocument;
+use ring::{ClusterVersion, Feature, RingDocument};
 use shell::rng::Rng;
 use store::{MetaKey, Store, StoreError};
 
 use super::legacy_files;
 use super::volume::VolumeError;
 
-/// Once the ring allows a feature, the JSON is wrapped in an object that names it. Older releases
-/// cannot parse that, so they cannot serve the shard even from a store whose format they know, such
-/// as one that a new replica has received as a snapshot.
-struct Wrapper {
-    prefix: &'static [u8],
-    applies: fn(&RingDocument) -> bool,
-    generation: Generation,
-}
-
-/// Newest first. Features that only add records need no generation of their own.
-const WRAPPERS: [Wrapper; 5] = [
-    Wrapper {
-        prefix: br#"{"with_chosen_tokens":"#,
-        applies: RingDocument::supports_chosen_tokens,
-        generation: Generation::Summaries,
-    },
-    Wrapper {
-        prefix: br#"{"with_redis_7_4":"#,
-        applies: RingDocument::supports_redis_7_4,
-        generation: Generation::Summaries,
-    },
-    Wrapper {
-        prefix: br#"{"with_transactions":"#,
-        applies: RingDocument::supports_transactions,
-        generation: Generation::Summaries,
-    },
-    Wrapper {
-        prefix: br#"{"with_summaries":"#,
-        applies: RingDocument::supports_store_format_13,
-        generation: Generation::Summaries,
-    },
-    Wrapper {
-        prefix: br#"{"with_collections":"#,
-        applies: RingDocument::supports_collections,
-        generation: Generation::Collections,
-    },
+/// The JSON is wrapped in an object that names the cluster version. Older releases cannot parse
+/// that, so they cannot serve the shard even from a store whose format they know, such as one that
+/// a new replica has received as a snapshot. These are the wrappers up to version 0.3.
+const NAMED_WRAPPERS: [(ClusterVersion, &str); 5] = [
+    (ClusterVersion::V0_2, r#"{"with_collections":"#),
+    (Feature::Summaries.version(), r#"{"with_summaries":"#),
+    (Feature::Transactions.version(), r#"{"with_transactions":"#),
+    (Feature::Redis74.version(), r#"{"with_redis_7_4":"#),
+    (ClusterVersion::V0_3, r#"{"with_chosen_tokens":"#),
 ];
-const WRAPPER_SUFFIX: &[u8] = b"}";
+/// The text before the number in the wrapper of every later version.
+const BEFORE_NUMBER: &str = r#"{"version":"#;
+const AFTER_NUMBER: &str = r#","decisions":"#;
+const WRAPPER_SUFFIX: &str = "}";
 
 /// Loads the decisions, or creates a new incarnation if the directory is unused. The caller must
 /// hold the directory's lock.
 ///
 /// # Errors
-/// Fails if the directory belongs to another shard or cluster, is damaged or has lost data.
+/// Fails if the directory belongs to another shard or cluster, needs a later release, is damaged or
+/// has lost data.
 pub(crate) fn open(
     dir: &Path,
     cluster: ClusterId,
@@ -68,6 +45,11 @@ pub(crate) fn open(
         path: dir.to_owned(),
         detail: error.to_string(),
     };
+    let stored = store.get_meta(MetaKey::Decisions).map_err(damaged)?;
+    let version = strip_wrapper(&stored.unwrap_or_default()).0;
+    if version > ClusterVersion::NEWEST {
+        return Err(VolumeError::NewerVersion { path: dir.to_owned(), version });
+    }
     if let Some(decisions) = read(store).map_err(damaged)? {
         check_owner(dir, &decisions, cluster, name)?;
         legacy_files::remove(dir)?;
@@ -95,29 +77,53 @@ pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
 
 /// Persists the decisions and everything the store committed before them. Blocks.
 pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
-    let mut json = serde_json::to_vec(decisions).map_err(std::io::Error::from)?;
-    if let Some(wrapper) = WRAPPERS.iter().find(|it| decisions.ring().is_some_and(it.applies)) {
-        json = [wrapper.prefix, &json, WRAPPER_SUFFIX].concat();
-    }
-    store.put_meta(MetaKey::Decisions, json.into())
+    let json = serde_json::to_string(decisions).map_err(std::io::Error::from)?;
+    let version = decisions.ring().map(RingDocument::version).unwrap_or_default();
+    store.put_meta(MetaKey::Decisions, wrap(version, json).into())
 }
 
 /// Raises the format of the store in `dir` as far as its `stored` decisions allow, so that older
 /// releases refuse it at startup. Returns whether it is now the newest. Blocks.
 pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>) -> bool {
-    let generation = strip_wrapper(&stored.ok().flatten().unwrap_or_default()).0;
+    let generation = generation_of(strip_wrapper(&stored.ok().flatten().unwrap_or_default()).0);
     generation > Generation::Plain
         && format::raise(dir, generation)
             .inspect_err(|error| tracing::warn!(%error, "cannot raise the store's format"))
             .is_ok_and(|()| generation == Generation::NEWEST)
 }
 
-/// Returns the generation that stored decisions allow, and their JSON.
-fn strip_wrapper(stored: &[u8]) -> (Generation, &[u8]) {
-    let wrapped = WRAPPERS.into_iter().find_map(|Wrapper { prefix, generation, .. }| {
-        Some((generation, stored.strip_prefix(prefix)?.strip_suffix(WRAPPER_SUFFIX)?))
-    });
-    wrapped.unwrap_or((Generation::Plain, stored))
+const fn generation_of(version: ClusterVersion) -> Generation {
+    if version.allows(Feature::Summaries) {
+        Generation::Summaries
+    } else if version.allows(Feature::Collections) {
+        Generation::Collections
+    } else {
+        Generation::Plain
+    }
+}
+
+fn wrap(version: ClusterVersion, json: String) -> String {
+    let prefix = match NAMED_WRAPPERS.iter().find(|(named, _)| *named == version) {
+        Some((_, prefix)) => (*prefix).to_owned(),
+        None if version == ClusterVersion::V0_1 => return json,
+        None => format!("{BEFORE_NUMBER}{}{AFTER_NUMBER}", version.number()),
+    };
+    prefix + &json + WRAPPER_SUFFIX
+}
+
+/// Returns the cluster version of stored decisions, and their JSON.
+fn strip_wrapper(stored: &[u8]) -> (ClusterVersion, &[u8]) {
+    let wrapped = str::from_utf8(stored).ok().and_then(parse_wrapper);
+    wrapped.map_or((ClusterVersion::V0_1, stored), |(version, json)| (version, json.as_bytes()))
+}
+
+fn parse_wrapper(stored: &str) -> Option<(ClusterVersion, &str)> {
+    let text = stored.strip_suffix(WRAPPER_SUFFIX)?;
+    if let Some(numbered) = text.strip_prefix(BEFORE_NUMBER) {
+        let (number, json) = numbered.split_once(AFTER_NUMBER)?;
+        return Some((ClusterVersion::from_number(number.parse().ok()?), json));
+    }
+    NAMED_WRAPPERS.iter().find_map(|(version, prefix)| Some((*version, text.strip_prefix(prefix)?)))
 }
 
 fn check_owner(

@@ -167,9 +167,18 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
     let (dir, mut decisions) = (volume.dir.path().join("store"), volume.open().unwrap());
     let (id, placement) = (CLUSTER.to_string(), ring::Placement::Classic);
     let newest = ring::RingDocument::bootstrap(&id, placement, 1, [("kv-0", &*id)]).unwrap();
-    let older = ring::RingDocument { format: ring::TAGGED_FORMAT, ..newest.bootstrapped() };
-    let upgrades = std::iter::successors(Some(older), |document| document.upgraded().ok());
-    for (document, format) in upgrades.zip([6, 11, 13, 13, 13, 13]) {
+    let mut document = ring::RingDocument { format: 2, ..newest.bootstrapped() };
+    let expected = [
+        (6, "{"),
+        (11, r#"{"with_collections":{"#),
+        (13, r#"{"with_summaries":{"#),
+        (13, r#"{"with_transactions":{"#),
+        (13, r#"{"with_redis_7_4":{"#),
+        (13, r#"{"with_chosen_tokens":{"#),
+        (13, r#"{"version":15,"decisions":{"#),
+    ];
+    for (version, (format, prefix)) in ring::ClusterVersion::all().zip(expected) {
+        document = document.upgraded_to(version).unwrap();
         decisions.record_ring(document.clone()).unwrap();
         persistence::write(&volume.store, &decisions).unwrap();
         let stored = || volume.store.get_meta(MetaKey::Decisions);
@@ -178,12 +187,15 @@ fn older_releases_are_locked_out_only_once_the_ring_is_upgraded() {
         assert_eq!(found, format!("ringkv store {format}\n"));
         let read_by_older = serde_json::from_slice::<Decisions>(&stored().unwrap().unwrap());
         assert_eq!(read_by_older.is_ok(), format == 6);
-        let starts_with = |prefix| stored().unwrap().unwrap().starts_with(prefix);
-        let is_at_transactions = document.format == ring::TRANSACTIONS_FORMAT;
-        assert_eq!(starts_with(&br#"{"with_transactions":"#[..]), is_at_transactions);
-        let is_at_redis_7_4 = document.format == ring::REDIS_7_4_FORMAT;
-        assert_eq!(starts_with(br#"{"with_redis_7_4":"#), is_at_redis_7_4);
-        assert_eq!(starts_with(br#"{"with_chosen_tokens":"#), document.supports_chosen_tokens());
+        assert!(stored().unwrap().unwrap().starts_with(prefix.as_bytes()), "{version}");
         assert_eq!(volume.open().unwrap().ring(), Some(&document));
     }
+}
+
+#[test]
+fn decisions_of_a_later_version_are_not_mistaken_for_damage() {
+    let volume = Volume::new();
+    volume.store.put_meta(MetaKey::Decisions, r#"{"version":99,"decisions":[]}"#.into()).unwrap();
+    let error = volume.open().unwrap_err().to_string();
+    assert!(error.contains("start the release that finalized the upgrade"), "{error}");
 }

@@ -25,12 +25,7 @@ pub(crate) fn range_table(decisions: &Decisions, admission: &Admission) -> Range
     RangeTable {
         admission: admission.clone(),
         ring_epoch: decisions.ring_epoch(),
-        supports_collections: decisions.ring().is_some_and(RingDocument::supports_collections),
-        supports_store_format_13: decisions
-            .ring()
-            .is_some_and(RingDocument::supports_store_format_13),
-        supports_transactions: decisions.ring().is_some_and(RingDocument::supports_transactions),
-        supports_redis_7_4: decisions.ring().is_some_and(RingDocument::supports_redis_7_4),
+        version: decisions.ring().map(RingDocument::version).unwrap_or_default(),
         hash_tags: decisions.ring().map(RingDocument::hash_tags).unwrap_or_default(),
         colocated: decisions.ring().map(|ring| ring.colocated_databases).unwrap_or_default(),
         closed: decisions.ring().map(|ring| ring.closed_databases).unwrap_or_default(),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use handoff::ClusterId;
+use ring::ClusterVersion;
 use shell::file_lock::FileLock;
 
 const LOCK_FILE: &str = "LOCK";
@@ -52,6 +53,12 @@ pub(crate) enum VolumeError {
         .path.display()
     )]
     Format { path: PathBuf, found: u8, supported: u8 },
+    #[error(
+        "{} has cluster version {version}, which this release cannot read; start the release that \
+         finalized the upgrade",
+        .path.display()
+    )]
+    NewerVersion { path: PathBuf, version: ClusterVersion },
     #[error(
         "the store in {} has lost data: it has decisions up to {store}, but {decided} were \
          made; {DAMAGE_REMEDY}",

@@ -90,6 +90,7 @@ impl RingStore for ResourceRingStore {
 /// The merge patch that replaces any document with `next`. Only a null removes a field.
 fn replacement(next: &RingDocument) -> Value {
     let mut patch = json!(next);
+    patch["restoring"] = json!(next.restoring.then_some(true));
     patch["tag_migration"] = json!(next.tag_migration);
     patch["colocated_databases"] = json!(next.colocated_databases);
     patch["closed_databases"] = json!(next.closed_databases);
@@ -102,10 +103,10 @@ mod tests {
     use crate::tests::{api_with_ring, stable_cluster};
 
     #[tokio::test]
-    async fn a_database_is_stored_as_reopened_and_as_no_longer_colocated() {
+    async fn the_fields_that_a_document_omits_are_removed() {
         let case = stable_cluster(1);
         let (plain, two) = (case.document.unwrap(), [2].into_iter().collect());
-        let closed = plain.with_databases(two, two).unwrap();
+        let closed = RingDocument { restoring: true, ..plain.with_databases(two, two).unwrap() };
         let store = ResourceRingStore::new(api_with_ring(json!(closed)), &case.cluster);
         store.compare_and_swap(Some(&closed), &plain).await.unwrap();
         assert_eq!(store.load().await.unwrap(), Some(plain));
@@ -115,7 +116,7 @@ mod tests {
     async fn a_migration_to_hash_tags_is_stored_from_start_to_end() {
         let case = stable_cluster(1);
         let finished = case.document.unwrap();
-        let mut stored = RingDocument { format: ring::FIRST_FORMAT, ..finished.clone() };
+        let mut stored = RingDocument { format: 1, ..finished.clone() };
         let store = ResourceRingStore::new(api_with_ring(json!(stored)), &case.cluster);
         let migrating = stored.with_hash_tags().unwrap();
         assert!(migrating.tag_migration.is_some());

@@ -56,6 +56,11 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
+    /// Whether the observed StatefulSet and Deployment are those that the spec asks for.
+    pub(crate) const fn are_workloads_current(&self) -> bool {
+        !self.is_workload_stale && !self.is_stateful_set_refused
+    }
+
     /// Whether a step may follow. A StatefulSet that cannot be updated may not be creatable either,
     /// and without one, nothing would replace a pod.
     pub(crate) const fn allows(&self, step: &Step<'_>) -> bool {
@@ -210,6 +215,7 @@ mod tests {
             let manifests = workloads(&case.cluster, &case.observed, 1, 1);
             let applied = apply(&client, &watched, &mut WrittenObjects::new(), manifests).await;
             assert!(applied.error.is_some());
+            assert!(is_allowed || !applied.are_workloads_current());
             assert_eq!(applied.allows(&recreate), is_allowed, "{applied:?}");
             assert!(applied.allows(&Step::Unmark { pvc: &case.observed.pvcs["demo-0"] }));
         }

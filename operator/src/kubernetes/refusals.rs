@@ -34,9 +34,13 @@ pub(crate) async fn of_missing_pod(client: &Client, view: View<'_>) -> Option<St
     failed_create(client, &view.cluster.namespace, &set.uid).await
 }
 
-/// Returns why the next planned restart must wait, if the pod's successor might not be admitted.
+/// Returns why the next planned restart must wait, if the pod's successor might not be admitted,
+/// or could not be scheduled.
 pub(crate) async fn of_restart(client: &Client, view: View<'_>) -> Option<String> {
     let (name, pod) = view.next_restart()?;
+    if let Some(refusal) = view.node_refusal(name) {
+        return Some(refusal);
+    }
     let template = &view.observed.stateful_set.as_ref()?.demand;
     let namespace = Some(&*view.cluster.namespace);
     let all = ListParams::default();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crd::PodSettings;
 use crd::names::Component;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
@@ -50,6 +51,15 @@ impl ObservedRollout {
 
 pub(super) fn image(pod: &PodSpec, component: Component) -> Option<String> {
     pod.containers.iter().find(|it| it.name == component.as_str())?.image.clone()
+}
+
+pub(super) fn scheduling(pod: &PodSpec) -> PodSettings {
+    PodSettings {
+        node_selector: pod.node_selector.clone().unwrap_or_default(),
+        affinity: pod.affinity.clone(),
+        tolerations: pod.tolerations.clone().unwrap_or_default(),
+        ..PodSettings::default()
+    }
 }
 
 fn failure(deployment: &Deployment) -> Option<String> {

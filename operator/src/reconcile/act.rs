@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use rebalance::Coordinator;
+use ring::ClusterVersion;
 use shell::clock::since_boot;
 
 use super::Reconcile;
@@ -42,7 +43,6 @@ fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs
     if view.cluster.spec.hash_tags && plan.outdated_pods == 0 {
         coordinator.add_hash_tags();
     }
-    coordinator.set_rolled_out(view.is_rolled_out());
     coordinator.set_colocated(view.desired_colocation(jobs));
 }
 
@@ -61,6 +61,9 @@ impl Reconcile<'_> {
 
         let manifests = objects(view.cluster, view.observed, plan.n_pods, &config.own_namespace);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
+        // If the spec has just changed, the observed pods only seem to be rolled out.
+        let upgrade = view.observed.upgrade.as_ref().filter(|_| applied.are_workloads_current());
+        coordinator.set_max_version(upgrade.map(|upgrade| upgrade.max_version).unwrap_or_default());
         let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
         let scaled = events::of_scaling(view.observed, plan, applied.is_stateful_set_written);
         self.publish(scaled).await;
@@ -94,6 +97,7 @@ impl Reconcile<'_> {
         let Decisions { view, plan, commands, .. } = decisions;
         let jobs = self.context.watched.jobs(&view.cluster.namespace, &view.cluster.name);
         update_ring(coordinator, view, plan, &jobs);
+        coordinator.set_max_version(ClusterVersion::default());
         let lacks_access = true;
         let has_commands = hosting.send(view.observed, commands, lacks_access).await;
         Outcome { has_commands, is_workload_stale: false, needs_retry: false, error: Some(blocker) }

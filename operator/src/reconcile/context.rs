@@ -10,6 +10,7 @@ use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource as _, ResourceExt};
 use net::Tls;
+use rebalance::RollbackWindow;
 use ring::RingDocument;
 use shard_api::Secret;
 use tls::{Scope, Settings};
@@ -28,6 +29,7 @@ use crate::replicas::infrastructure::Infrastructure;
 use crate::security::generated::Credentials;
 use crate::security::prober::{Prober, Refresher};
 use crate::security::{Data, Secrets, Summary};
+use crate::upgrade::settings::ErasedSettings;
 use crate::validate::ValidCluster;
 
 /// The clients, caches and metrics that all reconciles of one controller share.
@@ -55,6 +57,9 @@ pub(crate) struct ClusterMemory {
     /// `None` while the cluster is paused or hibernated.
     pub(crate) coordinator: Option<RunningCoordinator>,
     pub(crate) hosting: Option<Hosting>,
+    pub(crate) rollback_window: Option<RollbackWindow>,
+    /// What the current reconcile has found to be erased, once it has looked.
+    pub(crate) erased_settings: Option<ErasedSettings>,
     /// The last valid spec that the coordinator was given.
     pub(crate) last_valid: Option<ValidCluster>,
     /// Why the backup CronJob could not run as specified when it was last reconciled.

@@ -14,6 +14,7 @@ use crate::events;
 use crate::kubernetes::refusals;
 use crate::plan::Plan;
 use crate::replicas::hosting::{Hosting, new_group_id};
+use crate::upgrade::stored_window;
 use crate::view::View;
 
 /// What a reconcile is going to do.
@@ -29,11 +30,12 @@ pub(super) struct Decisions<'a> {
 }
 
 impl Reconcile<'_> {
-    /// Adds the placement of replicas and the review of volumes to `observation`, and plans.
+    /// Adds the decisions on replicas, volumes and the cluster version to `observation`, and plans.
     pub(super) async fn decide<'a>(
-        &self,
+        &mut self,
         observation: &'a mut Observation,
         hosting: &mut Hosting,
+        may_apply_spec: bool,
     ) -> Decisions<'a> {
         let Context { client, infrastructure, .. } = self.context;
         let Hosting { replicas, capacity, health, .. } = hosting;
@@ -53,6 +55,12 @@ impl Reconcile<'_> {
             Box::pin(refusals::of_missing_pod(client, observation.view())).await;
         observation.observed.rollout.restart_refusal =
             Box::pin(refusals::of_restart(client, observation.view())).await;
+
+        let window = self.memory.rollback_window.get_or_insert_with(|| stored_window(&stored));
+        observation.observed.upgrade = observation.view().upgrade_input().map(|mut input| {
+            input.is_rolled_out &= may_apply_spec;
+            window.observe(&input, since_boot())
+        });
 
         let view = observation.view();
         Decisions { view, plan: view.plan(), commands, valid_since }

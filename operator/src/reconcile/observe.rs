@@ -9,16 +9,16 @@ use crd::{AcceptedLoss, BALANCE, KvCluster};
 use handoff::{ClusterId, Shard};
 use kube::ResourceExt as _;
 use rebalance::{ChangeError, Coordinator};
-use ring::RingDocument;
+use ring::{ClusterVersion, RingDocument};
 use shard_api::Secret;
 
 use super::Reconcile;
-use super::context::{ClusterMemory, name_of};
+use super::context::{ClusterMemory, Context, name_of};
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
 use crate::events;
-use crate::kubernetes::cluster_id;
 use crate::kubernetes::watches::api;
+use crate::kubernetes::{cluster_id, settings};
 use crate::observed::ObservedState;
 use crate::replicas::hosting::Hosting;
 use crate::status::balance_request;
@@ -54,13 +54,31 @@ impl Observation {
 impl<'a> Reconcile<'a> {
     /// Observes the Kubernetes objects, and maintains the Secrets.
     pub(super) async fn observe_objects(&mut self) -> Result<Objects<'a>, ReconcileError> {
-        let resource = self.active_resource()?;
+        let resource = self.active_resource();
+        Box::pin(self.record_settings()).await?;
+        let resource = resource?;
         let (id, observed) = self.observe_kubernetes(resource).await?;
-        let cluster = self.validate(resource, id, &observed)?;
+        let mut cluster = self.validate(resource, id, &observed)?;
+        // Finalizing cannot be undone, so it waits until someone has noticed that the pin is gone.
+        if self.memory.erased_settings.iter().any(|erased| erased.contains_key("clusterVersion")) {
+            let document =
+                resource.status.as_ref().and_then(|status| status.ring_document().ok()?);
+            let current = document.map(|document| document.version());
+            cluster.pinned_version = current.max(Some(ClusterVersion::BASELINE));
+        }
 
         // The Secrets are written this early because no pod can be contacted without them.
         let (token, blocker) = self.maintain_secrets(resource, &cluster).await?;
         Ok(Objects { resource, cluster, observed, token, blocker })
+    }
+
+    /// Records the spec, also while it is paused or invalid, since a rollback may well follow then.
+    async fn record_settings(&mut self) -> Result<(), ReconcileError> {
+        let Ok(resource) = &self.object.0 else { return Ok(()) };
+        let Context { client, watched, .. } = self.context;
+        watched.synced.clone().await;
+        self.memory.erased_settings = Some(settings::record(client, watched, resource).await?);
+        Ok(())
     }
 
     /// Observes the hosts (storage pods) and the ring. Also returns the handles through which the
@@ -120,6 +138,7 @@ impl<'a> Reconcile<'a> {
     /// would keep alerts firing.
     pub(super) fn stop_background_tasks(&mut self) {
         (self.memory.coordinator, self.memory.hosting) = (None, None);
+        self.memory.rollback_window = None;
         self.context.metrics.status.forget(&name_of(self.object));
         self.context.metrics.replication.forget(&name_of(self.object));
     }
@@ -129,7 +148,6 @@ impl<'a> Reconcile<'a> {
         &self,
         resource: &KvCluster,
     ) -> Result<(ClusterId, ObservedState), ReconcileError> {
-        self.context.watched.synced.clone().await;
         self.context.infrastructure.wait_until_loaded().await;
         let id = cluster_id::assign(&self.context.client, resource).await?;
         let ClusterName { namespace, name } = name_of(self.object);

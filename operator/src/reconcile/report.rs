@@ -10,7 +10,7 @@ use crd::{ConditionType, KvCluster, KvClusterStatus};
 use futures_util::FutureExt as _;
 use kube::Resource as _;
 use kube::api::{Patch, PatchParams};
-use rebalance::Rebalance;
+use rebalance::{Rebalance, RollbackWindow, UpgradeStage};
 use serde_json::{Value, json};
 use shard_api::LeaderChangeCause;
 
@@ -26,6 +26,8 @@ use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
 use crate::status::{rebalance_status, without_announcements};
+use crate::upgrade::settings::with_erased;
+use crate::upgrade::stage_of;
 
 /// The delay before the next reconcile if it depends on events or quotas, which are not watched.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,8 +40,15 @@ static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| {
     KvClusterStatus::field_names().into_iter().filter(|field| field != "ring").collect()
 });
 /// The status fields that are written even if the reconcile fails.
-const FIELDS_ON_FAILURE: [&str; 6] =
-    ["observedGeneration", "phase", "conditions", "volumeReplacements", "backup", "tls"];
+const FIELDS_ON_FAILURE: [&str; 7] = [
+    "observedGeneration",
+    "operatorVersion",
+    "phase",
+    "conditions",
+    "volumeReplacements",
+    "backup",
+    "tls",
+];
 
 impl Reconcile<'_> {
     /// Derives the status, and updates the replication metrics. `obstacle` says why a hibernated
@@ -70,9 +79,13 @@ impl Reconcile<'_> {
             Some(REFUSAL_INTERVAL)
         } else if view.cluster.max_storage_bytes.is_some() {
             Some(USAGE_INTERVAL)
-        } else {
+        } else if !view.observed.revoked_tokens.is_empty() {
             // No event tells when this warning expires.
-            (!view.observed.revoked_tokens.is_empty()).then_some(BLOCKED_INTERVAL)
+            Some(BLOCKED_INTERVAL)
+        } else {
+            stage_of(&status)
+                .is_some_and(UpgradeStage::is_timed)
+                .then_some(RollbackWindow::INTERVAL)
         };
         let causes = view.observed.replication.groups.iter().filter_map(|(shard, group)| {
             Some((shard.clone(), group.status.leader_change.as_ref()?.cause))
@@ -111,11 +124,20 @@ impl Reconcile<'_> {
         let (next, due_in) = self.report_backups(next, &before);
         let (next, check_in) = self.report_security(next, &before);
         let resource = self.object.0.as_ref().ok();
+        let live_version =
+            resource.and_then(|resource| resource.status.as_ref()?.operator_version.as_ref());
+        let next = match resource.zip(self.memory.erased_settings.take()) {
+            Some((resource, erased)) => with_erased(next, &erased, resource, &before, &now()),
+            // Writing it now could hide an erasure that has not been recorded.
+            None => KvClusterStatus { operator_version: live_version.cloned(), ..next },
+        };
         if let Some(resource) = resource.filter(|it| !it.spec.paused && !is_asleep(it, &next)) {
             self.context.metrics.status.set(&name_of(self.object), resource.spec.replicas, &next);
         }
         let requeue = [requeue, due_in, check_in].into_iter().flatten().min();
-        let is_stored = next == before || self.write_status(&next, &fields).await?;
+        // The CRD of an earlier release may have pruned what was written.
+        let is_pruned = live_version != next.operator_version.as_ref();
+        let is_stored = (next == before && !is_pruned) || self.write_status(&next, &fields).await?;
         if is_stored {
             self.publish_changes(&before, &next, &leader_change_causes, last_rebalance).await;
             let is_timeout = matches!(error, Some(ReconcileError::TimedOut(_)));

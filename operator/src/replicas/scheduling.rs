@@ -5,15 +5,83 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crd::PodSettings;
+use crd::{PodSettings, SKIP_NODE_CHECK};
 use k8s_openapi::api::core::v1::{
-    NodeSelector, NodeSelectorRequirement, Pod, ResourceRequirements, Taint, Toleration,
+    NodeSelector, NodeSelectorRequirement, Pod, ResourceRequirements, Taint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::build::resources;
 use crate::observed::{NodeHealth, ObservedNode, ObservedState};
 use crate::quantity::millis;
+use crate::view::View;
+
+/// The prefixes of taints that describe a node's current state, and not what it is for.
+const TRANSIENT_TAINTS: [&str; 5] = [
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    "node.cilium.io/",
+    "karpenter.sh/",
+    "ToBeDeletedByClusterAutoscaler",
+];
+const UNREACHABLE_VOLUME: &str = "no node that it selects can reach its volume, which can move \
+    only by being replaced in a replicated cluster";
+
+impl View<'_> {
+    /// Returns why a storage pod must not be restarted, if no node matches its replacement.
+    pub(crate) fn node_refusal(&self, pod: &str) -> Option<String> {
+        let cluster = self.cluster;
+        let set = self.observed.stateful_set.as_ref().filter(|_| !cluster.skips_node_check)?;
+        // The new pod gets the observed template, or the one that this reconcile applies.
+        let mut templates = [&cluster.spec.node.pod, &set.scheduling].into_iter();
+        let why = templates.find_map(|settings| mismatch(self.observed, settings, pod))?;
+        Some(format!(
+            "pod {pod} is not restarted, because {why}. Correct spec.node or, if an autoscaler \
+             will add a matching node, run: kubectl annotate kvcluster {} --namespace {} \
+             --overwrite {SKIP_NODE_CHECK}=true",
+            cluster.name, cluster.namespace
+        ))
+    }
+}
+
+/// Returns the evidence that no node could ever run this storage pod. A node that is full, cordoned
+/// or down still counts, and nodes that cannot be read prove nothing.
+fn mismatch(observed: &ObservedState, settings: &PodSettings, pod: &str) -> Option<String> {
+    if observed.lacks_infrastructure() {
+        return None;
+    }
+    let mut nodes: Vec<_> = observed.nodes.iter().collect();
+    nodes.retain(|(name, node)| is_selected(settings, name, node));
+    if nodes.is_empty() {
+        return Some("no node matches its nodeSelector and node affinity".to_owned());
+    }
+    let volume = observed.volumes.get(pod).and_then(|volume| volume.affinity.as_ref());
+    nodes.retain(|(name, node)| selects(volume, name, node));
+    if nodes.is_empty() {
+        return Some(UNREACHABLE_VOLUME.to_owned());
+    }
+    let repels = |taint: &&Taint| {
+        taint.effect != "PreferNoSchedule"
+            && !TRANSIENT_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix))
+            && !is_tolerated(settings, taint)
+    };
+    let taints = nodes.iter().map(|(_, node)| node.taints.iter().find(repels));
+    let example = &taints.collect::<Option<Vec<_>>>()?.first()?.key;
+    Some(format!("every matching node has a taint that it does not tolerate, such as {example}"))
+}
+
+/// Whether a node matches the node selector and the required node affinity.
+fn is_selected(settings: &PodSettings, name: &String, node: &ObservedNode) -> bool {
+    let required = settings.affinity.as_ref().and_then(|affinity| {
+        affinity
+            .node_affinity
+            .as_ref()?
+            .required_during_scheduling_ignored_during_execution
+            .as_ref()
+    });
+    selects(required, name, node)
+        && settings.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+}
 
 /// Whether a node that runs these pods has room for one more with these settings.
 pub(crate) fn has_room(node: &ObservedNode, pods: &[Pod], settings: &PodSettings) -> bool {
@@ -50,14 +118,8 @@ pub(crate) fn feasible_nodes<'a>(
     pod: &str,
 ) -> Vec<(&'a String, &'a ObservedNode)> {
     let affinity = settings.affinity.as_ref();
-    let required = affinity
-        .and_then(|it| it.node_affinity.as_ref())
-        .and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
     let mut nodes: Vec<_> = observed.nodes.iter().collect();
-    nodes.retain(|(name, node)| {
-        selects(required, name, node)
-            && settings.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
-    });
+    nodes.retain(|(name, node)| is_selected(settings, name, node));
     let n_others = |key: &String, domain: &String| {
         let others = observed.pods.keys().filter(|other| *other != pod);
         others
@@ -122,14 +184,6 @@ fn satisfies(requirement: &NodeSelectorRequirement, value: Option<&String>) -> b
 }
 
 fn tolerates(observed: &ObservedState, settings: &PodSettings, node: &ObservedNode) -> bool {
-    let covers = |toleration: &Toleration, taint: &Taint| {
-        let is_wildcard_or_equal =
-            |own: Option<&str>, other: &str| own.is_none_or(|it| ["", other].contains(&it));
-        let values = [&toleration.value, &taint.value].map(|it| it.as_deref().unwrap_or_default());
-        is_wildcard_or_equal(toleration.key.as_deref(), &taint.key)
-            && is_wildcard_or_equal(toleration.effect.as_deref(), &taint.effect)
-            && (toleration.operator.as_deref() == Some("Exists") || values[0] == values[1])
-    };
     // The scheduler weighs a `PreferNoSchedule` taint above the preferred anti-affinity. So such a
     // taint rules a node out, unless every node that runs a storage pod has it too.
     let is_everywhere = |taint: &Taint| {
@@ -138,7 +192,19 @@ fn tolerates(observed: &ObservedState, settings: &PodSettings, node: &ObservedNo
     };
     let mut taints =
         node.taints.iter().filter(|it| it.effect != "PreferNoSchedule" || !is_everywhere(it));
-    taints.all(|taint| settings.tolerations.iter().any(|toleration| covers(toleration, taint)))
+    taints.all(|taint| is_tolerated(settings, taint))
+}
+
+fn is_tolerated(settings: &PodSettings, taint: &Taint) -> bool {
+    let is_wildcard_or_equal =
+        |own: Option<&str>, other: &str| own.is_none_or(|own| ["", other].contains(&own));
+    settings.tolerations.iter().any(|toleration| {
+        let values =
+            [&toleration.value, &taint.value].map(|value| value.as_deref().unwrap_or_default());
+        is_wildcard_or_equal(toleration.key.as_deref(), &taint.key)
+            && is_wildcard_or_equal(toleration.effect.as_deref(), &taint.effect)
+            && (toleration.operator.as_deref() == Some("Exists") || values[0] == values[1])
+    })
 }
 
 #[cfg(test)]

@@ -24,7 +24,8 @@ impl View<'_> {
         let reported = self.observed.findings.warning.iter();
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
         let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
-        joined(all.chain(tokens)).unwrap_or_else(|| "no problems detected".to_owned())
+        joined(all.chain(tokens).chain(self.describe_larger_volumes()))
+            .unwrap_or_else(|| "no problems detected".to_owned())
     }
 
     fn describe_revocation(&self, component: Component) -> String {

@@ -1,9 +1,23 @@
-//! Pure. The parts of the status that describe why pods are not created or updated.
+//! Pure. The parts of the status that describe a rollout, and why pods are not created or updated.
+
+use rebalance::UpgradeInput;
 
 use super::joined;
 use crate::view::View;
 
-impl View<'_> {
+impl<'a> View<'a> {
+    /// What the rollback window needs to know, once there is a ring.
+    pub(crate) fn upgrade_input(&self) -> Option<UpgradeInput<'a>> {
+        Some(UpgradeInput {
+            document: self.document?,
+            shards: self.ring.shard_versions,
+            pinned: self.cluster.pinned_version,
+            release: self.cluster.spec.image.as_deref()?,
+            is_rolled_out: self.is_rolled_out(),
+            is_healthy: self.available().is_true && self.observed.replication.is_in_sync(),
+        })
+    }
+
     /// Describes a rolling update of the storage pods, and what it waits for.
     pub(super) fn rollout_progress(&self, n_outdated: usize) -> String {
         let n_pods = self.observed.pods.len();

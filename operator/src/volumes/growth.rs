@@ -115,7 +115,9 @@ impl<'a> View<'a> {
     }
 
     /// The bound PVCs of the pods that stay or may still own data, by pod name.
-    fn used_pvcs(&self) -> impl Iterator<Item = (&'a String, &'a ObservedPvc)> + use<'a> {
+    pub(super) fn used_pvcs(
+        &self,
+    ) -> impl Iterator<Item = (&'a String, &'a ObservedPvc)> + use<'a> {
         let view = *self;
         self.observed.pvcs.iter().filter(move |(pod, pvc)| {
             pvc.is_bound && !pvc.is_terminating && (view.is_desired(pod) || view.is_listed(pod))
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_template_follows_the_volumes_only_if_they_may_grow_by_themselves() {
+    fn the_template_follows_the_volumes_only_if_the_spec_would_not_expand_a_new_one() {
         let mut case = short_of_space();
         assert_eq!(case.steps(), [""; 0]);
         resize(&mut case, "15Gi");
@@ -241,6 +243,7 @@ mod tests {
         assert_eq!(case.steps(), ["recreate the StatefulSet"]);
         assert_eq!(case.view(|view| view.plan().n_pods), 3, "a new pod needs the new template");
         case.cluster.max_storage_bytes = None;
+        case.cluster.storage_bytes = 15 << 30;
         assert_eq!(case.steps(), [""; 0]);
     }
 

@@ -384,7 +384,7 @@ fn route_command(thread: &Thread, command: &Command, role: Role, hash: KeyHash) 
 fn planner(thread: &Thread, hash: KeyHash) -> Planner {
     Planner {
         hash,
-        supports_transactions: thread.supports_transactions.get(),
+        version: thread.version.get(),
         split_multi_key: thread.config.split_multi_key,
         is_restoring: thread.is_restoring.get(),
     }

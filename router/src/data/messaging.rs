@@ -15,6 +15,7 @@ use bytes::Bytes;
 use planted::Bug;
 use resp::Protocol;
 use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
+use ring::Feature;
 use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, Request};
 use shard_api::router_protocol::notifications::NotificationSetting;
@@ -110,7 +111,7 @@ impl Messaging {
 
     /// False while some shard or router may be too old for pub/sub and blocking.
     pub(crate) fn is_supported(&self) -> bool {
-        self.table.borrow().document.as_ref().is_none_or(|ring| ring.supports_collections())
+        self.table.borrow().document.as_ref().is_none_or(|ring| ring.allows(Feature::Collections))
     }
 
     /// Follows a new table.

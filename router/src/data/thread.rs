@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use resp::Limits;
 use resp::redis::{Session, TOO_MANY_CLIENTS, limits_before_auth};
-use ring::{HashTags, KeyHash};
+use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::time::Instant;
 
@@ -46,10 +46,8 @@ pub(crate) struct Thread {
     pub(crate) key_hash: Cell<KeyHash>,
     /// Whether all shards support databases other than 0, which older releases do not.
     pub(crate) supports_databases: Cell<bool>,
-    /// Whether the cluster runs transactions across shards. Presumed until the first table arrives.
-    pub(crate) supports_transactions: Cell<bool>,
-    /// See [`ring::RingDocument::supports_redis_7_4`].
-    pub(crate) supports_redis_7_4: Cell<bool>,
+    /// The cluster version, which is presumed to be the newest until the first table arrives.
+    pub(crate) version: Cell<ClusterVersion>,
     /// Whether the newest table says that the cluster is being restored.
     pub(crate) is_restoring: Cell<bool>,
     /// The bytes that a client may use without asking the budget.
@@ -84,13 +82,18 @@ impl Thread {
             routing_generation: Cell::new(0),
             key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
             supports_databases: Cell::new(true),
-            supports_transactions: Cell::new(true),
-            supports_redis_7_4: Cell::new(true),
+            version: Cell::new(ClusterVersion::NEWEST),
             is_restoring: Cell::new(false),
             next_client: Cell::new(0),
             client_list_turn: tokio::sync::Mutex::default(),
             is_draining: Cell::new(false),
         }
+    }
+
+    /// Whether the cluster version allows the feature.
+    #[inline]
+    pub(crate) const fn allows(&self, feature: Feature) -> bool {
+        self.version.get().allows(feature)
     }
 
     /// The current time on the [`StallClock`], which measures all timeouts of this thread.

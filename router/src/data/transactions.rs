@@ -111,7 +111,7 @@ impl Transactions {
     /// Parses a request for the database of `hash`, under this router's limits.
     pub(crate) fn request(&self, hash: KeyHash, body: Body) -> Request {
         let mut request = Request::new(hash, body, memory::limits(&self.thread.config));
-        request.supports_redis_7_4 = self.thread.supports_redis_7_4.get();
+        request.cluster_version = self.thread.version.get();
         request
     }
 

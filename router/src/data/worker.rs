@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use renaming::Rename;
 use resp::Command;
 use resp::redis::{DiscoveryMode, InfoFields, Sampler, ServerInfo, TopicKind};
-use ring::{Point, RangeSet, RingRange};
+use ring::{ClusterVersion, Feature, Point, RangeSet, RingRange};
 use shard_api::Users;
 use tokio::sync::Notify;
 
@@ -119,7 +119,7 @@ impl Worker {
         table
             .document
             .as_ref()?
-            .supports_store_format_13()
+            .allows(Feature::Summaries)
             .then(|| table.owners.ranges_where(is_own))
     }
 
@@ -145,8 +145,7 @@ impl Worker {
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
         let document = table.document.as_ref();
-        self.thread.supports_transactions.set(document.is_none_or(|it| it.supports_transactions()));
-        self.thread.supports_redis_7_4.set(document.is_none_or(|it| it.supports_redis_7_4()));
+        self.thread.version.set(document.map_or(ClusterVersion::NEWEST, |ring| ring.version()));
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
         self.messaging.install(&table);
@@ -344,7 +343,8 @@ impl Worker {
             vec![("tracking_clients", metrics.sum(|of| &of.tracking_clients).to_string())];
         stats.push(("tracking_total_items", metrics.sum(|of| &of.tracked_keys).to_string()));
         stats.push(("tracking_total_prefixes", metrics.sum(|of| &of.tracked_prefixes).to_string()));
-        let has_transactions = table.document.as_ref().is_some_and(|it| it.supports_transactions());
+        let has_transactions =
+            table.document.as_ref().is_some_and(|ring| ring.allows(Feature::Transactions));
         let errors = totals.errors().filter(|(_, count)| *count > 0);
         let errors = errors.map(|(field, count)| (field, format!("count={count}"))).collect();
         let cluster = vec![

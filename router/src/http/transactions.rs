@@ -1,6 +1,6 @@
 //! Pure. What the status and the console say about transactions across shards.
 
-use ring::{HashTags, RingDocument};
+use ring::{Feature, HashTags, RingDocument};
 use serde::{Deserialize, Serialize};
 
 use crate::metrics::transactions::TransactionActivity;
@@ -26,7 +26,7 @@ impl TransactionStatus {
 
 fn obstacle(document: &RingDocument) -> Option<&'static str> {
     match document.hash_tags() {
-        _ if document.supports_transactions() => None,
+        _ if document.allows(Feature::Transactions) => None,
         HashTags::On => Some("they start once all shards and routers are upgraded and reachable"),
         HashTags::Off => Some("they need hash tags; run `ringkv hash-tags` or set `spec.hashTags`"),
         _ => Some("they start once the migration to hash tags has finished"),
@@ -35,7 +35,7 @@ fn obstacle(document: &RingDocument) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use ring::{FIRST_FORMAT, Placement, SUMMARIES_FORMAT};
+    use ring::Placement;
 
     use super::*;
 
@@ -46,9 +46,9 @@ mod tests {
         assert_eq!(obstacle(&new), None);
         let older = |format| RingDocument { format, ..new.bootstrapped() };
         for (document, expected) in [
-            (older(SUMMARIES_FORMAT), "upgraded"),
-            (older(FIRST_FORMAT), "ringkv hash-tags"),
-            (older(FIRST_FORMAT).with_hash_tags().unwrap(), "migration"),
+            (older(7), "upgraded"),
+            (older(1), "ringkv hash-tags"),
+            (older(1).with_hash_tags().unwrap(), "migration"),
         ] {
             let status = TransactionStatus::new(Some(&document), TransactionActivity::default());
             assert!(!status.enabled && status.reason.unwrap().contains(expected), "{expected}");

@@ -61,6 +61,7 @@ impl Resource<'_> {
             (ConditionType::BackedUp, false, JOBS_TOPIC),
             (ConditionType::Tls, false, SECURITY_TOPIC),
             (ConditionType::Users, false, SECURITY_TOPIC),
+            (ConditionType::SettingsErased, true, "settingserased-is-true"),
         ] {
             let Some(condition) = self.condition(of, is_true) else { continue };
             // `Tls` and `Users` have the same message, and get a more specific summary.
@@ -114,6 +115,7 @@ impl Resource<'_> {
             (_, ConditionType::BackedUp) => "Backups cannot run.",
             (_, ConditionType::Tls) => "The TLS settings have not been applied.",
             (_, ConditionType::Users) => "The users have not been updated.",
+            (_, ConditionType::SettingsErased) => "A rollback of the operator erased settings.",
             _ => "The cluster is degraded.",
         };
         let failed_job = self.reported.backup.as_ref().and_then(|it| it.last_failure.as_ref());

@@ -8,6 +8,7 @@ use crd::names::Names;
 use crd::{ConditionType, KvClusterStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use placement::{Desired, Groups, Infrastructure};
+use rebalance::VersionStatus;
 use serde::de::DeserializeOwned;
 use shard_api::{LastBackup, ShardAddresses};
 
@@ -69,6 +70,11 @@ impl<'a> Resource<'a> {
         let addresses = pods.map(|(name, pod)| (name.clone(), pod.addresses.clone())).collect();
         let infrastructure = Infrastructure { addresses, ..Infrastructure::default() };
         self.groups().addresses(&self.desired, &infrastructure)
+    }
+
+    /// The cluster version, as the operator last reported it.
+    pub(super) fn version(&self) -> Option<VersionStatus> {
+        field(self.observed, "/status/version")
     }
 
     /// The last backup that a Job has completed.

@@ -14,6 +14,7 @@ impl Resource<'_> {
     pub(super) fn status(&self, surveyed: Option<Status>) -> Status {
         let mut status = surveyed.unwrap_or_else(|| self.status_without_ring());
         self.add_replicas(&mut status);
+        status.version = self.version();
         if status.state == ClusterState::Converged && self.is_blocked(&status) {
             status.state = ClusterState::Blocked;
         }

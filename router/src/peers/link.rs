@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use resp::Limits;
-use ring::Point;
+use ring::{Feature, Point};
 use serde::{Deserialize, Serialize};
 use shard_api::router_protocol::feed::{self, Event, MAX_RELAYED_BYTES};
 use shell::backoff::Backoff;
@@ -51,7 +51,7 @@ enum Location {
 
 impl Location {
     fn of(table: &Table) -> Self {
-        if table.document.as_ref().is_some_and(|ring| !ring.supports_redis_7_4()) {
+        if table.document.as_ref().is_some_and(|ring| !ring.allows(Feature::Redis74)) {
             return Self::Unsupported;
         }
         let shard = table.owners.get(Point::MIN).and_then(|owner| {

@@ -1,4 +1,3 @@
-use ring::{DEFAULT_FORMAT, RESTORING_FORMAT};
 use testkit::until;
 
 use crate::world::World;
@@ -14,7 +13,7 @@ fn set_restoring(world: &World, is_restoring: bool) {
     world.memberships.send_modify(|known| {
         known.generation += 1;
         known.document.epoch += 1;
-        known.document.format = if is_restoring { RESTORING_FORMAT } else { DEFAULT_FORMAT };
+        known.document.restoring = is_restoring;
     });
     let (mut client, field) = (world.client(), format!("\nloading:{}", u8::from(is_restoring)));
     until("the router has the document", || client.call("INFO persistence").contains(&field));

@@ -8,7 +8,7 @@ use axum::routing::get;
 use handoff::{ClusterId, HandoffId, HandoffTerms};
 use kvnode::{Access, Addresses, Durability, RingSource, RunError, StoreConfig};
 use net::Tls;
-use ring::{DEFAULT_FORMAT, Placement, RingDocument, RingRange};
+use ring::{ClusterVersion, Mode, Placement, RingDocument, RingRange};
 use shard_api::{Change, Peers, Request, RingMembership, ShardClient, ShardState};
 use shell::rng::{OsRng, Rng as _};
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ pub(crate) struct Shard {
     pub(crate) background: Handle,
     pub(crate) stop: CancellationToken,
     admin: ShardClient,
-    ring_format: u32,
+    version: ClusterVersion,
 }
 
 impl Storage {
@@ -49,7 +49,7 @@ impl Storage {
         ranges: &[RingRange],
         access: &Access,
         durability: Durability,
-        ring_format: u32,
+        version: ClusterVersion,
     ) -> Self {
         let committed = watch::Sender::new(None);
         let ring_source = serve_ring(background, committed.subscribe(), access.tls.clone());
@@ -70,7 +70,7 @@ impl Storage {
             let pool = pool.clone();
             let stopped = stop.clone();
             let thread = thread::spawn(move || kvnode::run_on_pool(&config, &pool, &stopped));
-            (Shard::connect(background, addresses, access, stop.clone(), ring_format), thread)
+            (Shard::connect(background, addresses, access, stop.clone(), version), thread)
         };
         let (shards, threads) = (0..ranges.len()).map(start).unzip();
         let storage = Self { shards, stop, threads, _dir: dir };
@@ -113,7 +113,7 @@ impl Shard {
         addresses: Addresses,
         access: &Access,
         stop: CancellationToken,
-        ring_format: u32,
+        version: ClusterVersion,
     ) -> Self {
         let tls = access.tls.clone();
         let admin =
@@ -121,7 +121,7 @@ impl Shard {
         let state = || background.block_on(admin.state(&addresses.http.to_string()));
         until("the shard responds", || state().is_ok());
         let id = state().expect("a state").shard;
-        Self { id, addresses, tls, background: background.clone(), stop, admin, ring_format }
+        Self { id, addresses, tls, background: background.clone(), stop, admin, version }
     }
 
     /// Hands `range` off to `target`, and waits until both shards have finished.
@@ -160,12 +160,13 @@ impl Shard {
 /// The ring document with which a cluster of these shards bootstraps.
 pub(crate) fn initial_document<'a>(shards: impl IntoIterator<Item = &'a Shard>) -> RingDocument {
     let mut shards = shards.into_iter().peekable();
-    let format = shards.peek().map_or(DEFAULT_FORMAT, |shard| shard.ring_format);
+    let version = shards.peek().map_or(ClusterVersion::NEWEST, |shard| shard.version);
     let members: Vec<(&str, String)> =
         shards.map(|it| (&*it.id.name, it.id.incarnation.to_string())).collect();
     let members = members.iter().map(|(name, incarnation)| (*name, &**incarnation));
-    RingDocument::bootstrap_with_format(
-        format,
+    RingDocument::bootstrap_at(
+        version,
+        Mode::Serving,
         &CLUSTER.to_string(),
         Placement::Classic,
         4,

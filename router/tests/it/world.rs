@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
-use ring::{DEFAULT_FORMAT, Point, RingRange, SUMMARIES_FORMAT};
+use ring::{ClusterVersion, Feature, Point, RingRange};
 use router::{Config, Router, Source};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
@@ -73,7 +73,7 @@ impl World {
     }
 
     pub(crate) fn start_with(shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
-        Self::start_in(DEFAULT_FORMAT, shard_count, configure)
+        Self::start_in(ClusterVersion::NEWEST, shard_count, configure)
     }
 
     /// Starts a cluster whose ring format does not allow transactions across shards.
@@ -81,13 +81,17 @@ impl World {
         shard_count: usize,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
-        Self::start_in(SUMMARIES_FORMAT, shard_count, configure)
+        Self::start_in(Feature::Summaries.version(), shard_count, configure)
     }
 
-    fn start_in(format: u32, shard_count: usize, configure: impl FnOnce(&mut Config)) -> Self {
+    fn start_in(
+        version: ClusterVersion,
+        shard_count: usize,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
         let mut connections = 0;
         let tls = Tls::default();
-        let world = Self::launch_in(format, shard_count, &tls, Durability::EverySec, |config| {
+        let world = Self::launch_in(version, shard_count, &tls, Durability::EverySec, |config| {
             configure(config);
             connections = config.threads + 1;
         });
@@ -107,11 +111,11 @@ impl World {
         durability: Durability,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
-        Self::launch_in(DEFAULT_FORMAT, shard_count, shard_tls, durability, configure)
+        Self::launch_in(ClusterVersion::NEWEST, shard_count, shard_tls, durability, configure)
     }
 
     fn launch_in(
-        format: u32,
+        version: ClusterVersion,
         shard_count: usize,
         shard_tls: &Tls,
         durability: Durability,
@@ -121,7 +125,8 @@ impl World {
         let mut config = config(Source::Coordinator(String::new()));
         configure(&mut config);
         let access = Access { tls: shard_tls.clone(), password: None, ..config.access.clone() };
-        let storage = Storage::start(&background, &parts(shard_count), &access, durability, format);
+        let storage =
+            Storage::start(&background, &parts(shard_count), &access, durability, version);
         let shards: Vec<_> = storage.shards.iter().map(|it| Proxy::start(it, any_port())).collect();
         let memberships = watch::Sender::new(membership(&shards));
         let routes = axum::Router::new()
@@ -142,7 +147,7 @@ impl World {
             &parts(at.len()),
             &Access::default(),
             Durability::EverySec,
-            DEFAULT_FORMAT,
+            ClusterVersion::NEWEST,
         );
         let shards: Vec<_> =
             storage.shards.iter().zip(at).map(|(shard, at)| Proxy::start(shard, *at)).collect();

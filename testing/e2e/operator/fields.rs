@@ -27,7 +27,7 @@ const FIXED: [(&str, &str); 5] = [
     ("placement", "the CRD forbids it: crates/crd/tests/bad"),
     ("storage.class", "it deletes PVCs: see the Kubernetes scenario replication::storage"),
     ("hibernated", "it stops serving pods: see the Kubernetes scenario replication::hibernation"),
-    ("storage.size", "it cannot shrink: see the workflow storage-grows"),
+    ("storage.size", "volumes cannot shrink: see the workflow storage-grows"),
 ];
 
 /// Fields that are only valid together, and so have one trial.
@@ -64,6 +64,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),
         ("pvcRetentionPolicy.whenReplaced", json!("Retain"), json!("Delete")),
         ("image", json!("ringkv:b"), json!("ringkv:a")),
+        ("clusterVersion", json!("0.3"), null()),
         ("imagePullPolicy", json!("IfNotPresent"), null()),
         ("imagePullSecrets", json!([{ "name": "registry" }]), null()),
         ("rebalance.maxBytesPerSecond", json!(1_000_000), null()),

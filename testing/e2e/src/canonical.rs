@@ -222,6 +222,7 @@ fn metadata(object: &Value) -> Value {
         .filter(|(key, _)| *key != POKE && !SYSTEM_PREFIXES.iter().any(|of| key.starts_with(of)))
         .map(|(key, value)| match key.as_str() {
             "ringkv.dev/retired" => (key.clone(), json!("(incarnation)")),
+            "ringkv.dev/settings" => (key.clone(), json!("(record)")),
             _ => (key.clone(), value.clone()),
         })
         .collect();

@@ -126,8 +126,23 @@ impl LocalCluster {
         })
     }
 
+    /// Starts the cluster with additional options for this one start, and waits until it is ready.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not become ready.
+    pub async fn start_with(&mut self, options: &[&str]) -> anyhow::Result<()> {
+        let n_permanent = self.options.extra_args.len();
+        self.options.extra_args.extend(options.iter().map(|option| (*option).to_owned()));
+        self.launch()?;
+        self.options.extra_args.truncate(n_permanent);
+        self.wait_ready().await.map(drop)
+    }
+
     /// Like [`Self::launch`], with a command that runs `ringkv`.
-    pub(crate) fn launch_with(&mut self, mut command: Command) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    /// Fails if the command cannot be run.
+    pub fn launch_with(&mut self, mut command: Command) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         invariants::enable(&mut command)
@@ -217,6 +232,19 @@ impl LocalCluster {
     pub async fn wait_settled(&self, shards: usize) -> anyhow::Result<Status> {
         let what = format!("{shards} shards are ready and no rebalance is in progress");
         self.wait_status(&what, SETTLE_TIMEOUT, |status| status.is_settled(shards)).await
+    }
+
+    /// Waits until the status shows this cluster version, and this stage of an upgrade.
+    ///
+    /// # Errors
+    /// Fails on a timeout.
+    pub async fn wait_version(&self, current: &str, stage: &str) -> anyhow::Result<()> {
+        let is_reached = |status: &Status| {
+            status.version["current"] == current && status.version["stage"] == stage
+        };
+        self.wait_status(&format!("{current} is {stage}"), READY_TIMEOUT, is_reached)
+            .await
+            .map(drop)
     }
 
     /// Waits until a handoff has moved part of its data, and returns that handoff.

@@ -27,6 +27,9 @@ pub struct Status {
     /// Why databases are not placed as requested.
     #[serde(default)]
     pub colocation_refusals: Vec<String>,
+    /// The cluster version. Older releases omit the field.
+    #[serde(default)]
+    pub version: serde_json::Value,
     /// Statistics of the router that served the request.
     pub router: Router,
 }

@@ -8,7 +8,7 @@ use commands::{CommandError, Context, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use resp::Command;
 use resp::redis::Reply;
-use ring::PageRange;
+use ring::{ClusterVersion, PageRange};
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use crate::rdb_input::with_checksum;
@@ -149,12 +149,8 @@ impl Keyspace for Records {
         self.counter
     }
 
-    fn supports_redis_7_4(&self) -> bool {
-        true
-    }
-
-    fn supports_collections(&self) -> bool {
-        true
+    fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion::NEWEST
     }
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {

@@ -9,7 +9,7 @@ use handoff::invariants::{self, Records, Snapshot};
 use handoff::{Decisions, Side, TargetState};
 use kvnode::simulated::{decisions, records};
 use rebalance::ClusterState;
-use ring::{HashTags, RangeSet, Ring, RingRange};
+use ring::{ClusterVersion, HashTags, RangeSet, Ring, RingRange};
 use store::{Durability, Store, StoreConfig, TransactionRecordKind};
 
 use crate::coverage::Situation;
@@ -147,7 +147,11 @@ pub(crate) fn converged(
         status.reasons
     );
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
-    ensure!(document.supports_chosen_tokens(), "the ring has format {}", document.format);
+    ensure!(
+        document.version() == ClusterVersion::NEWEST,
+        "the ring has format {}",
+        document.format
+    );
     let left: Vec<&String> = stores.keys().filter(|name| !desired.contains(name)).collect();
     ensure!(left.is_empty(), "{left:?} have not been removed");
 

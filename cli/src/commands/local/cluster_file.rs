@@ -233,7 +233,7 @@ impl ClusterFile {
 
 /// Names that are already used in DIR or DIR/logs. They are in lower case because some file systems
 /// are case-insensitive.
-const RESERVED_NAMES: [&str; 9] = [
+const RESERVED_NAMES: [&str; 11] = [
     "lock",
     "logs",
     "cluster.json",
@@ -243,6 +243,8 @@ const RESERVED_NAMES: [&str; 9] = [
     "ring.json",
     "ring.next",
     "router",
+    "upgrade.json",
+    "upgrade.new",
 ];
 /// Keeps the names of a shard's directory and logs short enough for any file system.
 const MAX_NAME_BYTES: usize = 128;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use handoff::Shard;
 use placement::{Desired, Groups, Infrastructure, ReplicaGroup, View};
-use rebalance::{Coordinator, ShardRole, Status};
+use rebalance::{Coordinator, ShardRole, Status, VersionStatus};
 use shard_api::{
     ClientError, HostCommand, HostOperation, HostWatch, Hosts, RingMembership, RouterContact,
     ShardAddresses, ShardClient,
@@ -53,6 +53,7 @@ struct State {
     retired: BTreeSet<String>,
     /// The disk errors of the last reconcile.
     errors: Vec<String>,
+    version: Option<VersionStatus>,
 }
 
 impl Controller {
@@ -127,10 +128,12 @@ impl Controller {
         Ok(results.into_iter().next().context("the shard is being removed")?.1?)
     }
 
-    /// Adds the state of the replicas to the coordinator's status. The result is `converged` only
-    /// when removed hosts are gone and all replicas are in place. The coordinator sees neither.
+    /// Adds the replicas and the version to the coordinator's status. The result is `converged`
+    /// only when removed hosts are gone and all replicas are in place. The coordinator sees
+    /// neither.
     pub(super) fn with_replicas(&self, status: &Status) -> Status {
         let (cluster, mut status) = (self.fleet.cluster(), status.clone());
+        status.version = self.version();
         let (State { groups, errors, .. }, desired) = (&*self.state(), self.desired(&cluster));
         let policy = groups.policy(&desired);
         status.reasons.extend(groups.hosts().refusals().map(|(host, refusal)| {
@@ -308,7 +311,16 @@ impl Controller {
         Infrastructure { volumes: hosts.clone(), hosts, addresses, ..Infrastructure::default() }
     }
 
-    fn membership(&self) -> Option<Arc<RingMembership>> {
+    /// The cluster version, as the status shows it.
+    pub(super) fn version(&self) -> Option<VersionStatus> {
+        self.state().version.clone()
+    }
+
+    pub(super) fn set_version(&self, version: VersionStatus) {
+        self.state().version = Some(version);
+    }
+
+    pub(super) fn membership(&self) -> Option<Arc<RingMembership>> {
         self.coordinator.watch_membership().borrow().clone()
     }
 

@@ -1,4 +1,4 @@
-//! Shell. The data directory of a local cluster: its layout, its lock, and access to cluster.json.
+//! Shell. The data directory of a local cluster: its layout, its lock, and its JSON files.
 
 use std::fs;
 use std::io;
@@ -11,9 +11,11 @@ use shell::file_lock::FileLock;
 use shell::{durable_file, private_dir};
 
 use super::cluster_file::ClusterFile;
+use super::upgrade_file::UpgradeFile;
 use crate::failure::Failure;
 
 const LOCK_FILE: &str = "LOCK";
+const UPGRADE_FILE: &str = "upgrade.json";
 const LOGS: &str = "logs";
 /// The subdirectory of a host's volume that holds the replicas of other shards.
 pub(super) const GUEST_REPLICAS_DIR: &str = "copies";
@@ -135,6 +137,32 @@ impl DataDir {
         let json = serde_json::to_string_pretty(cluster).context("cannot encode cluster.json")?;
         let path = self.cluster_file();
         durable_file::replace(&path, ring::with_checksum(&json).as_bytes())
+            .with_context(|| format!("cannot replace {}", path.display()))
+    }
+
+    /// Reads upgrade.json. A damaged file is an error, because it may have pinned the version.
+    pub(super) fn load_upgrade(&self) -> anyhow::Result<UpgradeFile> {
+        let path = self.root.join(UPGRADE_FILE);
+        let read = || match durable_file::if_exists(fs::read(&path))? {
+            Some(json) => anyhow::Ok(serde_json::from_str(&shell::text::decode(&json))?),
+            None => Ok(UpgradeFile::default()),
+        };
+        read().map_err(|error| {
+            anyhow!(
+                "cannot read {}: {error}; delete it, which restarts any rollback window, and pass \
+                 --cluster-version again if you had pinned the version",
+                path.display()
+            )
+        })
+    }
+
+    /// Like [`Self::store`], for upgrade.json.
+    pub(super) fn store_upgrade(&self, file: &UpgradeFile) -> anyhow::Result<()> {
+        if self.load_upgrade().is_ok_and(|stored| stored == *file) {
+            return Ok(());
+        }
+        let path = self.root.join(UPGRADE_FILE);
+        durable_file::replace(&path, &serde_json::to_vec_pretty(file)?)
             .with_context(|| format!("cannot replace {}", path.display()))
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use net::{Sharing, TcpListener};
 use rebalance::{ChangeError, ClusterState, Coordinator, CoordinatorConfig, FileRingStore, Status};
+use ring::ClusterVersion;
 use shell::clock::{Clock, SystemClock};
 use shell::signal::Shutdown;
 use tokio::task::JoinSet;
@@ -24,6 +25,8 @@ use super::limits::Limits;
 use super::log_file::Logs;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
+use super::upgrade::Upgrader;
+use super::upgrade_file::UpgradeFile;
 use super::{http, ready};
 use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
@@ -61,7 +64,15 @@ pub(super) struct RunOptions {
     pub(super) hash_tags: bool,
     /// How long a replica may be missing before it is replaced on another host.
     pub(super) replace_after: Duration,
+    pub(super) upgrade: UpgradeFile,
     pub(super) terminal: Terminal,
+}
+
+impl RunOptions {
+    /// Whether every process runs this release.
+    const fn is_rolled_out(&self) -> bool {
+        !matches!(self.mode, ProcessMode::ChildProcesses { program: Some(_) })
+    }
 }
 
 /// Runs the cluster until a shutdown signal arrives.
@@ -70,37 +81,31 @@ pub(super) async fn run(
     cluster: ClusterFile,
     options: RunOptions,
 ) -> Result<(), Failure> {
+    let config = coordinator_config(&cluster, &options);
+    let is_rolled_out = options.is_rolled_out();
     let RunOptions {
         public,
-        discovery,
-        coordinator_port,
         advertised_ip,
         max_clients,
-        router_threads,
         secrets,
         certificates,
         mode,
-        hash_tags,
-        replace_after,
         terminal,
+        ..
     } = options;
-    let (listener, address) = listen_on_loopback(coordinator_port)?;
+    let (listener, address) = listen_on_loopback(options.coordinator_port)?;
     let coordinator_url = net::http::url_of(SocketAddr::new(advertised_ip, address.port()));
 
+    let probe = probe_of(public)?;
     let store = FileRingStore::new(data.ring_document());
-    let (token, tls) = (secrets.token().cloned(), certificates.internal.clone());
-    let config = CoordinatorConfig {
-        hash_tags,
-        token: token.clone(),
-        tls: tls.clone(),
-        ..coordinator_config(&cluster, &mode)
-    };
+    let token = config.token.clone();
+    let tls = config.tls.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
     let mut arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
-    arguments.push(format!("--threads={router_threads}").into());
+    arguments.push(format!("--threads={}", options.router_threads).into());
     arguments.push(format!("--instance={}", data.fingerprint()?).into());
-    arguments.extend(discovery.router_options().map(OsString::from));
+    arguments.extend(options.discovery.router_options().map(OsString::from));
     let mut logs = Logs::open(data.logs());
     let fleet = Arc::new(Fleet::new(data, cluster, terminal.clone(), connectivity, mode.clone()));
     let (addresses, directory) = tokio::sync::watch::channel(BTreeMap::new());
@@ -111,8 +116,12 @@ pub(super) async fn run(
     // Use one signal listener until the end. A signal could be lost between two listeners.
     let mut signals = Shutdown::listen(false).context("cannot listen for signals")?;
 
-    let controller =
-        Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, replace_after));
+    let controller = Arc::new(Controller::new(
+        Arc::clone(&fleet),
+        coordinator,
+        addresses,
+        options.replace_after,
+    ));
     let routes = http::routes(Arc::clone(&controller), token);
     let http = tokio::spawn(net::http::serve(listener, routes, tls.into(), std::future::pending()));
     fleet.restore_hosts()?;
@@ -123,6 +132,7 @@ pub(super) async fn run(
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&controller).run());
     tasks.spawn(watch(Arc::clone(&controller), terminal.clone()));
+    tasks.spawn(Upgrader::new(&controller, options.upgrade, is_rolled_out, &terminal).run(probe));
     tokio::select! {
         _ = signals.recv() => {}
         Err(failure) = announce(&controller, resp, public, &terminal) => return Err(failure),
@@ -144,15 +154,23 @@ fn listen_on_loopback(port: u16) -> anyhow::Result<(TcpListener, SocketAddr)> {
     Ok((listener, address))
 }
 
-fn coordinator_config(cluster: &ClusterFile, mode: &ProcessMode) -> CoordinatorConfig {
+fn coordinator_config(cluster: &ClusterFile, options: &RunOptions) -> CoordinatorConfig {
+    let pinned = options.upgrade.pinned;
     CoordinatorConfig {
         placement: cluster.placement,
         virtual_nodes: cluster.virtual_nodes,
         colocated: Some(cluster.colocated_databases),
         max_bytes_per_second: cluster.max_bytes_per_second,
         auto_balance: cluster.balancing.auto(),
-        // Followers of another release could not read the formats that the leaders support.
-        is_rolled_out: !matches!(mode, ProcessMode::ChildProcesses { program: Some(_) }),
+        hash_tags: options.hash_tags,
+        initial_version: pinned.unwrap_or(ClusterVersion::NEWEST),
+        // An upgrade that has no window must not wait for the first observation.
+        max_version: match options.is_rolled_out() {
+            true => pinned.unwrap_or(ClusterVersion::BASELINE),
+            false => ClusterVersion::default(),
+        },
+        token: options.secrets.token().cloned(),
+        tls: options.certificates.internal.clone(),
         ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())
     }
 }
@@ -192,6 +210,11 @@ fn router_arguments(
     args.chain(limits.router_options().map(OsString::from)).chain(access).collect()
 }
 
+/// Health checks also answer in plaintext, so a probe needs no matching name or client certificate.
+fn probe_of(http: SocketAddr) -> Result<ClusterClient, Failure> {
+    ClusterClient::new(&net::http::url_of(ready::reachable(http)))
+}
+
 /// Prints the ready banner once the cluster serves. Until then, reports what it is waiting for.
 async fn announce(
     controller: &Controller,
@@ -199,8 +222,7 @@ async fn announce(
     http: SocketAddr,
     terminal: &Terminal,
 ) -> Result<(), Failure> {
-    // /readyz also answers in plaintext, so the probe needs no matching name or client certificate.
-    let router = ClusterClient::new(&net::http::url_of(ready::reachable(http)))?;
+    let router = probe_of(http)?;
     let clock = SystemClock::new();
     let (mut reported_at, mut waiting) = (clock.monotonic(), String::new());
     loop {

@@ -5,7 +5,7 @@
 
 use bytes::{Buf as _, Bytes};
 use resp::is_keyword;
-use ring::PageRange;
+use ring::{Feature, PageRange};
 use store::RecordKey;
 
 use super::write::{Draft, kind_of};
@@ -84,7 +84,10 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
         Progress::Staging { .. } => return Err(GAP.into()),
     };
     // Without support for collections, saving fails below, before a hidden record is written.
-    if !replaces && ctx.keyspace.supports_collections() && ctx.exists(ctx.key)? {
+    if !replaces
+        && ctx.keyspace.cluster_version().allows(Feature::Collections)
+        && ctx.exists(ctx.key)?
+    {
         // An error must not write. The staged parts expire either way.
         if last.is_none() {
             record(ctx, Progress::Finished);

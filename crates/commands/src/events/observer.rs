@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use handoff::Version;
 use resp::redis::{DATABASES, EventClasses, KeyEvent};
-use ring::PageRange;
+use ring::{ClusterVersion, PageRange};
 use store::{RecordHeader, RecordKey, StoreError};
 
 use crate::{CommandError, Entry, KeyAccess, Keyspace, Value};
@@ -118,12 +118,8 @@ impl Keyspace for Observer<'_> {
         self.inner.new_generation()
     }
 
-    fn supports_collections(&self) -> bool {
-        self.inner.supports_collections()
-    }
-
-    fn supports_redis_7_4(&self) -> bool {
-        self.inner.supports_redis_7_4()
+    fn cluster_version(&self) -> ClusterVersion {
+        self.inner.cluster_version()
     }
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use btree::Corrupt;
 use bytes::Bytes;
+use ring::Feature;
 use store::{FieldExpiry, Kind};
 
 use crate::collection::{Batch, Collection, Direction, member_key, member_of};
@@ -27,9 +28,6 @@ const BY_FIELD: &[u8] = &[0];
 const BY_TIME: &[u8] = &[1];
 /// The names of the fields that are removed together have at most this size, unless there is one.
 const MAX_REMOVED_BYTES: usize = 1 << 20;
-
-const NOT_SUPPORTED: &str = "ERR TTLs of hash fields need every shard and router on this version; \
-    finish the upgrade";
 
 /// The name and the value of a field.
 pub(crate) type Field = (Bytes, Bytes);
@@ -210,11 +208,12 @@ pub(super) fn set_expiry(
 
 /// Makes the tree an expiring hash, unless it is one. Fails if the cluster cannot store these yet.
 pub(crate) fn allow_ttls(ctx: &mut Context<'_>, tree: &mut Collection) -> Result<(), CommandError> {
-    match tree.kind() {
-        Kind::ExpiringHash => Ok(()),
-        _ if ctx.keyspace.supports_redis_7_4() => convert(ctx, tree, Kind::ExpiringHash),
-        _ => Err(CommandError::limit(NOT_SUPPORTED)),
+    if tree.kind() == Kind::ExpiringHash {
+        return Ok(());
     }
+    let allowed = ctx.keyspace.cluster_version().require(Feature::Redis74);
+    allowed.map_err(|why| CommandError::limit(format!("ERR TTLs of hash fields are {why}")))?;
+    convert(ctx, tree, Kind::ExpiringHash)
 }
 
 /// Changes the kind of a tree that has only fields. Nearly always, all their keys stay the same.

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use btree::Corrupt;
 use bytes::Bytes;
+use ring::Feature;
 
 use super::id::StreamId;
 use super::layout::{Activity, Delivery, Prefix, Progress};
@@ -100,7 +101,7 @@ impl Group {
                 return Ok(());
             }
             // Earlier releases know only one time.
-            if ctx.keyspace.supports_redis_7_4() {
+            if ctx.keyspace.cluster_version().allows(Feature::Redis74) {
                 activity.active_ms = previous.and_then(|it| it.active_ms);
             }
         }

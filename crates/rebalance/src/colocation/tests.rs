@@ -1,35 +1,13 @@
-use ring::{
-    COLLECTIONS_FORMAT, DEFAULT_FORMAT, FIRST_FORMAT, REDIS_7_4_FORMAT, SUMMARIES_FORMAT,
-    TAGGED_FORMAT, TRANSACTIONS_FORMAT,
-};
+use ring::ClusterVersion;
 use shard_api::Change;
 
 use super::*;
-use crate::change::{desired_document, first_document, propose};
-use crate::tests::world::{CLUSTER, Fault, World};
-use crate::{ClusterState, CoordinatorConfig};
+use crate::CoordinatorConfig;
+use crate::change::{desired_document, first_document};
+use crate::tests::world::{CLUSTER, World};
 
 fn set(databases: &[u8]) -> DatabaseSet {
     databases.iter().copied().collect()
-}
-
-fn converge(world: &mut World) {
-    for _ in 0..1_000 {
-        world.observe();
-        let plan = world.plan();
-        if plan.state == ClusterState::Converged && !world.has_pending_change() {
-            return;
-        }
-        world.execute(&plan);
-    }
-    panic!("the ring did not converge");
-}
-
-fn converged(format: u32) -> World {
-    let mut world = World::new(3, 5);
-    world.document.format = format;
-    converge(&mut world);
-    world
 }
 
 /// Runs the protocol to its end, and returns the colocated and closed databases of each document.
@@ -69,7 +47,7 @@ fn a_database_that_was_written_just_before_it_closed_is_reopened_unchanged() {
 
 #[test]
 fn membership_changes_wait_while_a_database_is_closed() {
-    let mut world = converged(DEFAULT_FORMAT);
+    let mut world = World::converged_at(ClusterVersion::NEWEST, 5);
     world.scale_to(4);
     world.observe();
     let closed = world.document.with_databases(set(&[]), set(&[2])).unwrap();
@@ -79,7 +57,7 @@ fn membership_changes_wait_while_a_database_is_closed() {
 
 #[test]
 fn a_delayed_proposal_cannot_reopen_a_database() {
-    let mut world = converged(DEFAULT_FORMAT);
+    let mut world = World::converged_at(ClusterVersion::NEWEST, 5);
     let [reopened, changed] = [set(&[]), set(&[2])].map(|databases| {
         Change::Ring(world.document.with_databases(databases, databases).unwrap())
     });
@@ -90,7 +68,7 @@ fn a_delayed_proposal_cannot_reopen_a_database() {
 
 #[test]
 fn the_status_names_the_owner_of_the_slot() {
-    let world = converged(DEFAULT_FORMAT);
+    let world = World::converged_at(ClusterVersion::NEWEST, 5);
     let document = world.document.with_databases(set(&[2]), set(&[])).unwrap();
     let shard = world.assignment.get(colocated_slot(2)).cloned();
     assert!(shard.is_some());
@@ -101,6 +79,8 @@ fn the_status_names_the_owner_of_the_slot() {
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
     for (readable, restoring, expected) in [
+        (99, false, 15),
+        (15, true, 15),
         (14, false, 13),
         (14, true, 14),
         (12, false, 11),
@@ -119,71 +99,16 @@ fn a_new_ring_has_the_newest_format_that_all_shards_read() {
         let config = CoordinatorConfig::new(CLUSTER, Vec::new());
         let config = CoordinatorConfig { restoring, colocated: Some(set(&[2])), ..config };
         let document = first_document(&config, &world.desired.members, &world.observed).unwrap();
-        assert_eq!(document.format, expected);
-        assert_eq!(document.colocated_databases.contains(2), expected >= COLLECTIONS_FORMAT);
+        assert_eq!((document.format, document.is_restoring()), (expected, restoring));
+        assert_eq!(document.colocated_databases.contains(2), expected >= 5);
     }
 }
 
 #[test]
 fn an_older_ring_names_what_prevents_colocation() {
-    for (format, remedy) in [(FIRST_FORMAT, "ringkv hash-tags"), (TAGGED_FORMAT, "the upgrade")] {
+    for (format, remedy) in [(1, "ringkv hash-tags"), (2, "the upgrade")] {
         let document = RingDocument { format, ..World::empty(1).document };
         let obstacle = Colocation { document: &document, desired: Some(set(&[2])) }.obstacle();
         assert!(obstacle.unwrap().contains(remedy), "{obstacle:?}");
-    }
-}
-
-#[test]
-fn the_format_is_upgraded_only_once_every_process_is() {
-    for (format, readable) in [
-        (TAGGED_FORMAT, 4),
-        (COLLECTIONS_FORMAT, 6),
-        (SUMMARIES_FORMAT, 8),
-        (TRANSACTIONS_FORMAT, 10),
-        (REDIS_7_4_FORMAT, 12),
-    ] {
-        let mut world = converged(format);
-        assert_eq!(world.document.format, format, "the rollout is not complete");
-        world.desired.is_rolled_out = true;
-        world.observed.states.get_mut("kv-1").unwrap().ring_format = readable;
-        assert!(!world.has_pending_change());
-        let refused = propose(None, world.document.upgraded().unwrap(), 1, &world.observed);
-        assert!(refused.unwrap_err()[0].contains("kv-1 runs a version that cannot read"));
-        world.inject_fault(Fault::Down("kv-1".to_owned()));
-        world.observe();
-        assert!(!world.has_pending_change());
-        world.heal();
-        converge(&mut world);
-        assert_eq!(world.document.format, DEFAULT_FORMAT);
-    }
-}
-
-#[test]
-fn an_upgrade_that_one_shard_has_recorded_is_completed() {
-    for (format, next) in [
-        (TAGGED_FORMAT, COLLECTIONS_FORMAT),
-        (COLLECTIONS_FORMAT, SUMMARIES_FORMAT),
-        (SUMMARIES_FORMAT, TRANSACTIONS_FORMAT),
-        (TRANSACTIONS_FORMAT, REDIS_7_4_FORMAT),
-        (REDIS_7_4_FORMAT, DEFAULT_FORMAT),
-    ] {
-        let mut world = converged(format);
-        let shard = world.shards["kv-0"].shard().clone();
-        world.send(&shard, Change::Ring(world.document.upgraded().unwrap())).unwrap();
-        converge(&mut world);
-        assert_eq!(world.document.format, next);
-    }
-}
-
-#[test]
-fn superseding_another_proposal_does_not_upgrade_the_format() {
-    for format in [COLLECTIONS_FORMAT, SUMMARIES_FORMAT, TRANSACTIONS_FORMAT, REDIS_7_4_FORMAT] {
-        let mut world = converged(format);
-        let shard = world.shards["kv-0"].shard().clone();
-        let epoch = world.document.epoch + 1;
-        world.send(&shard, Change::Ring(RingDocument { epoch, ..world.document.clone() })).unwrap();
-        converge(&mut world);
-        assert!(world.document.epoch > epoch);
-        assert_eq!(world.document.format, format);
     }
 }

@@ -7,15 +7,15 @@ use handoff::{
     ClusterId, Decisions, HandoffId, Incarnation, OwnershipError, Shard, SourceEvent,
     SourceEventData,
 };
-use ring::{Placement, RangeMap, RangeSet, Ring, RingDocument};
+use ring::{ClusterVersion, Placement, RangeMap, RangeSet, Ring, RingDocument};
 use shard_api::{Change, Peers, Request, ShardState};
 
-use crate::CoordinatorConfig;
 use crate::action::{Action, Handoff, Plan};
 use crate::change::{desired_document, first_document, next_document, propose};
 use crate::desired::DesiredState;
 use crate::plan::{PlanInput, plan};
 use crate::view::{Observed, View};
+use crate::{ClusterState, CoordinatorConfig};
 
 mod exchange;
 
@@ -108,6 +108,26 @@ impl World {
         let document = first_document(&config, &members, &world.observed).unwrap();
         world.adopt(document);
         world
+    }
+
+    /// Creates a converged ring of three shards with this cluster version.
+    pub(crate) fn converged_at(version: ClusterVersion, seed: u64) -> Self {
+        let mut world = Self::new(3, seed);
+        world.document.format = version.number();
+        world.converge();
+        world
+    }
+
+    pub(crate) fn converge(&mut self) {
+        for _ in 0..1_000 {
+            self.observe();
+            let plan = self.plan();
+            if plan.state == ClusterState::Converged && !self.has_pending_change() {
+                return;
+            }
+            self.execute(&plan);
+        }
+        panic!("the ring did not converge");
     }
 
     /// Sets the desired number of shards, and starts those that do not exist.

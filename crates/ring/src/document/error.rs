@@ -57,6 +57,8 @@ pub enum DocumentError {
     TagMigration { format: u32, found: Option<TagMigration> },
     #[error("a ring document of format {0} cannot have colocated or closed databases")]
     Colocation(u32),
+    #[error("a ring document of format {0} cannot have the field `restoring`")]
+    RestoringField(u32),
     #[error("a ring document of format {0} cannot have chosen tokens")]
     ChosenTokens(u32),
     #[error("a ring can have at most {MAX_CHOSEN_TOKENS} chosen tokens, not {0}")]

@@ -4,7 +4,7 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 14] = [
+const FIXTURES: [(u32, &str); 15] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
@@ -19,6 +19,7 @@ const FIXTURES: [(u32, &str); 14] = [
     (12, include_str!("../../fixtures/ring-document-12.json")),
     (13, include_str!("../../fixtures/ring-document-13.json")),
     (14, include_str!("../../fixtures/ring-document-14.json")),
+    (15, include_str!("../../fixtures/ring-document-15.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -51,6 +52,7 @@ fn fixtures_round_trip_unchanged() {
             expected.colocated_databases = DatabaseSet::from_iter([2, 15]);
             expected.closed_databases = DatabaseSet::from_iter([3]);
         }
+        expected.restoring = format == 15;
         if format == 13 {
             expected.members[0].salts.clear();
             expected.members[0].tokens = vec![0x2a, 0xab_cdef];
@@ -64,6 +66,18 @@ fn fixtures_round_trip_unchanged() {
         assert_eq!(document, RingDocument { term: 7, ..expected });
         assert_eq!(document.to_json(), fixture);
     }
+}
+
+#[test]
+fn every_format_maps_to_a_version_and_a_mode_and_back() {
+    let versions = FIXTURES.map(|(_, fixture)| {
+        let document = RingDocument::from_json(fixture.as_bytes()).unwrap();
+        let mut encoded = document.clone();
+        encoded.encode_format(document.version(), document.mode());
+        assert_eq!(encoded, document);
+        document.version().number()
+    });
+    assert_eq!(versions, [2, 2, 2, 2, 5, 5, 7, 7, 9, 9, 11, 11, 13, 13, 15]);
 }
 
 #[test]
@@ -83,44 +97,30 @@ fn hash_tag_migration_proceeds_part_by_part() {
     let old = RingDocument { format: 1, ..new.clone() };
     let mut document = old.with_hash_tags().unwrap();
     let mut n_documents = 1;
-    while document.format != TAGGED_FORMAT {
+    while document.format != 2 {
         assert_eq!((document.hash_tags() == HashTags::On, document.format), (false, 3));
-        assert_eq!(document.upgraded().unwrap(), document);
+        assert_eq!(document.upgraded_to(ClusterVersion::NEWEST).unwrap(), document);
         document = document.with_tags_migrated(true).unwrap();
         n_documents += 1;
     }
-    assert!(!document.supports_collections() && new.supports_collections());
-    document = document.upgraded().unwrap();
-    assert!(document.supports_collections() && !document.supports_store_format_13());
-    document = document.upgraded().unwrap();
-    assert!(document.supports_store_format_13() && !document.supports_transactions());
-    document = document.upgraded().unwrap();
-    assert!(document.supports_transactions() && !document.supports_redis_7_4());
-    document = document.upgraded().unwrap();
-    assert!(document.supports_redis_7_4() && !document.supports_chosen_tokens());
-    assert!(new.supports_chosen_tokens());
-    assert_eq!(document.upgraded().unwrap(), RingDocument { epoch: document.epoch + 1, ..new });
+    let upgraded = document.upgraded_to(ClusterVersion::NEWEST).unwrap();
+    assert_eq!(upgraded, RingDocument { epoch: document.epoch + 1, ..new });
+    assert_eq!(upgraded.upgraded_to(ClusterVersion::V0_3).unwrap(), upgraded);
     assert_eq!(n_documents, u32::from(MIGRATION_PARTS) + 3);
 }
 
 #[test]
-fn finishing_a_restore_changes_only_the_format() {
+fn finishing_a_restore_changes_only_the_mode() {
     let plain = sample(3).bootstrapped();
     assert_eq!(plain.restored().unwrap(), plain);
-    let restoring = RingDocument { format: RESTORING_FORMAT, ..plain.clone() };
+    let restoring = RingDocument { restoring: true, ..plain.clone() };
     assert_eq!(restoring.hash_tags(), HashTags::On);
     assert!(restoring.with_member_added("kv-3", OTHER).unwrap().is_restoring());
     assert!(restoring.with_hash_tags().unwrap().is_restoring());
-    let older = RingDocument { format: TAGGED_RESTORING_FORMAT, ..plain.clone() };
-    assert!(restoring.supports_collections() && !older.supports_collections());
-    for (format, restored) in [
-        (TAGGED_RESTORING_FORMAT, TAGGED_FORMAT),
-        (COLLECTIONS_RESTORING_FORMAT, COLLECTIONS_FORMAT),
-        (SUMMARIES_RESTORING_FORMAT, SUMMARIES_FORMAT),
-        (TRANSACTIONS_RESTORING_FORMAT, TRANSACTIONS_FORMAT),
-        (REDIS_7_4_RESTORING_FORMAT, REDIS_7_4_FORMAT),
-    ] {
-        assert_eq!(RingDocument { format, ..plain.clone() }.restored().unwrap().format, restored);
+    for (format, restored) in [(4, 2), (6, 5), (8, 7), (10, 9), (12, 11), (14, 13)] {
+        let older = RingDocument { format, ..plain.clone() };
+        assert_eq!(older.restored().unwrap().format, restored);
+        assert!(older.upgraded_to(ClusterVersion::NEWEST).unwrap().is_restoring());
     }
     assert_eq!(restoring.restored().unwrap(), RingDocument { epoch: plain.epoch + 1, ..plain });
 }
@@ -168,7 +168,7 @@ fn invalid_chosen_tokens_are_rejected() {
     check_invalid(|document| choose(document, MAX_CHOSEN_TOKENS + 1), "at most 65536 chosen");
     let older = |document: &mut RingDocument| {
         choose(document, 1);
-        document.format = REDIS_7_4_FORMAT;
+        document.format = 11;
     };
     check_invalid(older, "format 11 cannot have chosen tokens");
     for tokens in ["00002", "+0002a", "00002g"] {
@@ -179,21 +179,23 @@ fn invalid_chosen_tokens_are_rejected() {
 
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 15, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(15));
+    let error = RingDocument::from_json(br#"{"format": 16, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(16));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
 
 #[test]
 fn invalid_documents_are_rejected() {
-    check_invalid(|document| document.format = 15, "format 15");
+    check_invalid(|document| document.format = 16, "format 16");
+    // Release 0.3.0 would ignore the field, and serve a partly restored cluster.
+    check_invalid(|ring| (ring.format, ring.restoring) = (13, true), "the field `restoring`");
     let two = DatabaseSet::from_iter([2]);
     check_invalid(|it| (it.format, it.colocated_databases) = (2, two), "cannot have colocated");
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 13 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 15 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");

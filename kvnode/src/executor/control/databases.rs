@@ -2,7 +2,7 @@
 //! get an index.
 
 use resp::redis::DATABASES;
-use ring::{DatabaseSet, PageRange};
+use ring::{DatabaseSet, Feature, PageRange};
 use shard_api::router_protocol::Stored;
 use store::Flushes;
 
@@ -36,7 +36,8 @@ pub(super) fn handle(context: &mut TaskContext<'_>, request: DatabaseRequest) {
             // A colocated database is contiguous already.
             let small = small_databases(&context.data.stats.stored, current);
             let small = small - context.range_table.colocated;
-            let _ = wanted.send(context.range_table.supports_store_format_13.then_some(small));
+            let _ = wanted
+                .send(context.range_table.version.allows(Feature::Summaries).then_some(small));
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::SCRIPT_DATABASE;
-use ring::{HashTags, Point, RingRange};
+use ring::{Feature, HashTags, Point, RingRange};
 use shard_api::router_protocol::RangeRefusal;
 use store::{BatchNo, RecordKey, Scope};
 
@@ -66,7 +66,7 @@ impl Executor {
             }
             self.check_backlog()?;
             // Hiding the other reserved databases would break renames and collections.
-            if self.range_table.supports_store_format_13 && database <= SCRIPT_DATABASE {
+            if self.range_table.version.allows(Feature::Summaries) && database <= SCRIPT_DATABASE {
                 let depends_on = self.flush(session, scope, &more.union(&chunk.range.into()))?;
                 return Ok(ChunkResult { depends_on, awaits_sync: true, ..ChunkResult::default() });
             }

@@ -7,7 +7,7 @@ use planted::Bug;
 use resp::commands::{Id, lookup};
 use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
-use ring::{PAGE_DATABASE, colocated_slot};
+use ring::{Feature, PAGE_DATABASE, colocated_slot};
 use shard_api::router_protocol::RangeRefusal;
 use shell::clock::since_boot;
 use store::RecordKey;
@@ -131,7 +131,7 @@ impl Executor {
         lock: &Lock,
         now_ms: u64,
     ) -> Result<Response, NotRun> {
-        if !self.range_table.supports_transactions {
+        if !self.range_table.version.allows(Feature::Transactions) {
             return Err(NotRun::Refused(RangeRefusal::Loading(NOT_UPGRADED.to_owned())));
         }
         self.check_memory()?;

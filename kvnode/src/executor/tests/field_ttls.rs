@@ -119,7 +119,7 @@ fn the_sweeper_finds_a_hash_after_changes_to_its_key() {
 #[test]
 fn ttls_wait_for_the_upgrade() {
     let mut shard = Fixture::new();
-    shard.publish(&RangeTable { supports_redis_7_4: false, ..serving() });
+    shard.publish(&serving_at(ClusterVersion::V0_2));
     assert_eq!(shard.call("HSETEX h FIELDS 2 a 1 b 2"), "1");
     for line in ["HEXPIRE h 9 FIELDS 1 a", "HGETEX h EX 9 FIELDS 1 a", "HSETEX h EX 9 FIELDS 1 c 3"]
     {

@@ -4,16 +4,6 @@ use super::*;
 
 const DONE: &str = "[(nil), 0]";
 
-fn upgraded(range_table: RangeTable) -> RangeTable {
-    RangeTable { supports_store_format_13: true, ..range_table }
-}
-
-fn shard() -> Fixture {
-    let mut fixture = Fixture::new();
-    fixture.publish(&upgraded(serving()));
-    fixture
-}
-
 /// Flushes the whole ring, with a limit of one record.
 fn flush() -> String {
     format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL))
@@ -21,13 +11,13 @@ fn flush() -> String {
 
 #[test]
 fn a_flush_is_one_durable_step_even_on_a_full_disk() {
-    let mut fixture = shard();
+    let mut fixture = Fixture::new();
     fixture.call("MSET a 1 b 1 c 1");
     fixture.call("RINGKV.IN 1 SET a other");
     fixture.sync();
     fixture.engine.faults().free_bytes = Some(0);
     let mut fixture = Fixture::on(Arc::clone(&fixture.engine), START_MS);
-    fixture.publish(&upgraded(serving()));
+    fixture.publish(&serving());
     let outcome = fixture.run_as_router(&flush());
     assert!(matches!(outcome, CommandOutcome::ReplyWhenDurable(_, 1)), "{outcome:?}");
     let count = format!("RINGKV.COUNT {} 1", range_text(RingRange::FULL));
@@ -46,7 +36,7 @@ fn a_flush_is_one_durable_step_even_on_a_full_disk() {
 
 #[test]
 fn flushall_keeps_the_scripts_and_the_lineage() {
-    let mut fixture = shard();
+    let mut fixture = Fixture::new();
     let keys =
         [(15, "k", "0"), (16, "k", "1"), (18, "ringkv:marker", "0"), (18, "ringkv:lineage:a", "1")];
     for (database, key, n_left) in keys {
@@ -61,6 +51,7 @@ fn several_ranges_are_flushed_together_once_the_format_allows_it() {
     let flush =
         format!("RINGKV.FLUSH {} 9 {}", range_text(range_of("a")), range_text(range_of("b")));
     let mut fixture = Fixture::new();
+    fixture.publish(&serving_at(ClusterVersion::V0_2));
     fixture.call("MSET a 1 b 1 c 1");
     assert_eq!(fixture.call(&flush), format!("[\"{}\", 1]", range_of("b").start()));
     assert!(fixture.executor.data.writer.flushes().is_empty());
@@ -69,7 +60,7 @@ fn several_ranges_are_flushed_together_once_the_format_allows_it() {
     for (table, refusal) in
         [(without("b"), "MOVED"), (frozen("b"), "FROZEN"), (serving(), "FROZEN")]
     {
-        fixture.publish(&upgraded(table));
+        fixture.publish(&table);
         assert!(fixture.call_as_router(&flush).starts_with(refusal));
         assert_eq!(fixture.call("EXISTS a"), "1");
     }
@@ -84,7 +75,7 @@ fn a_flush_aborts_the_transactions_that_watch_its_keys() {
         (["WATCH k", "SET k v"], true),
         (["WATCH k", "SET j v"], false),
     ] {
-        let mut fixture = shard();
+        let mut fixture = Fixture::new();
         for line in lines.into_iter().chain([flush().as_str(), "MULTI", "SET k w", "EXEC"]) {
             fixture.call(line);
         }
@@ -95,7 +86,7 @@ fn a_flush_aborts_the_transactions_that_watch_its_keys() {
 #[test]
 fn a_rename_that_began_before_a_flush_does_not_bring_its_key_back() {
     for (flushed_database, n_committed) in [(0, "0"), (1, "1")] {
-        let mut fixture = shard();
+        let mut fixture = Fixture::new();
         fixture.call("SET a v");
         fixture.call("RINGKV.RENAME b a 1 OPEN");
         let Reply::Bulk(record) = fixture.reply("RINGKV.RENAME a b 1 LOCK") else {
@@ -110,7 +101,7 @@ fn a_rename_that_began_before_a_flush_does_not_bring_its_key_back() {
 
 #[test]
 fn a_flush_is_kept_while_its_range_may_be_moving() {
-    let mut fixture = shard();
+    let mut fixture = Fixture::new();
     fixture.call(&flush());
     let all = fixture.executor.data.writer.flushes().clone();
     let retire = |fixture: &mut Fixture| -> Flushes {
@@ -120,16 +111,16 @@ fn a_flush_is_kept_while_its_range_may_be_moving() {
     fixture.publish(&RangeTable::waiting("restarting"));
     assert_eq!(retire(&mut fixture), all);
     fixture.open_capture(range_of("a").into(), usize::MAX);
-    fixture.publish(&upgraded(frozen("b")));
+    fixture.publish(&frozen("b"));
     assert_eq!(retire(&mut fixture), all.restrict(&vec![range_of("a"), range_of("b")].into()));
     fixture.control(|closed| ControlRequest::CloseCapture { id: HandoffId(1), closed });
-    fixture.publish(&upgraded(without("b")));
+    fixture.publish(&without("b"));
     assert!(retire(&mut fixture).is_empty());
 }
 
 #[test]
 fn an_indexed_database_is_listed_with_its_types_and_ttls() {
-    let mut fixture = shard();
+    let mut fixture = Fixture::new();
     let mut reindexing = Reindexing::new(ring::DatabaseSet::from_iter([0]));
     while !reindexing.is_finished() {
         fixture.store.reindex_step(&mut reindexing).expect("a step");

@@ -49,6 +49,8 @@ fn chunks_cover_the_ring_exactly_once() {
     keys.sort_unstable();
     keys.dedup();
     assert_eq!((n_found, keys.len()), (98, 98));
+    // Later versions flush in one step.
+    fixture.publish(&serving_at(ClusterVersion::V0_2));
     assert_eq!(sum(&run_all_chunks(&mut fixture, "RINGKV.FLUSH", "7")), 98);
     assert_eq!(sum(&run_all_chunks(&mut fixture, "RINGKV.COUNT", "1000")), 0);
 }
@@ -82,7 +84,7 @@ fn a_chunk_stops_before_a_blocked_range() {
     assert!(matches!(fixture.run(&count), CommandOutcome::Hold(Hold::RangeTable(_))));
     assert_eq!(fixture.call_as_router(&count), frozen);
     assert_eq!(fixture.call_as_router("SET key3 w"), frozen);
-    fixture.publish(&serving());
+    fixture.publish(&serving_at(ClusterVersion::V0_2));
     let flush = format!("RINGKV.FLUSH {} 1000", range_text(RingRange::FULL));
     assert_eq!(chunk(&mut fixture, &flush).0, range_of("key3").start().to_string());
     assert_eq!(fixture.call("GET key3"), "\"v\"");
@@ -124,6 +126,7 @@ fn a_chunk_covers_one_database_unless_it_flushes_all() {
     assert_eq!(fixture.call_as_router(&format!("RINGKV.COUNT {whole} 10")), "[(nil), 2]");
     let scan = format!("RINGKV.IN 16 RINGKV.SCAN {whole} 10");
     assert_eq!(fixture.call_as_router(&scan), "[(nil), [\"k0\"]]");
+    fixture.publish(&serving_at(ClusterVersion::V0_2));
     assert_eq!(
         fixture.call_as_router(&format!("RINGKV.IN 1 RINGKV.FLUSH {whole} 10")),
         "[(nil), 3]"

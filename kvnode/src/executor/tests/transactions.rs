@@ -17,10 +17,6 @@ use super::*;
 /// A slot in which the tests have no keys.
 const ELSEWHERE: Point = Point::MIN;
 
-fn upgraded(range_table: RangeTable) -> RangeTable {
-    RangeTable { supports_transactions: true, supports_store_format_13: true, ..range_table }
-}
-
 fn shard() -> Fixture {
     Fixture::new().upgraded()
 }
@@ -82,7 +78,7 @@ fn command_of(id: u64, request: &Request) -> Command {
 impl Fixture {
     fn upgraded(mut self) -> Self {
         self.router.runs_transactions = true;
-        self.publish(&upgraded(serving()));
+        self.publish(&serving());
         self
     }
 

@@ -5,7 +5,7 @@ use commands::{CommandError, Entry, KeyAccess, Keyspace, Value};
 use handoff::Version;
 use planted::Bug;
 use resp::redis::{EventClasses, KeyEvent};
-use ring::PageRange;
+use ring::{ClusterVersion, PageRange};
 use store::{Op, Record, RecordHeader, RecordKey, StoreError};
 
 use super::paged_keys::pages_of;
@@ -61,12 +61,8 @@ impl Keyspace for Transaction<'_> {
         self.data.clock.next_version()
     }
 
-    fn supports_collections(&self) -> bool {
-        self.data.supports_collections
-    }
-
-    fn supports_redis_7_4(&self) -> bool {
-        self.data.supports_redis_7_4
+    fn cluster_version(&self) -> ClusterVersion {
+        self.data.cluster_version
     }
 
     fn access(&self, key: &RecordKey) -> Option<KeyAccess> {

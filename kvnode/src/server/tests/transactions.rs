@@ -48,7 +48,7 @@ fn finish(key: &RecordKey) -> Request {
 #[test]
 fn finishing_wakes_routers_and_direct_clients() {
     with_server(config(), async |server| {
-        server.publish(RangeTable { supports_transactions: true, ..serving() }).await;
+        server.publish(RangeTable { version: ring::ClusterVersion::NEWEST, ..serving() }).await;
         let mut owner = connect_router(server).await;
         let mut router = connect_router(server).await;
         let mut client = server.connect().await;
@@ -68,7 +68,7 @@ fn finishing_wakes_routers_and_direct_clients() {
 fn a_lone_finish_replies_after_an_fsync_in_any_durability_mode() {
     for durability in [Durability::Always, Durability::EverySec] {
         with_server(Config { store: StoreConfig::small(durability), ..config() }, async |server| {
-            server.publish(RangeTable { supports_transactions: true, ..serving() }).await;
+            server.publish(RangeTable { version: ring::ClusterVersion::NEWEST, ..serving() }).await;
             let mut router = connect_router(server).await;
             let key = RecordKey::new(b"a");
             while !prepare_removal(&mut router, &key).await {}

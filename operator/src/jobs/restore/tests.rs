@@ -2,7 +2,6 @@
 
 use crd::ConditionType::{self, Ready, Stalled};
 use kube::runtime::events::EventType;
-use ring::{DEFAULT_FORMAT, RESTORING_FORMAT};
 use serde_json::json;
 
 use super::*;
@@ -15,7 +14,7 @@ fn restoring() -> (Case, ObservedJobs) {
     let mut case = stable_cluster(2);
     let restore = json!({ "location": "/", "volumeClaim": "saved" });
     case.cluster.spec.restore = serde_json::from_value(restore).unwrap();
-    case.document.as_mut().unwrap().format = RESTORING_FORMAT;
+    case.document.as_mut().unwrap().restoring = true;
     (case, ObservedJobs { routers: Some([10, 96, 0, 7].into()), ..ObservedJobs::default() })
 }
 
@@ -72,7 +71,7 @@ fn a_cluster_is_neither_ready_nor_backed_up_until_its_job_has_succeeded() {
     let stored = status(&case, &jobs);
     assert_eq!(case.view(|view| view.restore_step(&jobs, &stored, &at(1))), RestoreStep::Finish);
 
-    case.document.as_mut().unwrap().format = DEFAULT_FORMAT;
+    case.document.as_mut().unwrap().restoring = false;
     assert_eq!(step(&case, &jobs), RestoreStep::Delete("1"));
     jobs.restore = None;
     assert_eq!(step(&case, &jobs), RestoreStep::Wait);
@@ -137,7 +136,7 @@ fn neither_removing_the_section_nor_an_earlier_job_ends_a_restore() {
 #[test]
 fn an_existing_cluster_is_never_restored() {
     let (mut case, jobs) = restoring();
-    case.document.as_mut().unwrap().format = DEFAULT_FORMAT;
+    case.document.as_mut().unwrap().restoring = false;
     assert_eq!(step(&case, &jobs), RestoreStep::Wait);
     let ignored = status(&case, &jobs);
     assert_condition(&ignored, Restored, "False RestoreIgnored");
@@ -180,7 +179,7 @@ fn a_cluster_without_a_backup_is_ready_and_says_that_it_started_empty() {
     let JobState::Succeeded(success) = succeeded_job(1, None).state else { panic!() };
     jobs.restore = Some(job(JobState::Succeeded(SucceededJob { keys: Some(0), ..success })));
     let stored = status(&case, &jobs);
-    case.document.as_mut().unwrap().format = DEFAULT_FORMAT;
+    case.document.as_mut().unwrap().restoring = false;
     let status = next_status(&case, &jobs, None, &stored);
     assert_condition(&status, Restored, "False NoBackupFound");
     assert_condition(&status, Ready, "True");

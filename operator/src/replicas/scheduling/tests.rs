@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::observed::ZONE;
-use crate::tests::{HOSTNAME, replicated_cluster};
+use crate::tests::{Case, HOSTNAME, replicated_cluster, volume_on};
 
 fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -73,4 +73,49 @@ fn free_capacity_excludes_the_requests_of_active_pods() {
         assert_eq!(has_room(&node, &pods, &settings), expected, "{resources}");
     }
     assert!(!has_room(&node, &["Running"; 3].map(pod), &PodSettings::default()));
+}
+
+/// Why `demo-0`, whose volume is bound to `m0`, is not restarted after this change.
+fn refusal(selected_node: &str, change: impl FnOnce(&mut Case)) -> Option<String> {
+    let mut case = replicated_cluster(3);
+    case.observed.volumes.insert("demo-0".to_owned(), volume_on(HOSTNAME, "m0"));
+    case.cluster.spec.node.pod.node_selector = parse(json!({ HOSTNAME: selected_node }));
+    change(&mut case);
+    case.view(|view| view.node_refusal("demo-0"))
+}
+
+fn taint(case: &mut Case, key: &str, effect: &str) {
+    case.node("m0").taints.push(parse(json!({ "key": key, "effect": effect })));
+}
+
+#[test]
+fn a_restart_waits_if_no_node_matches_the_replacement() {
+    let stale_template = |case: &mut Case| {
+        let template = &mut case.observed.stateful_set.as_mut().unwrap().scheduling;
+        template.node_selector = parse(json!({ "disk": "sdd" }));
+    };
+    for (found, expected) in [
+        (refusal("typo", |_| ()), "no node matches its nodeSelector"),
+        (refusal("m0", stale_template), "no node matches its nodeSelector"),
+        (refusal("m1", |_| ()), "can reach its volume"),
+        (refusal("m0", |case| taint(case, "gpu", "NoSchedule")), "not tolerate, such as gpu"),
+    ] {
+        let found = found.expect(expected);
+        assert!(found.contains(expected) && found.ends_with("skip-node-check=true"), "{found}");
+    }
+    assert_eq!(refusal("typo", |case| case.cluster.skips_node_check = true), None);
+}
+
+#[test]
+fn full_cordoned_and_unreadable_nodes_are_no_evidence() {
+    let unavailable = |case: &mut Case| {
+        case.observed.nodes_with_room.clear();
+        case.node("m0").is_cordoned = true;
+        case.node("m0").health = NodeHealth::NotReady;
+        taint(case, "node.kubernetes.io/disk-pressure", "NoSchedule");
+        taint(case, "idle", "PreferNoSchedule");
+    };
+    assert_eq!(refusal("m0", unavailable), None);
+    assert_eq!(refusal("typo", |case| case.nodes().clear()), None);
+    assert_eq!(refusal("typo", |case| case.observed.is_infrastructure_stale = true), None);
 }

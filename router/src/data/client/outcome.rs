@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use invariant::invariant;
 use resp::{PIECE_BYTES, Rope};
+use ring::Feature;
 
 use super::entry::{Scope, Work};
 use super::memory::replies::SHORT_REPLY_BYTES;
@@ -43,7 +44,7 @@ impl ClientState {
                 self.requeue(position, part, WaitReason::Escaped);
             }
             RequestOutcome::Retry(WaitReason::Escaped)
-                if self.thread.supports_transactions.get()
+                if self.thread.allows(Feature::Transactions)
                     && self
                         .pipeline
                         .entry(position)
@@ -146,7 +147,7 @@ impl ClientState {
         }
         if reason == WaitReason::Locked {
             let wait = entry.record_wait(reason, now);
-            wait.lock_refusals += u32::from(self.thread.supports_transactions.get());
+            wait.lock_refusals += u32::from(self.thread.allows(Feature::Transactions));
             return self.retry.wait_for_lock(now);
         }
         entry.record_wait(reason, now);

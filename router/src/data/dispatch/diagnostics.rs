@@ -7,6 +7,7 @@ use std::rc::{Rc, Weak};
 use resp::Command;
 use resp::commands::{Role, arity_error};
 use resp::redis::{NOT_AN_INTEGER, Reply, Session, parse_integer};
+use ring::Feature;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
@@ -90,7 +91,7 @@ pub(super) fn start_monitor(
     if !connection.is_stream() {
         return Err("ERR MONITOR needs a RESP connection; use a Redis client".into());
     }
-    if !thread.supports_redis_7_4.get() {
+    if !thread.allows(Feature::Redis74) {
         return Err(format!("ERR MONITOR is not available yet: {NOT_UPGRADED}").into());
     }
     let id = session.id();
@@ -124,7 +125,7 @@ async fn renew_leases(client: Weak<Client>, id: u64, thread: Rc<Thread>) {
 
 /// The error for a command that may not have reached every router.
 fn incomplete(thread: &Thread, outcome: &str) -> Cow<'static, str> {
-    if thread.supports_redis_7_4.get() {
+    if thread.allows(Feature::Redis74) {
         format!("TRYAGAIN {outcome}, but some router did not respond; try again").into()
     } else {
         format!("ERR {outcome}; {NOT_UPGRADED}").into()

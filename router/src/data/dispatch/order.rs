@@ -6,6 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use planted::Bug;
 use resp::redis::{RESTORING, Reply};
+use ring::Feature;
 use shard_api::router_protocol::MARKER_DATABASE;
 use tokio::task::spawn_local;
 
@@ -313,7 +314,7 @@ impl ClientState {
         let entry = self.pipeline.entry(position)?;
         let Work::Spanning(spanning) = &entry.work else { return None };
         let too_large = spanning.too_large.clone();
-        if too_large.is_none() && self.thread.supports_transactions.get() {
+        if too_large.is_none() && self.thread.allows(Feature::Transactions) {
             return None;
         }
         let hash = self.routing.key_hash(entry.database);
@@ -368,7 +369,7 @@ impl ClientState {
             if self.thread.is_restoring.get() {
                 break Reply::Error(RESTORING.into());
             }
-            if blocking.spans_slots && !self.thread.supports_transactions.get() {
+            if blocking.spans_slots && !self.thread.allows(Feature::Transactions) {
                 break Reply::Error(crossslot(self.routing.key_hash(0)).into());
             }
             let (clients, id) = (&self.thread.router.blocked_clients, self.session.id());

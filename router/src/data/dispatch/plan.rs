@@ -4,7 +4,7 @@
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{DATABASES, Transaction};
-use ring::{KeyHash, Point};
+use ring::{ClusterVersion, Feature, KeyHash, Point};
 
 use super::transaction::{Placement, place, split};
 use crate::commands::merge::Gather;
@@ -18,7 +18,7 @@ use crate::routing::table::Table;
 pub(super) struct Planner {
     /// The hash function of the client's database.
     pub(super) hash: KeyHash,
-    pub(super) supports_transactions: bool,
+    pub(super) version: ClusterVersion,
     /// See [`crate::Config::split_multi_key`].
     pub(super) split_multi_key: bool,
     pub(super) is_restoring: bool,
@@ -106,7 +106,7 @@ impl Planner {
 
     /// Whether the client's next request may run as a transaction across shards.
     fn uses_transactions(self) -> bool {
-        self.supports_transactions && self.hash.database < DATABASES
+        self.version.allows(Feature::Transactions) && self.hash.database < DATABASES
     }
 }
 

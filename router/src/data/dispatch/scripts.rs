@@ -4,7 +4,7 @@
 use resp::Command;
 use resp::commands::Role;
 use resp::redis::{Reply, SCRIPT_DATABASE};
-use ring::KeyHash;
+use ring::{Feature, KeyHash};
 use tokio::time::Instant;
 
 use super::{planner, route_command};
@@ -15,9 +15,6 @@ use crate::commands::script_history::Trials;
 use crate::commands::walk::Walk;
 use crate::data::client::Work;
 use crate::data::thread::Thread;
-
-const NO_FUNCTIONS: &str = "ERR functions are not available until every shard and router has been \
-    upgraded and hash tags are on";
 
 /// The database and the work for the shards, or an immediate reply.
 type Plan = Result<(u8, Work), Reply>;
@@ -57,8 +54,8 @@ impl<'a> ScriptResolver<'a> {
         if !calls_functions && request.function_command().is_none() {
             return self.plan_bound(request, route);
         }
-        if !self.thread.supports_redis_7_4.get() {
-            return Err(Reply::Error(NO_FUNCTIONS.into()));
+        if let Err(why) = self.thread.version.get().require(Feature::Redis74) {
+            return Err(Reply::Error(format!("ERR functions are {why}").into()));
         }
         // A lease needs real time. The thread's own clock stands still while the process is paused.
         if calls_functions && self.thread.scripts.functions.is_valid_at(Instant::now()) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use resp::Protocol;
 use resp::redis::{Reply, Session};
-use ring::{Point, RingRange};
+use ring::{Feature, Point, RingRange};
 use runner::{Body, Request};
 use shard_api::router_protocol::alone;
 use shard_api::router_protocol::attempt::{self, Mode};
@@ -197,7 +197,8 @@ impl<'a> Sender<'a> {
         let needs_transaction = blocking.avoids_shard()
             || !worker.table().has_one_owner(points())
             || points().any(|point| worker.transactions.is_queued(point));
-        if mode == Mode::Peek || !needs_transaction || !worker.thread.supports_transactions.get() {
+        if mode == Mode::Peek || !needs_transaction || !worker.thread.allows(Feature::Transactions)
+        {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
             return self.send_to_shards(blocking, mode, waiter, hash.database);
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use resp::commands::arity_error;
 use resp::redis::{CommandResult, EventClasses, NOTIFY_KEYSPACE_EVENTS, Reply, Session};
 use resp::{Command, Protocol};
+use ring::Feature;
 
 use super::DispatchContext;
 use crate::commands::tracking::{Tracking, written_keys};
@@ -131,7 +132,7 @@ fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {
     if !worker.knows_shards() {
         return Err("TRYAGAIN the router does not know the shards yet");
     }
-    if worker.thread.supports_redis_7_4.get() { Ok(()) } else { Err(NOT_UPGRADED) }
+    if worker.thread.allows(Feature::Redis74) { Ok(()) } else { Err(NOT_UPGRADED) }
 }
 
 async fn check_redirect(target: u64, worker: &Worker) -> Result<(), &'static str> {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rebalance::{ClusterState, Coordinator, CoordinatorConfig};
+use ring::ClusterVersion;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
@@ -43,6 +44,7 @@ pub(super) fn config(shared: &Shared) -> CoordinatorConfig {
     let mut config = CoordinatorConfig::new(CLUSTER, shared.desired.borrow().clone());
     config.virtual_nodes = shared.plan.virtual_nodes;
     config.hash_tags = shared.plan.hash_tags_at_ms.is_none();
+    config.max_version = ClusterVersion::NEWEST;
     config.colocated =
         matches!(shared.workload, Workload::Types | Workload::Cache).then(colocated_databases);
     if is_balanced(shared) {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use net::http::{HttpClient, Security};
 use net::{Sharing, TcpListener, listen};
 use rebalance::{RingStore, RingStoreError};
-use ring::{RingDocument, SUMMARIES_FORMAT};
+use ring::{Feature, RingDocument};
 use serde::{Deserialize, Serialize};
 use shard_api::{HostAddresses, PortRequest, ReplicaPorts, RingMembership};
 use tokio::sync::watch;
@@ -93,7 +93,7 @@ async fn outdated_membership(
 }
 
 pub(super) fn hide_transactions(document: &mut RingDocument) {
-    document.format = document.format.min(SUMMARIES_FORMAT);
+    document.format = document.format.min(Feature::Summaries.version().number());
 }
 
 async fn hosts(

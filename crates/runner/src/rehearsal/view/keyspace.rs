@@ -4,7 +4,7 @@ use btree::PAGE_BYTES;
 use bytes::Bytes;
 use commands::{CommandError, Entry, Growth, KeyAccess, Keyspace, Value};
 use resp::redis::{EventClasses, KeyEvent};
-use ring::PageRange;
+use ring::{ClusterVersion, PageRange};
 use store::{RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
 
@@ -177,12 +177,8 @@ impl Keyspace for View<'_> {
         self.staging.new_generation()
     }
 
-    fn supports_collections(&self) -> bool {
-        true
-    }
-
-    fn supports_redis_7_4(&self) -> bool {
-        self.request.supports_redis_7_4
+    fn cluster_version(&self) -> ClusterVersion {
+        self.request.cluster_version
     }
 
     fn access(&self, _: &RecordKey) -> Option<KeyAccess> {

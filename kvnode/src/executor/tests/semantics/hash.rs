@@ -153,7 +153,7 @@ scripts! {
 fn a_hash_is_bounded_until_the_cluster_supports_collections() {
     let mut fixture = Fixture::at(1_000_000);
     fixture.limits().max_value_bytes = 30;
-    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
+    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
     assert_eq!(fixture.call("HSET h a 0123456789"), "1");
     let error = fixture.call("HSET h b 0123456789");
     assert!(error.starts_with("ERR hash is over the limit of 30 bytes; to lift it"), "{error}");
@@ -170,7 +170,7 @@ fn a_long_hash_in_the_old_format_is_converted_by_the_next_write() {
         fixture.sync();
         fixture.stored("h").expect("a record").kind
     };
-    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
+    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
     let pairs: String = (0..1_000).map(|n| format!(" f{n} {n}")).collect();
     assert_eq!(fixture.call(&format!("HSET h{pairs}")), "1000");
     assert_eq!(fixture.call("EXPIRE h 100"), "1");

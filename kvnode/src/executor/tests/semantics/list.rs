@@ -19,7 +19,7 @@ fn a_command_over_a_limit_changes_nothing() {
 #[test]
 fn a_list_needs_a_cluster_that_supports_collections() {
     let mut fixture = Fixture::at(1_000_000);
-    fixture.publish(&RangeTable { supports_collections: false, ..serving() });
+    fixture.publish(&RangeTable { version: ring::ClusterVersion::V0_1, ..serving() });
     assert!(fixture.call("LPUSH l a").contains("finish the upgrade"));
     check(&mut fixture, "EXISTS l -> 0\nLLEN l -> 0\nLPOP l -> (nil)\nLTRIM l 0 1 -> OK");
 }

@@ -63,7 +63,7 @@ scripts! {
 fn a_consumer_has_one_time_until_the_cluster_is_upgraded() {
     let mut fixture = stream_of(1);
     let mut range_table = serving();
-    range_table.supports_redis_7_4 = false;
+    range_table.version = ring::ClusterVersion::V0_2;
     fixture.publish(&range_table);
     let script = r#"
         XGROUP CREATE s g 0 -> OK

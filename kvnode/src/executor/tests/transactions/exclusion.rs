@@ -34,7 +34,7 @@ fn every_kind_of_command_waits_for_a_lock_and_for_an_intent() {
 #[test]
 fn patterns_and_listings_in_a_colocated_database_wait_too() {
     let mut shard = shard();
-    let range_table = upgraded(RangeTable { colocated: DatabaseSet::from_iter([0]), ..serving() });
+    let range_table = RangeTable { colocated: DatabaseSet::from_iter([0]), ..serving() };
     shard.publish(&range_table);
     shard.call("RPUSH list 1");
     shard.grant(1, lock_of([RecordKey::of(range_table.key_hash(0), b"w1")]));

@@ -43,7 +43,7 @@ fn records_survive_a_restart_and_can_be_finished_on_a_full_disk() {
 
 #[test]
 fn records_and_their_removals_move_with_a_handoff() {
-    let empty = upgraded(RangeTable { ranges: ring::RangeMap::default(), ..serving() });
+    let empty = RangeTable { ranges: ring::RangeMap::default(), ..serving() };
     let mut source = shard();
     let mut target = Fixture::at(START_MS + 1).upgraded();
     target.publish(&empty);
@@ -57,7 +57,7 @@ fn records_and_their_removals_move_with_a_handoff() {
     let captured = queue.drain_durable(BatchNo::MAX, usize::MAX).into_iter();
     let records: Vec<_> = captured.map(|write| (write.key, write.record)).collect();
     assert_eq!(target.store.apply_with_note(&records, |_, _| None).unwrap().n_new_keys, 2);
-    target.publish(&upgraded(serving()));
+    target.publish(&serving());
     assert_eq!(target.call("GET c"), "\"new\"");
     finish_both(&mut target);
 }

@@ -131,9 +131,9 @@ fn a_ticket_ends_when_its_key_is_not_served_and_the_refusal_blocks_nothing() {
     ] {
         let mut shard = shard();
         let ticket = shard.lock_key(1, "a");
-        shard.publish(&upgraded(range_table));
+        shard.publish(&range_table);
         shard.expect_step_error(2, &Request::Lock(soft_lock("a")), refusal);
-        shard.publish(&upgraded(serving()));
+        shard.publish(&serving());
         assert!(!shard.confirms(1, ticket));
         assert_eq!(shard.call_as_router("GET a"), "(nil)");
     }
@@ -142,7 +142,9 @@ fn a_ticket_ends_when_its_key_is_not_served_and_the_refusal_blocks_nothing() {
 #[test]
 fn only_routers_of_an_upgraded_ring_may_lock() {
     let request = Request::Lock(soft_lock("a"));
-    Fixture::new().expect_step_error(1, &request, "LOADING");
+    let mut older = shard();
+    older.publish(&serving_at(ClusterVersion::V0_2));
+    older.expect_step_error(1, &request, "LOADING");
     assert!(shard().call_command(&command_of(1, &request)).starts_with("ERR RINGKV.TXN takes"));
     assert!(shard().call_as_router("RINGKV.TXN junk").starts_with("ERR RINGKV.TXN takes"));
 }

@@ -8,11 +8,11 @@ use crate::routing::table::Owner;
 
 const DEFAULT: Planner = Planner {
     hash: KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 },
-    supports_transactions: true,
+    version: ClusterVersion::NEWEST,
     split_multi_key: false,
     is_restoring: false,
 };
-const NO_TRANSACTIONS: Planner = Planner { supports_transactions: false, ..DEFAULT };
+const NO_TRANSACTIONS: Planner = Planner { version: ClusterVersion::V0_2, ..DEFAULT };
 const RESERVED_DATABASE: Planner =
     Planner { hash: KeyHash { database: DATABASES, ..DEFAULT.hash }, ..DEFAULT };
 

@@ -1,9 +1,10 @@
-# storage.size cannot shrink below status.volumeSize
+# A rollback may lower the size and the version, although neither takes effect.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
   name: demo
 spec:
+  clusterVersion: "0.4"
   storage:
     size: 4Gi
 ---
@@ -12,7 +13,8 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  clusterVersion: "0.3"
   storage:
     size: 2Gi
 status:
-  volumeSize: 3Gi
+  volumeSize: 4Gi

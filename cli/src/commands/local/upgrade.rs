@@ -1,0 +1,101 @@
+//! Shell. Runs the rollback window of a local cluster, and finalizes an upgrade at its end.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rebalance::{RollbackWindow, ShardStatus, Upgrade, UpgradeInput, UpgradeStage, VersionStatus};
+use shell::clock::since_boot;
+use tokio::time::{sleep, timeout};
+use tracing::Level;
+
+use super::controller::Controller;
+use super::upgrade_file::UpgradeFile;
+use crate::cluster_client::ClusterClient;
+use crate::output::terminal::Terminal;
+
+/// The longest pause between two checks of the cluster's health.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) struct Upgrader {
+    controller: Arc<Controller>,
+    /// The contents of upgrade.json at the start.
+    file: UpgradeFile,
+    /// Whether every process runs this release.
+    is_rolled_out: bool,
+    terminal: Terminal,
+}
+
+impl Upgrader {
+    pub(super) fn new(
+        controller: &Arc<Controller>,
+        file: UpgradeFile,
+        is_rolled_out: bool,
+        terminal: &Terminal,
+    ) -> Self {
+        Self { controller: Arc::clone(controller), file, is_rolled_out, terminal: terminal.clone() }
+    }
+
+    /// Runs until it is dropped.
+    pub(super) async fn run(self, router: ClusterClient) {
+        let is_router_healthy = AtomicBool::new(false);
+        let probing = async {
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                let stage = self.controller.version().map(|version| version.stage);
+                if stage != Some(UpgradeStage::Finalized) {
+                    is_router_healthy.store(router.is_ok("/health").await, Relaxed);
+                }
+            }
+        };
+        let deciding = async {
+            let mut window = RollbackWindow::new("--cluster-version", self.file.record());
+            let mut stored = self.file.clone();
+            let mut changes = self.controller.coordinator.watch_status();
+            loop {
+                let file = self.decide(&mut window, is_router_healthy.load(Relaxed));
+                if let Some(file) = file.filter(|file| *file != stored) {
+                    // A count that is not stored only prolongs the window.
+                    match self.controller.fleet.data.store_upgrade(&file) {
+                        Ok(()) => stored = file,
+                        Err(error) => tracing::debug!("{error:#}"),
+                    }
+                }
+                let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
+            }
+        };
+        tokio::join!(probing, deciding);
+    }
+
+    /// Observes the cluster once, and returns what to store. Does nothing without a ring.
+    fn decide(&self, window: &mut RollbackWindow, is_router_healthy: bool) -> Option<UpgradeFile> {
+        let coordinator = &self.controller.coordinator;
+        let document = &self.controller.membership()?.document;
+        let cluster = self.controller.with_replicas(&coordinator.status());
+        let input = UpgradeInput {
+            document,
+            shards: cluster.shard_versions,
+            pinned: self.file.pinned,
+            release: env!("CARGO_PKG_VERSION"),
+            is_rolled_out: self.is_rolled_out,
+            is_healthy: is_router_healthy && cluster.shards.iter().all(ShardStatus::is_healthy),
+        };
+        let Upgrade { max_version, status, record } = window.observe(&input, since_boot());
+        coordinator.set_max_version(max_version);
+        self.announce(cluster.version.map(|version| version.stage), &status);
+        self.controller.set_version(status);
+        Some(UpgradeFile::new(self.file.pinned, record, document.term))
+    }
+
+    fn announce(&self, before: Option<UpgradeStage>, status: &VersionStatus) {
+        if !status.stage.is_news_after(before) {
+            return;
+        }
+        if status.stage.needs_attention() {
+            self.terminal.report(Level::WARN, &format!("warning: {status}"));
+        } else {
+            self.terminal.eprintln(&format!("note: {status}"));
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Pure. The format of DIR/upgrade.json, which holds the pinned cluster version and the state of
+//! the rollback window. They are not in cluster.json, from which release 0.3.0 would erase them.
+
+use std::str::FromStr;
+
+use rebalance::WindowRecord;
+use ring::{ClusterVersion, RingDocument};
+use serde::{Deserialize, Serialize};
+
+/// The value of `--cluster-version`: a version, or `None` for `auto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pin(Option<ClusterVersion>);
+
+impl FromStr for Pin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let version = (text != "auto").then(|| text.parse()).transpose();
+        version.map(Self).map_err(|remedy| format!("{remedy}, or auto to remove the pin"))
+    }
+}
+
+/// The contents of upgrade.json. A missing file means the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UpgradeFile {
+    pub(super) pinned: Option<ClusterVersion>,
+    /// Absent while there is nothing to remember.
+    window: Option<Window>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Window {
+    /// The coordinator's term when the record was last valid.
+    term: u64,
+    #[serde(flatten)]
+    record: WindowRecord,
+}
+
+impl UpgradeFile {
+    /// The file for this pin and record, while the coordinator has this term.
+    pub(super) fn new(pinned: Option<ClusterVersion>, record: WindowRecord, term: u64) -> Self {
+        let has_progress = record.healthy_seconds > 0 || record.is_finalizing;
+        Self { pinned, window: has_progress.then_some(Window { term, record }) }
+    }
+
+    /// Applies the option, if it was given. Every start takes a new term, so a term that this file
+    /// does not know shows that another release has run since, which resets the window.
+    pub(super) fn at_start(self, option: Option<Pin>, document: Option<&RingDocument>) -> Self {
+        let term = document.map(|document| document.term);
+        Self {
+            pinned: option.map_or(self.pinned, |Pin(version)| version),
+            window: self.window.filter(|window| Some(window.term) == term),
+        }
+    }
+
+    pub(super) fn record(&self) -> WindowRecord {
+        self.window.as_ref().map(|window| window.record.clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIXTURE: &str = include_str!("../../../fixtures/upgrade-1.json");
+
+    #[test]
+    fn the_pin_outlasts_a_rollback_but_the_count_does_not() {
+        let file: UpgradeFile = serde_json::from_str(FIXTURE).unwrap();
+        assert_eq!(serde_json::to_string_pretty(&file).unwrap(), FIXTURE.trim_end());
+        let id = "1".repeat(32);
+        let ring = RingDocument::bootstrap(&id, ring::Placement::Classic, 1, [("kv-0", &*id)]);
+        for (term, seconds) in [(7, 1_200), (8, 0)] {
+            let document = RingDocument { term, ..ring.clone().unwrap() };
+            let started = file.clone().at_start(None, Some(&document));
+            assert_eq!(started.pinned, Some(ClusterVersion::V0_3));
+            assert_eq!(started.record().healthy_seconds, seconds);
+        }
+        assert_eq!(file.at_start("auto".parse().ok(), None), UpgradeFile::default());
+    }
+
+    #[test]
+    fn an_invalid_pin_lists_the_choices() {
+        assert_eq!(
+            "0.3.0".parse::<Pin>().unwrap_err(),
+            "use 0.3 or 0.4, or auto to remove the pin"
+        );
+    }
+}

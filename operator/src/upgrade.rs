@@ -1,0 +1,40 @@
+//! Pure. Connects the rollback window to a KvCluster's spec, status and events (ADR 54).
+
+pub(crate) mod settings;
+
+use crd::{KvClusterStatus, VersionStatus};
+use rebalance::{RollbackWindow, Upgrade, UpgradeStage, WindowRecord};
+
+/// Continues the window from the stored status.
+pub(crate) fn stored_window(status: &KvClusterStatus) -> RollbackWindow {
+    let record = status.version.as_ref().map(|version| WindowRecord {
+        release: version.image.clone(),
+        is_pinned: version.pinned,
+        healthy_seconds: version.healthy_seconds.try_into().unwrap_or(0),
+        is_finalizing: stage_of(status) == Some(UpgradeStage::Finalizing),
+    });
+    RollbackWindow::new("spec.clusterVersion", record.unwrap_or_default())
+}
+
+/// The value of `status.version`.
+pub(crate) fn version_status(upgrade: &Upgrade) -> VersionStatus {
+    let Upgrade { status, record, .. } = upgrade.clone();
+    VersionStatus {
+        current: status.current,
+        oldest_release: status.oldest_release,
+        stage: format!("{:?}", status.stage),
+        seconds_left: status.seconds_left.map(u64::cast_signed),
+        message: status.message,
+        image: record.release,
+        pinned: record.is_pinned,
+        healthy_seconds: record.healthy_seconds.cast_signed(),
+    }
+}
+
+/// The stage that a status shows.
+pub(crate) fn stage_of(status: &KvClusterStatus) -> Option<UpgradeStage> {
+    serde_json::from_value(status.version.as_ref()?.stage.as_str().into()).ok()
+}
+
+#[cfg(test)]
+mod tests;
