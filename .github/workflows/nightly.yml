@@ -24,7 +24,7 @@ jobs:
         include:
           - stages: format,clippy,minimal,lints
           - stages: unit,end-to-end,unoptimized,load,console,crash
-          - stages: torture,upgrade
+          - stages: torture,upgrade,rollback
           - stages: compatibility
           - stages: operator-faults
           - stages: simulation
@@ -34,7 +34,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade stage builds an earlier release.
+          # The upgrade and rollback stages build earlier releases.
           fetch-depth: 0
       - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install

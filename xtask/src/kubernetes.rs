@@ -169,8 +169,8 @@ fn prepare_applications(options: Options) -> anyhow::Result<()> {
     }
     ensure!(
         build.arg("--check").status()?.success(),
-        "the sample applications are not built; pass --install to download redis-py, go-redis and \
-         Jedis, which needs either Python, Go and Maven, or micromamba"
+        "the sample applications are not built; pass --install to download redis-py, RQ, go-redis \
+         and Jedis, which needs either Python, Go and Maven, or micromamba"
     );
     Ok(())
 }
@@ -185,8 +185,7 @@ fn pack_images(
     let mut archives = images::pack(&scenarios.ringkv(options), &load)?;
     images::configure(tests);
     for release in scenarios.releases() {
-        archives.push(release.pack()?);
-        release.configure(tests);
+        archives.push(release.pack(tests)?);
     }
     Ok(archives)
 }

@@ -6,7 +6,16 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use stages::processes::output_of;
-use stages::{Options, cargo, root};
+use stages::{Options, Report, cargo, root};
+
+/// The release to which an upgrade can be rolled back.
+pub(crate) const PREVIOUS: Commit = Commit { hash: "9aa9fb5e", variable: "RINGKV_PREVIOUS_BIN" };
+
+/// Rolls local clusters back to the previous release, using the existing build.
+pub(crate) fn rollback_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let mut tests = options.build.tests(options, &["--test", "rollback"]);
+    report.run("rollbacks", tests.env(PREVIOUS.variable, PREVIOUS.extract_and_build()?))
+}
 
 /// The commit of an earlier release.
 pub(crate) struct Commit {

@@ -1,6 +1,7 @@
 //! Shell. Runs a `ringkv` subcommand as a user would.
 
 use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// never uses the developer's cloud credentials or proxy.
 #[derive(Clone, Debug)]
 pub struct Ringkv {
+    program: Option<PathBuf>,
     arguments: Vec<OsString>,
     environment: Vec<(&'static str, String)>,
 }
@@ -25,7 +27,13 @@ impl Ringkv {
     /// Starts a command line with the given arguments.
     #[must_use]
     pub fn new(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
-        Self { arguments: Vec::new(), environment: Vec::new() }.args(arguments)
+        Self { program: None, arguments: Vec::new(), environment: Vec::new() }.args(arguments)
+    }
+
+    /// Runs this binary instead of the one under test.
+    #[must_use]
+    pub fn program(self, program: PathBuf) -> Self {
+        Self { program: Some(program), ..self }
     }
 
     /// Appends an argument.
@@ -59,7 +67,7 @@ impl Ringkv {
     /// # Errors
     /// Fails if the binary cannot be run.
     pub fn spawn(&self) -> anyhow::Result<Child> {
-        let mut command = Command::new(binary()?);
+        let mut command = Command::new(self.program.clone().map_or_else(binary, Ok)?);
         command.args(&self.arguments).env_clear().envs(self.environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.kill_on_drop(true).spawn().context("cannot start ringkv")

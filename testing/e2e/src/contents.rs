@@ -2,6 +2,7 @@
 //! ordinary commands.
 
 pub mod collections;
+pub mod every_type;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,8 +124,15 @@ pub async fn write(client: &mut Client, contents: &Contents) -> anyhow::Result<(
 /// # Errors
 /// Fails if a command fails.
 pub async fn read(client: &mut Client) -> anyhow::Result<Contents> {
+    read_databases(client, (0..DATABASES).rev()).await
+}
+
+async fn read_databases(
+    client: &mut Client,
+    databases: impl IntoIterator<Item = u32>,
+) -> anyhow::Result<Contents> {
     let mut contents = Contents::new();
-    for database in (0..DATABASES).rev() {
+    for database in databases {
         client.require(&format!("SELECT {database}"), "OK").await?;
         let listed = client.call(&[b"KEYS", b"*"]).await?;
         ensure!(matches!(listed, Reply::Array(_)), "KEYS: {listed:?}");

@@ -11,6 +11,7 @@ use anyhow::ensure;
 use tokio::task::JoinHandle;
 
 use crate::resp::{Client, Reply, frame};
+use crate::wait;
 
 const CLIENTS: usize = 2;
 const PAIRS: usize = 400;
@@ -30,6 +31,7 @@ pub struct Transfers {
 #[derive(Default)]
 struct Ledger {
     is_stopped: Cell<bool>,
+    pause: Duration,
     counts: RefCell<BTreeMap<usize, Counts>>,
 }
 
@@ -44,7 +46,13 @@ impl Transfers {
     /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(address: &str) -> Self {
-        let ledger = Rc::<Ledger>::default();
+        Self::paced(address, Duration::ZERO)
+    }
+
+    /// Like [`Self::start`], with a pause before each pair of keys.
+    #[must_use]
+    pub fn paced(address: &str, pause: Duration) -> Self {
+        let ledger = Rc::new(Ledger { pause, ..Ledger::default() });
         let start = |_| {
             let address = address.to_owned();
             let ledger = Rc::clone(&ledger);
@@ -66,6 +74,18 @@ impl Transfers {
     #[must_use]
     pub fn done(&self) -> u64 {
         self.ledger.counts.borrow().values().map(|counts| counts.acknowledged).sum()
+    }
+
+    /// Waits until enough further transfers have succeeded to involve every shard.
+    ///
+    /// # Errors
+    /// Fails on a timeout.
+    pub async fn wait_progress(&self) -> anyhow::Result<()> {
+        let goal = self.done() + 50;
+        wait::until("more transfers succeed", testkit::TIMEOUT, async || {
+            (self.done() >= goal).then_some(()).ok_or("too few")
+        })
+        .await
     }
 
     /// Stops the clients and deletes their keys. Returns the number of successful transfers.
@@ -109,6 +129,9 @@ async fn work(client: &mut Client, ledger: &Ledger) -> anyhow::Result<()> {
     let Ok(selected) = client.words(DATABASE).await else { return Ok(()) };
     ensure!(selected == "OK", "{DATABASE}: {selected}");
     for pair in (0..PAIRS).cycle().take_while(|_| !ledger.is_stopped.get()) {
+        if !ledger.pause.is_zero() {
+            tokio::time::sleep(ledger.pause).await;
+        }
         let [from, to] = keys_of(pair);
         let multi: [&[&[u8]]; 4] = [&[b"MULTI"], &[b"DECR", &from], &[b"INCR", &to], &[b"EXEC"]];
         let script = [frame(&[b"EVAL", TRANSFER, b"2", &from, &to])];

@@ -2,7 +2,8 @@
 # libraries, so it runs when the tests are built.
 set -eu
 cd "$2"
-"$1/ruff" check --quiet --no-cache
-"$1/ruff" format --quiet --no-cache --diff
+job_queue=../../kubernetes/applications/job_queue.py
+"$1/ruff" check --quiet --no-cache --config ruff.toml . "$job_queue"
+"$1/ruff" format --quiet --no-cache --config ruff.toml --diff . "$job_queue"
 "$1/gofmt" -d .
 rubocop --cache false --format quiet

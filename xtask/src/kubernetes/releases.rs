@@ -6,7 +6,7 @@ use std::process::Command;
 use cluster::Image;
 
 use super::images::USER;
-use crate::releases::Commit;
+use crate::releases::{Commit, PREVIOUS};
 
 pub(super) const RELEASES: [Release; 3] = [
     Release {
@@ -23,8 +23,8 @@ pub(super) const RELEASES: [Release; 3] = [
     },
     Release {
         name: "previous",
-        commit: Commit { hash: "9aa9fb5e", variable: "RINGKV_PREVIOUS_BIN" },
-        scenario: "replication::maintenance::the_previous_release_is_upgraded_with_three_replicas",
+        commit: PREVIOUS,
+        scenario: "replication::rollback::the_previous_release_is_upgraded_and_rolled_back",
         needs_long: false,
     },
 ];
@@ -41,12 +41,6 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// Tells the scenarios where to find the image and the chart.
-    pub(super) fn configure(&self, tests: &mut Command) {
-        tests.env(self.variable("IMAGE"), self.image());
-        tests.env(self.variable("CHART"), self.commit.directory().join("charts/ringkv"));
-    }
-
     fn variable(&self, suffix: &str) -> String {
         format!("RINGKV_{}_{suffix}", self.name.to_uppercase())
     }
@@ -55,11 +49,14 @@ impl Release {
         format!("localhost/ringkv:{}", self.name)
     }
 
-    /// Extracts the release's sources and builds its image. Returns the path of the image archive.
-    pub(super) fn pack(&self) -> anyhow::Result<PathBuf> {
+    /// Extracts the release's sources and builds its image, and tells the scenarios where to find
+    /// the binary, the image and the chart. Returns the path of the image archive.
+    pub(super) fn pack(&self, tests: &mut Command) -> anyhow::Result<PathBuf> {
         let program = &self.commit.extract_and_build()?;
         let archive = self.commit.directory().with_extension("tar");
         Image { program, file: "ringkv", user: USER }.pack(&[&self.image()], &archive)?;
+        tests.env(self.commit.variable, program).env(self.variable("IMAGE"), self.image());
+        tests.env(self.variable("CHART"), self.commit.directory().join("charts/ringkv"));
         Ok(archive)
     }
 }

@@ -6,7 +6,7 @@ use super::area::Area::{Console, DataPath, Deployment, Manual, Model, Simulation
 use super::stage::{Level, Stage};
 use crate::{
     cargo_tests, compatibility, console, crash, instructions, kubernetes, lints, model, mutations,
-    operator_faults, simulation, soak, torture,
+    operator_faults, releases, simulation, soak, torture,
 };
 
 const WHEN_NEEDED: &[Level] = &[];
@@ -72,6 +72,10 @@ pub(super) const STAGES: &[Stage] = &[
         .about("no stale read under faults while two releases replicate a shard")
         .covers(&[DataPath])
         .needs(&[OPTIMIZED]),
+    Stage::new("rollback", FULL, releases::rollback_stage)
+        .about("the previous release reads everything that this one stores before finalization")
+        .covers(&[DataPath])
+        .needs(&[SUITES, OPTIMIZED]),
     Stage::new("soak", FULL, soak::stage)
         .about("large values and slow readers under the smallest memory limits, and CPU quotas")
         .covers(&[DataPath])

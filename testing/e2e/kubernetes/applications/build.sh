@@ -11,8 +11,8 @@ if ! { command -v go && command -v javac && command -v mvn && python3 -m ensurep
     PATH="$PWD/tools/bin:$PATH"
 fi
 python3 -m venv --clear venv
-venv/bin/pip install --quiet redis==8.2.1
-cp "$sources/application.py" "$sources/pom.xml" .
+venv/bin/pip install --quiet redis==8.2.1 rq==3.1.0
+cp "$sources/application.py" "$sources/job_queue.py" "$sources/pom.xml" .
 CGO_ENABLED=0 go -C "$sources" build -buildvcs=false -o "$PWD/application"
 mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
 javac -Xlint:all,-path -Werror -cp 'target/dependency/*' -d . "$sources/Application.java"

@@ -13,7 +13,11 @@ use anyhow::{Context, bail, ensure};
 use super::cluster::SETTLE_TIMEOUT;
 use super::settings::Settings;
 
-const COMMANDS: [(&str, &str, &[&str]); 3] = [
+/// A name, a program and its arguments.
+type Program = (&'static str, &'static str, &'static [&'static str]);
+
+const JOB_QUEUE: Program = ("RQ", "venv/bin/python", &["job_queue.py"]);
+const COMMANDS: [Program; 3] = [
     ("redis-py", "venv/bin/python", &["application.py"]),
     ("go-redis", "application", &[]),
     ("Jedis", "java", &["-XX:TieredStopAtLevel=1", "-cp", ".:target/dependency/*", "Application"]),
@@ -21,7 +25,7 @@ const COMMANDS: [(&str, &str, &[&str]); 3] = [
 /// Enough keys to reach every shard.
 const KEYS_PER_LAP: usize = 60;
 
-/// The three running applications.
+/// The running applications.
 pub(crate) struct Applications(Vec<Application>);
 
 struct Application {
@@ -42,7 +46,19 @@ pub(crate) struct Lap {
 impl Applications {
     /// Starts the applications and waits until they make progress.
     pub(crate) fn start(settings: &Settings, address: SocketAddr) -> anyhow::Result<Self> {
-        let start = |(name, program, arguments): (_, &str, &[&str])| {
+        Self::run(settings, address, &COMMANDS)
+    }
+
+    /// Like [`Self::start`], for an application that has a worker run jobs instead of writing keys.
+    pub(crate) fn start_job_queue(
+        settings: &Settings,
+        address: SocketAddr,
+    ) -> anyhow::Result<Self> {
+        Self::run(settings, address, &[JOB_QUEUE])
+    }
+
+    fn run(settings: &Settings, address: SocketAddr, programs: &[Program]) -> anyhow::Result<Self> {
+        let start = |&(name, program, arguments): &Program| {
             let mut command = Command::new(settings.applications.join(program));
             command.args(arguments).current_dir(&settings.applications);
             command.args([address.ip().to_string(), address.port().to_string()]);
@@ -54,7 +70,7 @@ impl Applications {
             std::thread::spawn(move || read.try_for_each(|it| sender.send((Instant::now(), it))));
             Ok(Application { name, process, lines, last_ok: Instant::now() })
         };
-        let mut all = Self(COMMANDS.into_iter().map(start).collect::<anyhow::Result<_>>()?);
+        let mut all = Self(programs.iter().map(start).collect::<anyhow::Result<_>>()?);
         all.lap()?;
         Ok(all)
     }

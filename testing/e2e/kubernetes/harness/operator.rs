@@ -69,6 +69,12 @@ pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::
     helm(settings, &[&upgrade[..], &flags].concat()).map(drop)
 }
 
+/// Runs `helm rollback`, to the revision before the current one.
+pub(crate) fn roll_back(settings: &Settings) -> anyhow::Result<()> {
+    helm(settings, &["rollback", RELEASE, "--namespace", NAMESPACE, "--wait", "--timeout=3m"])
+        .map(drop)
+}
+
 /// Scales the operator to zero until the guard is dropped.
 pub(crate) fn stop(settings: &'static Settings) -> anyhow::Result<Undo> {
     let scale = move |replicas: &str| {

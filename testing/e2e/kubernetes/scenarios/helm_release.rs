@@ -1,10 +1,12 @@
 //! Shell. The lifecycle of a Helm-managed cluster: `--wait` reflects real readiness. An upgrade
-//! keeps fields that kubectl set, and keeps the replication factor if the values omit `copies`.
+//! keeps fields that kubectl set, and keeps the replication factor if the values omit `copies`. One
+//! that fails can be rolled back.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use super::volumes::can_grow;
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
 use crate::harness::helm::helm;
 use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::nodes;
@@ -56,6 +58,53 @@ fn helm_waits_for_ready_and_an_upgrade_keeps_the_replication_factor() -> anyhow:
         ensure!(status["copies"] == "1/1", "{status}");
         cluster.wait_warning("ReplicationFactorLowered")?;
         cluster.require_replies(&[("GET a", "1")])
+    })
+}
+
+#[test]
+fn a_larger_size_with_a_mistyped_selector_is_rolled_back_without_a_restart() -> anyhow::Result<()> {
+    scenario("helm-rollback", |namespace| {
+        if !can_grow(namespace)? {
+            stages::skips::record("the default storage class does not allow volume expansion");
+            return Ok(());
+        }
+        let cluster = Cluster::existing(namespace, "demo");
+        let wait_message = |text: &str| {
+            cluster.wait(text, SETTLE_TIMEOUT, |resource| {
+                condition(resource, "Degraded")
+                    .is_some_and(|found| found.to_string().contains(text))
+            })
+        };
+        let mut values = json!({ "replicas": 1, "storage": { "size": "256Mi" } });
+        run(namespace, "install", &values, &["--wait", "--timeout=120s"])?;
+        cluster.require_replies(&[("SET a 1", "OK")])?;
+        let pod = cluster.pod("demo-0")?;
+
+        values["storage"]["size"] = json!("512Mi");
+        values["node"] = json!({ "nodeSelector": { "example.com/disk": "sdd" } });
+        run(namespace, "upgrade", &values, &[])?;
+        wait_message("no node matches its nodeSelector")?;
+        cluster.wait("the volume has grown", SETTLE_TIMEOUT, |resource| {
+            resource["status"]["volumeSize"] == "512Mi"
+        })?;
+        let release = ["rollback", "demo", "--namespace", &namespace.name, "--wait"];
+        helm(namespace.settings, &release)?;
+        wait_message("asks for 256Mi, but the volumes have up to 512Mi")?;
+        cluster.scale(2)?;
+        let status = &cluster.wait_settled(2)?["status"];
+        ensure!(status["volumeSize"] == "512Mi", "the new volume is smaller: {status}");
+        ensure!(cluster.pod("demo-0")?["metadata"]["uid"] == pod["metadata"]["uid"]);
+        cluster.require_replies(&[("GET a", "1")])?;
+
+        cluster.patch_spec(&json!({ "node": values["node"] }))?;
+        wait_message("skip-node-check=true")?;
+        cluster.kubectl.run(&[
+            "annotate",
+            "kvcluster",
+            "demo",
+            "ringkv.dev/skip-node-check=true",
+        ])?;
+        wait_message("it cannot be scheduled").map(drop)
     })
 }
 

@@ -8,6 +8,7 @@ mod maintenance;
 mod node_failures;
 mod pods;
 mod pvcs;
+mod rollback;
 mod storage;
 mod volumes;
 mod zones;

@@ -66,7 +66,7 @@ fn pvcs_follow_the_retention_policy() -> anyhow::Result<()> {
     })
 }
 
-fn can_grow(namespace: &Namespace) -> anyhow::Result<bool> {
+pub(super) fn can_grow(namespace: &Namespace) -> anyhow::Result<bool> {
     let classes = Kubectl::cluster(namespace.settings).list(&["storageclasses"])?;
     let mark = "storageclass.kubernetes.io/is-default-class";
     let default = classes.iter().find(|class| class["metadata"]["annotations"][mark] == "true");

@@ -15,7 +15,7 @@ use crate::harness::undo::Undo;
 use crate::harness::{nodes, operator};
 use crate::scenarios::image_roll::wait_image;
 
-const LEADERSHIP_TRANSFER_GOAL: Duration = Duration::from_millis(500);
+pub(super) const LEADERSHIP_TRANSFER_GOAL: Duration = Duration::from_millis(500);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(900);
 const BALLAST_VALUE_BYTES: usize = 250_000;
 const UPGRADED_BYTES: usize = 10_000_000;
@@ -109,22 +109,10 @@ fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
 
 #[test]
 fn the_second_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
-    upgrade_with_three_replicas("second", |settings| &settings.second_release)
-}
-
-#[test]
-fn the_previous_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
-    upgrade_with_three_replicas("previous", |settings| &settings.previous_release)
-}
-
-fn upgrade_with_three_replicas(
-    name: &str,
-    release: fn(&Settings) -> &Option<(String, String)>,
-) -> anyhow::Result<()> {
-    exclusive_scenario(&format!("copies-{name}"), |namespace| {
+    exclusive_scenario("copies-second", |namespace| {
         let settings = namespace.settings;
-        let Some((image, chart)) = release(settings) else {
-            stages::skips::record(format!("the image and chart of the {name} release are not set"));
+        let Some((image, chart)) = &settings.second_release else {
+            stages::skips::record("`cargo xtask kubernetes --long` builds the second release");
             return Ok(());
         };
         let _restore = install_release(settings, image, chart)?;
@@ -146,10 +134,14 @@ fn upgrade_with_three_replicas(
 }
 
 /// Replaces the operator with an earlier release until the guard is dropped.
-fn install_release(settings: &'static Settings, image: &str, chart: &str) -> anyhow::Result<Undo> {
+pub(super) fn install_release(
+    settings: &'static Settings,
+    image: &str,
+    chart: &str,
+) -> anyhow::Result<Undo> {
     let restore = move || operator::upgrade(settings, "charts/ringkv", &settings.image);
     let installed = Undo::new("cannot restore the operator", restore);
-    // Downgrades are not supported.
+    // Start as a user of that release did, with a fresh installation.
     operator::uninstall(settings)?;
     operator::upgrade(settings, chart, image).map(|()| installed)
 }

@@ -1,0 +1,157 @@
+//! Shell. A local cluster goes from the previous release to this one, back, and forward again, with
+//! transfers running throughout. `cargo xtask test --only rollback` provides both binaries.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context as _, ensure};
+use e2e::cli::Ringkv;
+use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
+use e2e::contents::every_type::Written;
+use e2e::contents::{self, Contents, Record};
+use e2e::random::Random;
+use e2e::transfers::Transfers;
+use e2e::{scenario, wait};
+use serde_json::json;
+
+/// Slow enough to catch a handoff in progress.
+const THROTTLED_BYTES_PER_SECOND: u64 = 300_000;
+
+#[test]
+fn an_unreplicated_cluster_is_rolled_back_with_every_write() -> anyhow::Result<()> {
+    scenario(roll_back(Options::shards(3)))
+}
+
+#[test]
+fn a_replicated_cluster_is_rolled_back_with_every_write() -> anyhow::Result<()> {
+    scenario(roll_back(Options::replicated(3)))
+}
+
+#[test]
+fn the_previous_release_runs_a_new_pinned_cluster_and_keeps_the_pin() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::prepare(Options::shards(2))?;
+        cluster.start_with(&["--cluster-version=0.3"]).await?;
+        let mut written = Written::default();
+        written.add(&cluster.resp, "pinned").await?;
+        cluster.stop().await?;
+        start_previous(&mut cluster).await?;
+        written.verify(&cluster.resp).await?;
+        // This makes it rewrite cluster.json.
+        scale(&mut cluster, 1).await?;
+        cluster.wait_settled(1).await?;
+        cluster.stop().await?;
+        cluster.start_with(&[]).await?;
+        cluster.wait_version("0.3", "Pinned").await?;
+        cluster.stop().await
+    })
+}
+
+async fn roll_back(options: Options) -> anyhow::Result<()> {
+    let backups = tempfile::tempdir()?;
+    let mut cluster = LocalCluster::prepare(options)?;
+    let mut written = Written::default();
+    start_previous(&mut cluster).await?;
+    let transfers = Transfers::start(&cluster.resp);
+    written.add(&cluster.resp, "before").await?;
+    transfers.wait_progress().await?;
+    cluster.stop().await?;
+
+    cluster.start_with(&[&format!("--max-bytes-per-second={THROTTLED_BYTES_PER_SECOND}")]).await?;
+    written.add(&cluster.resp, "window").await?;
+    transfers.wait_progress().await?;
+    scale(&mut cluster, 4).await?;
+    cluster.wait_handoff_in_progress().await?;
+    cluster.kill_supervisor().await?;
+    cluster.start_with(&["--max-bytes-per-second=0"]).await?;
+    written.verify(&cluster.resp).await?;
+    compact(&cluster).await?;
+    written.read(&cluster.resp).await?;
+    rebuild_a_replica(&mut cluster).await?;
+    Ringkv::new(["backup"]).arg(backups.path()).url(&cluster).json().await?;
+    cluster.wait_version("0.3", "Open").await?;
+    // The previous release must also replay this release's write-ahead logs.
+    cluster.kill_all().await?;
+
+    restore_with_previous(backups.path(), &written).await?;
+    start_previous(&mut cluster).await?;
+    written.add(&cluster.resp, "withdrawn").await?;
+    transfers.wait_progress().await?;
+    scale(&mut cluster, 3).await?;
+    cluster.wait_settled(3).await?;
+    cluster.stop().await?;
+
+    cluster.start_with(&[]).await?;
+    cluster.wait_version("0.3", "Open").await?;
+    cluster.stop().await?;
+    cluster.start_with(&["--cluster-version=0.4"]).await?;
+    cluster.wait_version("0.4", "Finalized").await?;
+    written.add(&cluster.resp, "finalized").await?;
+    transfers.wait_progress().await?;
+    cluster.stop().await?;
+
+    let refusal = start_previous(&mut cluster).await.err().context("it opened finalized data")?;
+    ensure!(format!("{refusal:#}").contains("has format 15"), "{refusal:#}");
+    cluster.start_with(&[]).await?;
+    written.verify(&cluster.resp).await?;
+    transfers.stop().await?;
+    cluster.stop().await
+}
+
+fn previous() -> anyhow::Result<PathBuf> {
+    env::var_os("RINGKV_PREVIOUS_BIN").map(PathBuf::from).context("RINGKV_PREVIOUS_BIN is not set")
+}
+
+async fn start_previous(cluster: &mut LocalCluster) -> anyhow::Result<()> {
+    cluster.launch_with(Command::new(previous()?))?;
+    cluster.wait_ready().await.map(drop)
+}
+
+async fn scale(cluster: &mut LocalCluster, shards: u16) -> anyhow::Result<()> {
+    cluster.options.shards = shards;
+    cluster.change("/scale", json!({ "servers": shards })).await.map(drop)
+}
+
+/// Overwrites the keys of one hash tag until a compaction has replaced a table.
+async fn compact(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let mut client = cluster.client().await?;
+    let mut random = Random::new(1);
+    let mut record = |n| ((9, format!("{{ballast}}{n}").into()), Record::string(random.bytes(900)));
+    let ballast: Contents = (0..4_000).map(&mut record).collect();
+    let shards = cluster.status().await?.names();
+    let mut tables = BTreeSet::new();
+    wait::until("a table is compacted", SETTLE_TIMEOUT, async || {
+        contents::write(&mut client, &ballast).await?;
+        for shard in &shards {
+            let files = fs::read_dir(cluster.data.join(shard).join("store/engine/1/tables"))?;
+            tables.extend(files.flatten().map(|file| file.path()));
+        }
+        ensure!(tables.iter().any(|table| !table.exists()), "all of {tables:?} still exist");
+        Ok(())
+    })
+    .await
+}
+
+/// Damages the replica on kv-0's own host, if the shard has others. That replica is rebuilt from a
+/// snapshot, and then leads again, so that the previous release serves from it.
+async fn rebuild_a_replica(cluster: &mut LocalCluster) -> anyhow::Result<()> {
+    if cluster.status().await?.shards.iter().all(|shard| shard.replication.is_none()) {
+        return Ok(());
+    }
+    cluster.stop().await?;
+    fs::write(cluster.data.join("kv-0/store/engine/1/current"), "damage")?;
+    cluster.start_with(&[]).await?;
+    let log = fs::read_to_string(cluster.data.join("logs/kv-0.log"))?;
+    ensure!(log.contains("rebuilding a replica from a snapshot"), "{log}");
+    Ok(())
+}
+
+async fn restore_with_previous(backups: &Path, written: &Written) -> anyhow::Result<()> {
+    let mut cluster = LocalCluster::prepare(Options::shards(2))?;
+    start_previous(&mut cluster).await?;
+    Ringkv::new(["restore"]).arg(backups).url(&cluster).program(previous()?).json().await?;
+    written.verify(&cluster.resp).await?;
+    cluster.stop().await
+}
