@@ -3,7 +3,10 @@
 pub(crate) mod settings;
 
 use crd::{KvClusterStatus, VersionStatus};
-use rebalance::{RollbackWindow, Upgrade, UpgradeStage, WindowRecord};
+use rebalance::{PinInstructions, RollbackWindow, Upgrade, UpgradeStage, WindowRecord};
+
+const INSTRUCTIONS: PinInstructions =
+    PinInstructions { pin: "set spec.clusterVersion to", unpin: "unset spec.clusterVersion" };
 
 /// Continues the window from the stored status.
 pub(crate) fn stored_window(status: &KvClusterStatus) -> RollbackWindow {
@@ -13,7 +16,7 @@ pub(crate) fn stored_window(status: &KvClusterStatus) -> RollbackWindow {
         healthy_seconds: version.healthy_seconds.try_into().unwrap_or(0),
         is_finalizing: stage_of(status) == Some(UpgradeStage::Finalizing),
     });
-    RollbackWindow::new("spec.clusterVersion", record.unwrap_or_default())
+    RollbackWindow::new(INSTRUCTIONS, record.unwrap_or_default())
 }
 
 /// The value of `status.version`.

@@ -53,6 +53,7 @@ async fn restart_after(cluster: &mut LocalCluster, seconds: u64) -> anyhow::Resu
         "healthy_seconds": seconds,
     });
     cluster.stop().await?;
-    fs::write(cluster.data.join("upgrade.json"), json!({ "window": window }).to_string())?;
+    let file = json!({ "cluster_version": "auto", "window": window });
+    fs::write(cluster.data.join("upgrade.json"), file.to_string())?;
     cluster.start_with(&[]).await
 }

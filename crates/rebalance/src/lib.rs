@@ -51,5 +51,5 @@ pub use status::{
     ShardStatus, ShardVersions, Status, SurvivingReplica, UpgradeStage, VersionStatus,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
-pub use upgrade::{RollbackWindow, Upgrade, UpgradeInput, WindowRecord};
+pub use upgrade::{PinInstructions, RollbackWindow, Upgrade, UpgradeInput, WindowRecord};
 pub use view::Observed;

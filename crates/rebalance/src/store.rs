@@ -40,10 +40,7 @@ pub enum RingStoreError {
         own: String,
     },
     /// The stored data is not a valid ring document.
-    #[error(
-        "{location}: {error}; restore it from a backup, or move it aside to have it rebuilt from \
-         the shards' records"
-    )]
+    #[error("{location}: {error}{}", remedy(error))]
     Invalid {
         /// The document's location.
         location: String,
@@ -60,6 +57,17 @@ pub enum RingStoreError {
         /// The underlying error.
         error: String,
     },
+}
+
+/// The document of a later release is intact, and replacing it would only hide that.
+const fn remedy(error: &DocumentError) -> &'static str {
+    match error {
+        DocumentError::UnknownFormat(_) => "",
+        _ => {
+            "; restore it from a backup, or move it aside to have it rebuilt from the shards' \
+              records"
+        }
+    }
 }
 
 /// Stores the ring document in a JSON file. The caller must hold the directory's lock, because only

@@ -62,11 +62,19 @@ pub struct Upgrade {
     pub record: WindowRecord,
 }
 
+/// How users change the pin, as imperative phrases for messages.
+#[derive(Clone, Copy, Debug)]
+pub struct PinInstructions {
+    /// Pins the version whose name follows.
+    pub pin: &'static str,
+    /// Removes the pin.
+    pub unpin: &'static str,
+}
+
 /// Counts the time for which a cluster has been healthy on a release with a newer version.
 #[derive(Debug)]
 pub struct RollbackWindow {
-    /// The name of the setting that pins the version, for messages.
-    setting: &'static str,
+    instructions: PinInstructions,
     record: WindowRecord,
     /// The healthy time that does not fill a step yet.
     uncounted: Duration,
@@ -80,10 +88,10 @@ impl RollbackWindow {
     /// How often, at least, to call [`Self::observe`] until the upgrade is finalized.
     pub const INTERVAL: Duration = Duration::from_secs(60);
 
-    /// Continues from a stored record. `setting` is how users pin the version.
+    /// Continues from a stored record.
     #[must_use]
-    pub const fn new(setting: &'static str, record: WindowRecord) -> Self {
-        Self { setting, record, uncounted: Duration::ZERO, healthy_at: None, shards: None }
+    pub const fn new(instructions: PinInstructions, record: WindowRecord) -> Self {
+        Self { instructions, record, uncounted: Duration::ZERO, healthy_at: None, shards: None }
     }
 
     /// Counts the time since the previous observation, and decides. `now` is monotonic time.
@@ -164,16 +172,16 @@ impl RollbackWindow {
     }
 
     fn describe(&self, stage: UpgradeStage, version: ClusterVersion) -> String {
-        let setting = self.setting;
+        let PinInstructions { pin, unpin } = self.instructions;
         let release = version.oldest_release();
         let newest = ClusterVersion::NEWEST;
         match stage {
             UpgradeStage::Finalized | UpgradeStage::Unknown => {
-                format!("the data needs release {release} or later")
+                format!("finalized, so the data needs release {release} or later")
             }
             UpgradeStage::PinIgnored => format!(
-                "{setting} has no effect, because a version never decreases; the data needs \
-                 release {release} or later"
+                "the data needs release {release} or later, and a pin cannot lower the version; \
+                 to remove the pin, {unpin}"
             ),
             UpgradeStage::NeedsHashTags => "later versions need hash tags; turn them on with \
                 `ringkv hash-tags`, or with hashTags in the KvCluster"
@@ -187,17 +195,17 @@ impl RollbackWindow {
                  with version {newest} yet"
             ),
             UpgradeStage::Open | UpgradeStage::Closing => format!(
-                "you can roll back to {release} for another {} of healthy running; set {setting} \
-                 to {version} to keep that option, or to {newest} to finalize the upgrade now",
+                "you can roll back to {release} for another {} of healthy running; {pin} \
+                 {version} to keep that option, or {newest} to give it up now",
                 days_and_hours(self.seconds_left())
             ),
             UpgradeStage::Pinned => format!(
-                "the version is pinned, so you can roll back to {release}; set {setting} to \
-                 {newest} to finalize the upgrade"
+                "pinned, so you can roll back to {release}; {pin} {newest} to give that up now, \
+                 or {unpin} to do so in seven days"
             ),
             UpgradeStage::LongPinned => format!(
-                "the version has been pinned for over {} days, which keeps newer features off; \
-                 unless you may still roll back to {release}, set {setting} to {newest}",
+                "pinned for over {} days, which keeps newer features off; unless you may still \
+                 roll back to {release}, {pin} {newest}",
                 LONG_PIN_SECONDS / DAY_SECONDS
             ),
             UpgradeStage::Finalizing => "the upgrade is being finalized, which needs every shard \

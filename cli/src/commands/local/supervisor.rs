@@ -155,7 +155,7 @@ fn listen_on_loopback(port: u16) -> anyhow::Result<(TcpListener, SocketAddr)> {
 }
 
 fn coordinator_config(cluster: &ClusterFile, options: &RunOptions) -> CoordinatorConfig {
-    let pinned = options.upgrade.pinned;
+    let pinned = options.upgrade.pinned();
     CoordinatorConfig {
         placement: cluster.placement,
         virtual_nodes: cluster.virtual_nodes,

@@ -5,7 +5,10 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use rebalance::{RollbackWindow, ShardStatus, Upgrade, UpgradeInput, UpgradeStage, VersionStatus};
+use rebalance::{
+    PinInstructions, RollbackWindow, ShardStatus, Upgrade, UpgradeInput, UpgradeStage,
+    VersionStatus,
+};
 use shell::clock::since_boot;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
@@ -17,6 +20,10 @@ use crate::output::terminal::Terminal;
 
 /// The longest pause between two checks of the cluster's health.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const INSTRUCTIONS: PinInstructions = PinInstructions {
+    pin: "restart with --cluster-version",
+    unpin: "restart with --cluster-version auto",
+};
 
 pub(super) struct Upgrader {
     controller: Arc<Controller>,
@@ -50,7 +57,7 @@ impl Upgrader {
             }
         };
         let deciding = async {
-            let mut window = RollbackWindow::new("--cluster-version", self.file.record());
+            let mut window = RollbackWindow::new(INSTRUCTIONS, self.file.record());
             let mut stored = self.file.clone();
             let mut changes = self.controller.coordinator.watch_status();
             loop {
@@ -76,7 +83,7 @@ impl Upgrader {
         let input = UpgradeInput {
             document,
             shards: cluster.shard_versions,
-            pinned: self.file.pinned,
+            pinned: self.file.pinned(),
             release: env!("CARGO_PKG_VERSION"),
             is_rolled_out: self.is_rolled_out,
             is_healthy: is_router_healthy && cluster.shards.iter().all(ShardStatus::is_healthy),
@@ -85,7 +92,7 @@ impl Upgrader {
         coordinator.set_max_version(max_version);
         self.announce(cluster.version.map(|version| version.stage), &status);
         self.controller.set_version(status);
-        Some(UpgradeFile::new(self.file.pinned, record, document.term))
+        Some(UpgradeFile::new(self.file.pinned(), record, document.term))
     }
 
     fn announce(&self, before: Option<UpgradeStage>, status: &VersionStatus) {

@@ -8,7 +8,8 @@ use ring::{ClusterVersion, RingDocument};
 use serde::{Deserialize, Serialize};
 
 /// The value of `--cluster-version`: a version, or `None` for `auto`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub(super) struct Pin(Option<ClusterVersion>);
 
 impl FromStr for Pin {
@@ -20,10 +21,24 @@ impl FromStr for Pin {
     }
 }
 
+impl TryFrom<String> for Pin {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Pin> for String {
+    fn from(Pin(version): Pin) -> Self {
+        version.map_or_else(|| "auto".to_owned(), |version| version.to_string())
+    }
+}
+
 /// The contents of upgrade.json. A missing file means the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct UpgradeFile {
-    pub(super) pinned: Option<ClusterVersion>,
+    cluster_version: Pin,
     /// Absent while there is nothing to remember.
     window: Option<Window>,
 }
@@ -40,7 +55,10 @@ impl UpgradeFile {
     /// The file for this pin and record, while the coordinator has this term.
     pub(super) fn new(pinned: Option<ClusterVersion>, record: WindowRecord, term: u64) -> Self {
         let has_progress = record.healthy_seconds > 0 || record.is_finalizing;
-        Self { pinned, window: has_progress.then_some(Window { term, record }) }
+        Self {
+            cluster_version: Pin(pinned),
+            window: has_progress.then_some(Window { term, record }),
+        }
     }
 
     /// Applies the option, if it was given. Every start takes a new term, so a term that this file
@@ -48,9 +66,13 @@ impl UpgradeFile {
     pub(super) fn at_start(self, option: Option<Pin>, document: Option<&RingDocument>) -> Self {
         let term = document.map(|document| document.term);
         Self {
-            pinned: option.map_or(self.pinned, |Pin(version)| version),
+            cluster_version: option.unwrap_or(self.cluster_version),
             window: self.window.filter(|window| Some(window.term) == term),
         }
+    }
+
+    pub(super) const fn pinned(&self) -> Option<ClusterVersion> {
+        self.cluster_version.0
     }
 
     pub(super) fn record(&self) -> WindowRecord {
@@ -73,10 +95,17 @@ mod tests {
         for (term, seconds) in [(7, 1_200), (8, 0)] {
             let document = RingDocument { term, ..ring.clone().unwrap() };
             let started = file.clone().at_start(None, Some(&document));
-            assert_eq!(started.pinned, Some(ClusterVersion::V0_3));
+            assert_eq!(started.pinned(), Some(ClusterVersion::V0_3));
             assert_eq!(started.record().healthy_seconds, seconds);
         }
         assert_eq!(file.at_start("auto".parse().ok(), None), UpgradeFile::default());
+    }
+
+    #[test]
+    fn a_file_without_a_valid_pin_is_refused() {
+        for (from, to) in [(r#""0.3""#, r#""0.9""#), (r#""0.3""#, "99"), ("cluster_", "")] {
+            assert!(serde_json::from_str::<UpgradeFile>(&FIXTURE.replace(from, to)).is_err());
+        }
     }
 
     #[test]

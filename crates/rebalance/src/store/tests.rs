@@ -45,3 +45,12 @@ async fn errors_name_the_file_and_the_cause() {
     let error = nowhere.compare_and_swap(None, &document(1)).await.unwrap_err().to_string();
     assert!(error.contains("cannot write the ring document"), "{error}");
 }
+
+#[test]
+fn only_a_damaged_document_should_be_replaced() {
+    for (json, is_damaged) in [("{", true), (r#"{"format": 99}"#, false)] {
+        let error = RingDocument::from_json(json.as_bytes()).unwrap_err();
+        let message = RingStoreError::Invalid { location: String::new(), error }.to_string();
+        assert_eq!(message.contains("move it aside"), is_damaged, "{message}");
+    }
+}

@@ -10,6 +10,7 @@ use crate::tests::world::{CLUSTER, Fault, World};
 
 const OLD: ClusterVersion = ClusterVersion::V0_3;
 const NEW: ClusterVersion = ClusterVersion::V0_4;
+const INSTRUCTIONS: PinInstructions = PinInstructions { pin: "pin", unpin: "unpin" };
 
 /// The real planner and shards, with a window that is driven as the operator drives it.
 struct Cluster {
@@ -25,7 +26,7 @@ impl Cluster {
     fn at(version: ClusterVersion, seed: u64) -> Self {
         Self {
             world: World::converged_at(version, seed),
-            window: RollbackWindow::new("the pin", WindowRecord::default()),
+            window: RollbackWindow::new(INSTRUCTIONS, WindowRecord::default()),
             now: Duration::ZERO,
             release: "new".to_owned(),
             pinned: None,
@@ -77,7 +78,7 @@ fn an_upgrade_is_finalized_after_seven_days_with_a_day_of_warning() {
     assert_eq!(
         status.to_string(),
         "cluster version 0.3: you can roll back to 0.3.0 for another 6 d 23 h of healthy running; \
-         set the pin to 0.3 to keep that option, or to 0.4 to finalize the upgrade now"
+         pin 0.3 to keep that option, or 0.4 to give it up now"
     );
     assert_eq!(cluster.run(142).stage, UpgradeStage::Open);
     assert_eq!(cluster.run(1).stage, UpgradeStage::Closing);
@@ -238,7 +239,7 @@ impl Cluster {
                 self.is_rolled_out = true;
             }
             Event::RestartCoordinator => {
-                self.window = RollbackWindow::new("the pin", self.window.record.clone());
+                self.window = RollbackWindow::new(INSTRUCTIONS, self.window.record.clone());
                 self.now = Duration::ZERO;
             }
             Event::StartRollout => self.is_rolled_out = false,
