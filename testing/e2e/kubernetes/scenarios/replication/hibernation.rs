@@ -36,7 +36,9 @@ fn a_cluster_hibernates_during_a_rebalance_and_wakes_with_its_data() -> anyhow::
         operator::kill(namespace.settings)?;
         let asleep = cluster.wait_condition("Hibernated", "True", SETTLE_TIMEOUT)?;
         ensure!(asleep["status"]["rebalance"].is_object(), "the rebalance had finished");
-        let pods = cluster.kubectl.list(&["pods", &cluster.selector()])?;
+        // The object of a pod outlives its processes for a moment.
+        let not_ended = "--field-selector=status.phase!=Succeeded,status.phase!=Failed";
+        let pods = cluster.kubectl.list(&["pods", &cluster.selector(), not_ended])?;
         ensure!(pods.is_empty(), "{} pods are left", pods.len());
         wait_suspended(&cluster, true)?;
         cluster.kubectl.run(&["annotate", "kvc", "demo", "ringkv.dev/renew-certificates=1"])?;
