@@ -20,22 +20,24 @@ pub(super) enum Placement {
 
 /// Finds the slot of an EXEC. An error is the text of its reply.
 pub(super) fn place(transaction: &Transaction, hash: KeyHash) -> Result<Placement, &'static str> {
-    let parts: Vec<_> = with_specs(transaction).collect();
-    if !hash.is_colocated() && parts.iter().any(|(spec, _)| spec.lists_keys()) {
-        return Err(LISTING_NEEDS_COLOCATION);
+    let mut first = None;
+    let mut is_elsewhere = |key: &[u8]| {
+        let point = hash.point(key);
+        !hash.are_colocated(*first.get_or_insert(point), point)
+    };
+    let mut is_spanning = transaction.watched.iter().any(|watched| is_elsewhere(&watched.key));
+    let mut writes = false;
+    for (spec, command) in with_specs(transaction) {
+        if spec.lists_keys() && !hash.is_colocated() {
+            return Err(LISTING_NEEDS_COLOCATION);
+        }
+        let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
+        is_spanning =
+            is_spanning || keys.any(&mut is_elsewhere) || uses_other_slots(spec.id, command, hash);
+        writes |= spec.has_effects();
     }
-    let named = parts.iter().flat_map(|(spec, command)| {
-        spec.key_positions(command).filter_map(|position| command.arg(position))
-    });
-    let watched = transaction.watched.iter().map(|key| &key.key[..]);
-    let mut points = watched.chain(named).map(|key| hash.point(key));
-    let point = points.next().unwrap_or_else(|| hash.confine(Point::MIN));
-    if !points.all(|other| hash.are_colocated(point, other))
-        || parts.iter().any(|(spec, command)| uses_other_slots(spec.id, command, hash))
-    {
-        return Ok(Placement::Spanning);
-    }
-    Ok(Placement::InSlot { point, writes: parts.iter().any(|(spec, _)| spec.has_effects()) })
+    let point = first.unwrap_or_else(|| hash.confine(Point::MIN));
+    Ok(if is_spanning { Placement::Spanning } else { Placement::InSlot { point, writes } })
 }
 
 /// Plans a request without a transaction across shards.
