@@ -45,6 +45,8 @@ pub(crate) struct Applied {
     pub(crate) is_stateful_set_written: bool,
     /// Whether applying the StatefulSet failed or conflicted.
     is_stateful_set_refused: bool,
+    /// Whether that happened to the StatefulSet or to the Deployment.
+    is_workload_refused: bool,
     /// Whether the cache still has an older StatefulSet or Deployment than the API server.
     pub(crate) is_workload_stale: bool,
     /// Whether an object has changed since it was observed, which calls for another reconcile.
@@ -58,7 +60,7 @@ pub(crate) struct Applied {
 impl Applied {
     /// Whether the observed StatefulSet and Deployment are those that the spec asks for.
     pub(crate) const fn are_workloads_current(&self) -> bool {
-        !self.is_workload_stale && !self.is_stateful_set_refused
+        !self.is_workload_stale && !self.is_workload_refused
     }
 
     /// Whether a step may follow. A StatefulSet that cannot be updated may not be creatable either,
@@ -91,8 +93,9 @@ pub(crate) async fn apply(
             watched.metadata(&kind, &manifest.object.namespace().unwrap_or_default(), &name);
         let gives_access = matches!(&*manifest.kind.kind, "Role" | "RoleBinding" | "NetworkPolicy");
         let outcome = apply_one(client, watched, written, manifest).await;
-        applied.is_stateful_set_refused |=
-            is_set && matches!(outcome, Ok(ApplyOutcome::Conflict) | Err(_));
+        let is_refused = matches!(outcome, Ok(ApplyOutcome::Conflict) | Err(_));
+        applied.is_stateful_set_refused |= is_set && is_refused;
+        applied.is_workload_refused |= is_workload && is_refused;
         match outcome {
             Ok(ApplyOutcome::Unchanged) => {}
             Ok(ApplyOutcome::Written) => applied.is_stateful_set_written |= is_set,
@@ -215,7 +218,7 @@ mod tests {
             let manifests = workloads(&case.cluster, &case.observed, 1, 1);
             let applied = apply(&client, &watched, &mut WrittenObjects::new(), manifests).await;
             assert!(applied.error.is_some());
-            assert!(is_allowed || !applied.are_workloads_current());
+            assert!(applied.is_workload_refused && !applied.are_workloads_current());
             assert_eq!(applied.allows(&recreate), is_allowed, "{applied:?}");
             assert!(applied.allows(&Step::Unmark { pvc: &case.observed.pvcs["demo-0"] }));
         }
