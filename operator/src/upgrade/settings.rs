@@ -161,6 +161,14 @@ mod tests {
     }
 
     #[test]
+    fn format_1_is_read_and_written_unchanged() {
+        let text = include_str!("../../fixtures/settings-1.json");
+        let record: SettingsRecord = serde_json::from_str(text).unwrap();
+        assert_eq!(record.erased["clusterVersion"], "0.3");
+        assert_eq!(json!(record), text.parse::<Value>().unwrap());
+    }
+
+    #[test]
     fn nothing_is_recorded_under_an_earlier_crd() {
         assert_eq!(SettingsRecord::next(None, &resource(&json!({}), 1, None)), None);
     }
