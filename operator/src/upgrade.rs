@@ -10,13 +10,18 @@ const INSTRUCTIONS: PinInstructions =
 
 /// Continues the window from the stored status.
 pub(crate) fn stored_window(status: &KvClusterStatus) -> RollbackWindow {
+    RollbackWindow::new(INSTRUCTIONS, stored_record(status))
+}
+
+/// The record of the window that a status holds.
+pub(crate) fn stored_record(status: &KvClusterStatus) -> WindowRecord {
     let record = status.version.as_ref().map(|version| WindowRecord {
         release: version.image.clone(),
         is_pinned: version.pinned,
         healthy_seconds: version.healthy_seconds.try_into().unwrap_or(0),
         is_finalizing: stage_of(status) == Some(UpgradeStage::Finalizing),
     });
-    RollbackWindow::new(INSTRUCTIONS, record.unwrap_or_default())
+    record.unwrap_or_default()
 }
 
 /// The value of `status.version`.

@@ -54,12 +54,25 @@ pub struct UpgradeInput<'a> {
 /// What follows from an observation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upgrade {
-    /// The value for [`Coordinator::set_max_version`](crate::Coordinator::set_max_version).
-    pub max_version: ClusterVersion,
+    due_version: ClusterVersion,
     /// What to show to users.
     pub status: VersionStatus,
     /// What to store.
     pub record: WindowRecord,
+}
+
+impl Upgrade {
+    /// The value for [`Coordinator::set_max_version`](crate::Coordinator::set_max_version).
+    /// Finalization starts only once the `stored` record says so, because after a crash, the status
+    /// would otherwise offer a rollback that an unreachable shard has already ruled out.
+    #[must_use]
+    pub fn max_version(&self, stored: &WindowRecord) -> ClusterVersion {
+        if stored.is_finalizing {
+            self.due_version
+        } else {
+            self.due_version.min(ClusterVersion::BASELINE)
+        }
+    }
 }
 
 /// How users change the pin, as imperative phrases for messages.
@@ -100,13 +113,13 @@ impl RollbackWindow {
         let input = &UpgradeInput { shards: self.shards, ..*input };
         self.count(input, now);
         let current = input.document.version();
-        let max_version = match input.pinned {
+        let due_version = match input.pinned {
             _ if !input.is_rolled_out => current,
             Some(pinned) => pinned,
             None if input.is_healthy && self.seconds_left() == 0 => ClusterVersion::NEWEST,
             None => ClusterVersion::BASELINE,
         };
-        let is_due = input.shards.is_some() && input.recorded().max(max_version) > current;
+        let is_due = input.shards.is_some() && input.recorded().max(due_version) > current;
         // Only in a healthy cluster has every shard told its version.
         let is_uncertain = self.record.is_finalizing && !input.is_healthy;
         self.record.is_finalizing = !input.cannot_finalize() && (is_due || is_uncertain);
@@ -121,7 +134,7 @@ impl RollbackWindow {
             seconds_left: is_counting_down.then(|| self.seconds_left()),
             message: self.describe(stage, in_use),
         };
-        Upgrade { max_version, status, record: self.record.clone() }
+        Upgrade { due_version, status, record: self.record.clone() }
     }
 
     fn count(&mut self, input: &UpgradeInput<'_>, now: Duration) {

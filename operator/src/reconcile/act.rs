@@ -19,6 +19,7 @@ use crate::observed::{ObservedJobs, ReplacementCause};
 use crate::plan::{Plan, Step};
 use crate::replicas::healing::Healer;
 use crate::replicas::hosting::Hosting;
+use crate::upgrade::stored_record;
 use crate::validate::ValidCluster;
 use crate::view::View;
 
@@ -63,7 +64,9 @@ impl Reconcile<'_> {
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
         // If the spec has just changed, the observed pods only seem to be rolled out.
         let upgrade = view.observed.upgrade.as_ref().filter(|_| applied.are_workloads_current());
-        coordinator.set_max_version(upgrade.map(|upgrade| upgrade.max_version).unwrap_or_default());
+        let stored = stored_record(&self.stored_status());
+        let max_version = upgrade.map(|upgrade| upgrade.max_version(&stored));
+        coordinator.set_max_version(max_version.unwrap_or_default());
         let has_commands = hosting.send(view.observed, commands, applied.lacks_access).await;
         let scaled = events::of_scaling(view.observed, plan, applied.is_stateful_set_written);
         self.publish(scaled).await;

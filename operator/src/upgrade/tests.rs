@@ -40,7 +40,9 @@ fn only_a_healthy_cluster_on_the_same_image_is_finalized() {
         let mut case = upgraded();
         change(&mut case);
         reconcile(&mut case, &after(WEEK));
-        case.observed.upgrade.unwrap().max_version == ClusterVersion::V0_4
+        let upgrade = case.observed.upgrade.unwrap();
+        assert!(upgrade.max_version(&WindowRecord::default()) <= ClusterVersion::BASELINE);
+        upgrade.max_version(&upgrade.record) == ClusterVersion::V0_4
     };
     assert!(finalizes(|_| ()));
     assert!(!finalizes(|case| case.cluster.spec.image = Some("earlier".to_owned())));

@@ -166,7 +166,7 @@ fn coordinator_config(cluster: &ClusterFile, options: &RunOptions) -> Coordinato
         initial_version: pinned.unwrap_or(ClusterVersion::NEWEST),
         // An upgrade that has no window must not wait for the first observation.
         max_version: match options.is_rolled_out() {
-            true => pinned.unwrap_or(ClusterVersion::BASELINE),
+            true => ClusterVersion::BASELINE,
             false => ClusterVersion::default(),
         },
         token: options.secrets.token().cloned(),

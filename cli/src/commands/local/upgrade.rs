@@ -6,8 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rebalance::{
-    PinInstructions, RollbackWindow, ShardStatus, Upgrade, UpgradeInput, UpgradeStage,
-    VersionStatus,
+    PinInstructions, RollbackWindow, ShardStatus, UpgradeInput, UpgradeStage, VersionStatus,
 };
 use shell::clock::since_boot;
 use tokio::time::{sleep, timeout};
@@ -61,24 +60,23 @@ impl Upgrader {
             let mut stored = self.file.clone();
             let mut changes = self.controller.coordinator.watch_status();
             loop {
-                let file = self.decide(&mut window, is_router_healthy.load(Relaxed));
-                if let Some(file) = file.filter(|file| *file != stored) {
-                    // A count that is not stored only prolongs the window.
-                    match self.controller.fleet.data.store_upgrade(&file) {
-                        Ok(()) => stored = file,
-                        Err(error) => tracing::debug!("{error:#}"),
-                    }
-                }
+                self.observe(&mut window, &mut stored, is_router_healthy.load(Relaxed));
                 let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
             }
         };
         tokio::join!(probing, deciding);
     }
 
-    /// Observes the cluster once, and returns what to store. Does nothing without a ring.
-    fn decide(&self, window: &mut RollbackWindow, is_router_healthy: bool) -> Option<UpgradeFile> {
+    /// Observes the cluster once, and stores and applies the result. Does nothing without a ring.
+    fn observe(
+        &self,
+        window: &mut RollbackWindow,
+        stored: &mut UpgradeFile,
+        is_router_healthy: bool,
+    ) {
         let coordinator = &self.controller.coordinator;
-        let document = &self.controller.membership()?.document;
+        let Some(membership) = self.controller.membership() else { return };
+        let document = &membership.document;
         let cluster = self.controller.with_replicas(&coordinator.status());
         let input = UpgradeInput {
             document,
@@ -88,11 +86,21 @@ impl Upgrader {
             is_rolled_out: self.is_rolled_out,
             is_healthy: is_router_healthy && cluster.shards.iter().all(ShardStatus::is_healthy),
         };
-        let Upgrade { max_version, status, record } = window.observe(&input, since_boot());
-        coordinator.set_max_version(max_version);
-        self.announce(cluster.version.map(|version| version.stage), &status);
-        self.controller.set_version(status);
-        Some(UpgradeFile::new(self.file.pinned(), record, document.term))
+        let upgrade = window.observe(&input, since_boot());
+        let file = UpgradeFile::new(self.file.pinned(), upgrade.record.clone(), document.term);
+        if file != *stored {
+            match self.controller.fleet.data.store_upgrade(&file) {
+                Ok(()) => *stored = file,
+                Err(error) if upgrade.record.is_finalizing => {
+                    tracing::warn!("cannot finalize the upgrade: {error:#}");
+                }
+                // A count that is not stored only prolongs the window.
+                Err(error) => tracing::debug!("{error:#}"),
+            }
+        }
+        coordinator.set_max_version(upgrade.max_version(&stored.record()));
+        self.announce(cluster.version.map(|version| version.stage), &upgrade.status);
+        self.controller.set_version(upgrade.status);
     }
 
     fn announce(&self, before: Option<UpgradeStage>, status: &VersionStatus) {

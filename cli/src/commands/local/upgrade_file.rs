@@ -62,13 +62,15 @@ impl UpgradeFile {
     }
 
     /// Applies the option, if it was given. Every start takes a new term, so a term that this file
-    /// does not know shows that another release has run since, which resets the window.
+    /// does not know means that another release may have run since, which resets the count.
     pub(super) fn at_start(self, option: Option<Pin>, document: Option<&RingDocument>) -> Self {
         let term = document.map(|document| document.term);
-        Self {
-            cluster_version: option.unwrap_or(self.cluster_version),
-            window: self.window.filter(|window| Some(window.term) == term),
+        let mut record = self.record();
+        if self.window.map(|window| window.term) != term {
+            record.healthy_seconds = 0;
         }
+        let Pin(pinned) = option.unwrap_or(self.cluster_version);
+        Self::new(pinned, record, term.unwrap_or_default())
     }
 
     pub(super) const fn pinned(&self) -> Option<ClusterVersion> {
@@ -99,6 +101,12 @@ mod tests {
             assert_eq!(started.record().healthy_seconds, seconds);
         }
         assert_eq!(file.at_start("auto".parse().ok(), None), UpgradeFile::default());
+    }
+
+    #[test]
+    fn a_finalization_is_remembered_in_any_term() {
+        let record = WindowRecord { is_finalizing: true, ..WindowRecord::default() };
+        assert_eq!(UpgradeFile::new(None, record.clone(), 7).at_start(None, None).record(), record);
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Cluster {
             self.now += MAX_GAP;
         }
         let upgrade = self.window.observe(&input, self.now);
-        self.world.desired.max_version = upgrade.max_version;
+        self.world.desired.max_version = upgrade.max_version(&upgrade.record);
         upgrade.status
     }
 
