@@ -9,6 +9,7 @@ use std::time::Duration;
 use planted::Bug;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point};
+use shell::backoff::Backoff;
 use shell::drain::DrainToken;
 use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey, Slice};
 use store::{Store, StoreConfig, StoreError};
@@ -25,6 +26,9 @@ use crate::executor::{
 const MAX_STEP_RECORDS: usize = 512;
 /// Pause after a step that has met keys that cannot be evicted now, or records that cannot be read.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
+/// Pause after a lap during which no write was committed. Uncommitted writes count against the
+/// limit, but no lap can find them, so the scan would spin for as long as a commit hangs.
+const IDLE_LAP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
 /// Interval between measurements of the volume.
 const VOLUME_INTERVAL: Duration = Duration::from_secs(5);
 /// The default limit is a multiple of this, and at least this.
@@ -43,6 +47,8 @@ impl EvictionScan {
     /// Takes steps whenever the data thread asks for them, until the drain signal.
     pub(crate) async fn run(self, drain: DrainToken) -> Option<()> {
         let mut after = None;
+        let mut written_at_last_lap = None;
+        let mut backoff = IDLE_LAP_BACKOFF;
         loop {
             let step = tokio::select! {
                 biased;
@@ -53,9 +59,16 @@ impl EvictionScan {
             let work = move || (scan.step(&step, &mut after), after);
             let ((scanned, has_failed), last) = shell::blocking::run(work).await.ok()?;
             after = last;
+            let written_at_lap = scanned.ends_lap.then_some(scanned.written);
             let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
             if self.request(evict).await? || has_failed {
                 tokio::time::sleep(BLOCKED_PAUSE).await;
+            }
+            if let Some(written) = written_at_lap {
+                match written_at_last_lap.replace(written) == Some(written) {
+                    true => tokio::time::sleep(backoff.next_delay()).await,
+                    false => backoff.reset(),
+                }
             }
         }
     }
