@@ -23,7 +23,8 @@ kind: KvCluster
 metadata:
   name: orders
 spec:
-  replicas: 5
+  # In three zones, only a multiple of three adds room.
+  replicas: 6
   copies: 3
   durability: Always
   storage:

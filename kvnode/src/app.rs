@@ -7,24 +7,27 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use capacity::Volumes;
 use net::{Sharing, StdListener};
 use shard_api::ShardAddresses;
-use shell::drain::{self, Drain};
+use shell::drain::{self, Drain, DrainToken};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::RecvError;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
 
 use crate::admin::profile::{self, Profiler};
+use crate::cache_space::CacheSpace;
 use crate::config::{Addresses, Config};
-use crate::control::{self, ControlParts, OpenedVolume};
-use crate::eviction_scan::{self, EvictionScan};
+use crate::control::{self, ControlParts, OpenedVolume, STORE_DIR};
+use crate::counting::SizeRequest;
+use crate::eviction_scan::EvictionScan;
 use crate::executor::{Executor, ExecutorLimits, Succession};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataServer, DataServerExit};
 use crate::usage::UsageMeter;
-use crate::{encryption, maintenance, router_silence};
+use crate::{encryption, maintenance, router_silence, volume_meter};
 
 /// The sockets of a shard, bound but not yet served.
 #[derive(Debug)]
@@ -168,6 +171,7 @@ pub(crate) fn assemble(
         peer,
         requests,
         owned,
+        volumes: opened.replica.as_ref().map(|replica| replica.volumes.clone()).unwrap_or_default(),
         registry,
         client_metrics: metrics,
     };
@@ -197,7 +201,7 @@ pub(crate) async fn supervise(
         &drain,
     );
     opened.routes = opened.routes.merge(profile::routes(Profiler {
-        sizes,
+        sizes: sizes.clone(),
         control: parts.requests.clone(),
         store: opened.store.clone(),
         metrics: Arc::clone(&parts.client_metrics),
@@ -208,16 +212,15 @@ pub(crate) async fn supervise(
         parts.requests.clone(),
         drain.token(),
     ));
+    if opened.replica.is_none() {
+        shell::task::spawn(measure_volume(
+            parts.config.clone(),
+            parts.volumes.clone(),
+            drain.token(),
+        ));
+    }
     if !parts.config.eviction.is_empty() {
-        let scan = EvictionScan {
-            policies: parts.config.eviction,
-            store: opened.store.clone(),
-            clock: opened.clock.clone(),
-            requests: parts.requests.clone(),
-        };
-        shell::task::spawn(scan.run(drain.token()));
-        let config = parts.config.clone();
-        shell::task::spawn(eviction_scan::set_limit(config, parts.requests.clone(), drain.token()));
+        start_eviction(&opened, &parts, sizes, &drain);
     }
     if let Some(replica) = &opened.replica {
         let lacks_routers = Arc::clone(&replica.lacks_routers);
@@ -243,6 +246,42 @@ pub(crate) async fn supervise(
         Ok(()) if control.is_finished() => control_task_result(control.await),
         outcome => outcome,
     }
+}
+
+/// Measures the volume of an unreplicated shard. A replica's host does that for it.
+async fn measure_volume(config: Config, volumes: watch::Sender<Volumes>, drain: DrainToken) {
+    let stores = || [(config.name.clone(), config.data_dir.join(STORE_DIR))].into();
+    let publish = |volume| drop(volumes.send_replace([(config.name.clone(), volume)].into()));
+    tokio::select! {
+        biased;
+        () = drain.signaled() => {}
+        never = volume_meter::watch(&config, stores, publish) => match never {},
+    }
+}
+
+fn start_eviction(
+    opened: &OpenedVolume,
+    parts: &ControlParts,
+    sizes: mpsc::Sender<SizeRequest>,
+    drain: &Drain,
+) {
+    let scan = EvictionScan {
+        policies: parts.config.eviction,
+        store: opened.store.clone(),
+        clock: opened.clock.clone(),
+        requests: parts.requests.clone(),
+    };
+    shell::task::spawn(scan.run(drain.token()));
+    let space = CacheSpace {
+        config: parts.config.clone(),
+        store: opened.store.clone(),
+        volumes: parts.volumes.subscribe(),
+        sizes,
+        requests: parts.requests.clone(),
+        metrics: Arc::clone(&parts.client_metrics),
+    };
+    shell::task::spawn(space.clone().update_limit(drain.token()));
+    shell::task::spawn(space.prune_index(drain.token()));
 }
 
 fn control_task_result(result: Result<anyhow::Result<()>, JoinError>) -> Result<(), RunError> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use capacity::Volumes;
 use handoff::Decisions;
 use net::{StdListener, TcpListener};
 use parking_lot::Mutex;
@@ -62,6 +63,8 @@ pub(crate) struct ControlParts {
     pub(crate) requests: ControlSender,
     /// The ranges that the data thread treats as owned.
     pub(crate) owned: watch::Receiver<RangeSet>,
+    /// The volumes of the shard's replicas.
+    pub(crate) volumes: watch::Sender<Volumes>,
     pub(crate) registry: Registry,
     /// Client metrics, from which the throttle detects load.
     pub(crate) client_metrics: Arc<Metrics>,
@@ -114,8 +117,7 @@ pub(crate) async fn run(
     if let Some(replica) = &replica {
         shell::task::spawn(replica.relay_peers(peers.clone()));
     }
-    let store_dir = replica.is_none().then(|| config.data_dir.join(STORE_DIR));
-    let rate_limit = replica.map(|replica| replica.rate_limit).unwrap_or_default();
+    let rate_limit = replica.as_ref().map(|replica| replica.rate_limit.clone()).unwrap_or_default();
     let scan_pauses = config.scan_pauses.handoffs;
     let (ownership, mailbox) = Ownership::new();
     // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
@@ -128,7 +130,7 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(client_metrics, scan_pauses, rate_limit, known_peers),
+        throttle: Throttle::new(Arc::clone(&client_metrics), scan_pauses, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
         memory: config.memory.clone(),
@@ -140,8 +142,10 @@ pub(crate) async fn run(
     let environment = Environment {
         ownership: ownership.clone(),
         store: store.clone(),
-        store_dir,
+        store_dir: replica.is_none().then(|| config.data_dir.join(STORE_DIR)),
         usage: UsageMeter::new(store.clone(), config.data_dir.clone()),
+        volumes: parts.volumes.subscribe(),
+        client_metrics,
         clock: clock.clone(),
         control: requests.clone(),
         drivers: Arc::<Context>::clone(&context),

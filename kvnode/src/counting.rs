@@ -23,7 +23,7 @@ use shard_api::router_protocol::Stored;
 use shard_api::{CollectionSize, LargeKey, MAX_PROFILE_WAIT, Profile};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;
-use store::{HybridClock, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError};
+use store::{Flushes, HybridClock, LazyRecord, OWNER_PAGE, ReadMode, RecordKey, Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -45,6 +45,8 @@ const MAX_STEP_RECORDS: usize = 1_024;
 const MAX_STEP_BYTES: usize = 1 << 20;
 /// Longer values are stored apart from their headers, so a count does not read them.
 const MAX_READ_VALUE_BYTES: usize = 4 << 10;
+/// About what an entry of a table takes besides its key and value, including its filter bits.
+const ENTRY_OVERHEAD_BYTES: usize = 6;
 
 /// Asks for the parts of a [`Profile`] that describe the stored data.
 pub(crate) struct SizeRequest {
@@ -93,7 +95,10 @@ impl Counting {
                 owned: has_moved.then(|| self.owned.borrow_and_update().clone()),
                 now_ms: self.clock.expiry_now(),
             };
-            if has_moved || counter.has_work() {
+            if has_moved
+                || counter.has_work()
+                || waiting.iter().any(|(request, _)| request.is_fresh)
+            {
                 let token = drain.clone();
                 let work = move || (counter.count(&round, || token.is_draining()), counter);
                 let Ok((report, returned)) = shell::blocking::run(work).await else { return };
@@ -156,6 +161,8 @@ struct Counter {
     store: Store,
     slices: Slices,
     budget: Budget,
+    /// The flushes as of the last round.
+    flushes: Flushes,
     /// When the store's budget for background reads allows the next step.
     paused_until: Instant,
     /// The store's total writes at the start of the last round.
@@ -173,6 +180,7 @@ impl Counter {
             store,
             slices,
             budget,
+            flushes: Flushes::default(),
             paused_until: Instant::now(),
             n_writes: 0,
             is_settled: true,
@@ -194,6 +202,7 @@ impl Counter {
             let _ = request.reply.send(Profile {
                 ring_share: self.slices.ring_share(),
                 bytes: self.slices.bytes_by_slot(),
+                stored: Some(self.slices.stored_bytes_by_slot()),
                 is_counted: self.slices.is_complete(),
                 ..Profile::default()
             });
@@ -209,6 +218,11 @@ impl Counter {
         if let Some(owned) = &round.owned {
             self.slices.set_owned(owned);
         }
+        let flushes = self.store.flushes().unwrap_or_default();
+        for (scope, ranges) in flushes.subtract(&self.flushes).scopes() {
+            self.slices.forget_flushed(scope, &ranges);
+        }
+        self.flushes = flushes;
         let writes = self.store.write_counts();
         let n_earlier = mem::replace(&mut self.n_writes, writes.total());
         let n_writes = self.n_writes - n_earlier;
@@ -263,21 +277,27 @@ fn scan(
     let after = recount.after.take();
     let mut n_bytes = 0;
     let describe = |pages: PageRange| describe_collection(store, pages);
-    let entries = recount.ranges.iter().flat_map(|range| store.scan_headers(range, after.as_ref()));
+    let entries = recount.ranges.iter().flat_map(|range| store.scan_lazy(range, after.as_ref()));
+    let flushes = store.flushes()?;
     for (n_records, entry) in (1..).zip(entries) {
-        let (key, header) = entry?;
+        let (key, record) = entry?;
+        let header = record.header();
         let value_bytes = header.as_ref().map_or(0, |header| header.value_bytes);
         n_bytes += key.key().len() + value_bytes;
         *n_read_bytes += key.key().len() + value_bytes.min(MAX_READ_VALUE_BYTES);
         match header {
             Ok(header) if header.is_live(now_ms) => {
+                let stored_bytes = match flushes.hides(&key, header.version) {
+                    true => 0,
+                    false => stored_bytes(&key, &record, header.expiry_ms.is_some()),
+                };
                 if let Some((range, number)) = key.as_page() {
                     recount.contents.add_page(range, number, header.value_bytes as u64, &describe);
-                    recount.contents.slots.add(key.point(), header.value_bytes as u64);
+                    recount.contents.add_size(key.point(), header.value_bytes as u64, stored_bytes);
                 } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
                     let bytes = (key.key().len() + header.value_bytes) as u64;
                     recount.contents.add(&key, database, header.expiry_ms.is_some(), bytes);
-                    recount.contents.slots.add(key.point(), bytes);
+                    recount.contents.add_size(key.point(), bytes, stored_bytes);
                 }
             }
             Ok(_) => {}
@@ -290,6 +310,12 @@ fn scan(
     }
     recount.contents.end_collection(&describe);
     Ok(Step::Finished)
+}
+
+/// Estimates what a record takes on disk. A TTL stores its key again, in the expiry index.
+fn stored_bytes(key: &RecordKey, record: &LazyRecord, has_ttl: bool) -> u64 {
+    let entry_bytes = key.as_bytes().len() + ENTRY_OVERHEAD_BYTES;
+    ((1 + usize::from(has_ttl)) * entry_bytes + record.stored_bytes()) as u64
 }
 
 /// The store reports a failed read itself, so here it only leaves the key unlisted.

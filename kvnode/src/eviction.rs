@@ -6,6 +6,7 @@
 //! because all keys are in use, it evicts any.
 
 mod accesses;
+mod limit;
 mod policy;
 mod ranks;
 mod size_bound;
@@ -17,11 +18,13 @@ use std::time::Duration;
 
 use commands::KeyAccess;
 use ring::{PAGE_DATABASE, Point};
+use shard_api::EvictionUsage;
 use shard_api::router_protocol::EvictionSettings;
 use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey, unix_ms_of};
 
 use accesses::{AccessTable, SampledAccesses};
+pub(crate) use limit::{RecentRooms, limit_bytes};
 pub(crate) use policy::Order;
 pub use policy::{DatabasePolicy, InvalidPolicy, Policies};
 use ranks::Ranks;
@@ -30,6 +33,8 @@ pub(crate) use size_bound::Sizes;
 
 /// What a record takes on disk besides its key and value, as in MEMORY USAGE.
 const RECORD_OVERHEAD_BYTES: usize = 48;
+/// What an entry of the expiry index takes besides its key.
+const INDEX_OVERHEAD_BYTES: usize = 32;
 /// While the evictable data grows through these fractions of its allowance, the evicted share of
 /// the keys grows from 0 to [`MAX_EVICTED_SHARE`]. The rest is room for the writes during a lap.
 const EVICTING_FILL: Range<f64> = 0.85..0.95;
@@ -51,9 +56,10 @@ const MAX_SCAN_WAIT: Duration = Duration::from_secs(1);
 const BULK_LOAD_LIMIT_PERCENT: u64 = 150;
 const BULK_LOAD_GRACE_MS: u64 = 60_000;
 
-/// The size that a key and its value count for.
-pub(crate) fn record_bytes(key: &RecordKey, value_bytes: usize) -> u64 {
-    (RECORD_OVERHEAD_BYTES + key.key().len() + value_bytes) as u64
+/// The size that a key and its value count for. A TTL stores the key again, in the expiry index.
+pub(crate) fn record_bytes(key: &RecordKey, value_bytes: usize, has_ttl: bool) -> u64 {
+    let index_bytes = if has_ttl { INDEX_OVERHEAD_BYTES + key.key().len() } else { 0 };
+    (RECORD_OVERHEAD_BYTES + key.key().len() + value_bytes + index_bytes) as u64
 }
 
 /// A key that its policy allows to evict.
@@ -91,6 +97,8 @@ pub(crate) struct Evictor {
     /// Whether the last lap has failed to reduce that. A key that is used during every lap outranks
     /// all samples of the previous one, so collections that keep growing would never be selected.
     is_stalled: bool,
+    /// The highest count since the keys that cannot be evicted were found to exceed the limit.
+    peak_counted_bytes: u64,
     random: SplitMix64,
     /// The running total of writes, by whether their database evicts.
     written: Sizes,
@@ -119,6 +127,7 @@ impl Evictor {
             ranks: Default::default(),
             overfull_bytes: None,
             is_stalled: false,
+            peak_counted_bytes: 0,
             random: SplitMix64::new(0),
             written: Sizes::default(),
             last_key: (Point::MIN, false),
@@ -150,6 +159,16 @@ impl Evictor {
         EvictionSettings { policies: self.policies.names().collect(), max_bytes }
     }
 
+    /// Compares the data with the limit, once the scan has seen all of it.
+    pub(crate) fn usage(&self) -> Option<EvictionUsage> {
+        let found = self.size_bound.found();
+        Some(EvictionUsage {
+            limit_bytes: self.limit_bytes.filter(|_| self.size_bound.is_valid())?,
+            data_bytes: found.total() + self.size_bound.unscanned(self.written).total(),
+            permanent_bytes: found.permanent,
+        })
+    }
+
     /// Records that a command has used a key.
     #[inline]
     pub(crate) fn touch(&mut self, key: &RecordKey, now_ms: u64) {
@@ -169,6 +188,19 @@ impl Evictor {
         tables.find_map(|table| table.get(key.point(), now_ms))
     }
 
+    /// Takes the counted bytes of all keys and values. Deletions do not move the scan, so a shard
+    /// that was over its limit would otherwise seem to stay there.
+    pub(crate) fn observe_count(&mut self, n_bytes: u64) {
+        if self.usage().is_none_or(|usage| usage.permanent_bytes < usage.limit_bytes) {
+            self.peak_counted_bytes = 0;
+        } else if n_bytes + n_bytes / SLACK_DIVISOR < self.peak_counted_bytes {
+            self.size_bound.invalidate();
+            self.peak_counted_bytes = 0;
+        } else {
+            self.peak_counted_bytes = self.peak_counted_bytes.max(n_bytes);
+        }
+    }
+
     /// Call every few seconds.
     pub(crate) fn end_interval(&mut self, now_ms: u64) {
         self.sampled.speed_up();
@@ -182,8 +214,8 @@ impl Evictor {
     }
 
     /// Counts a record that has been written, which may or may not have replaced another.
-    pub(crate) fn record_write(&mut self, key: &RecordKey, value_bytes: usize) {
-        self.n_unassigned_bytes += record_bytes(key, value_bytes);
+    pub(crate) fn record_write(&mut self, key: &RecordKey, value_bytes: usize, has_ttl: bool) {
+        self.n_unassigned_bytes += record_bytes(key, value_bytes, has_ttl);
         let database = key.database();
         if database != Some(PAGE_DATABASE) {
             self.last_key = (key.point(), database.is_some_and(|database| self.evicts(database)));

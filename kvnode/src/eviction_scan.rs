@@ -1,9 +1,6 @@
 //! Shell. The background work of eviction: scans the committed records for the data thread, which
-//! decides what to evict, and derives the default limit from the volume.
+//! decides what to evict.
 
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::time::Duration;
 
 use planted::Bug;
@@ -12,11 +9,9 @@ use ring::{PageRange, Point};
 use shell::backoff::Backoff;
 use shell::drain::DrainToken;
 use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey, Slice};
-use store::{Store, StoreConfig, StoreError};
+use store::{Store, StoreError};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
-use crate::config::Config;
 use crate::eviction::{Candidate, Found, Policies, record_bytes};
 use crate::executor::{
     ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
@@ -29,10 +24,6 @@ const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 /// Pause after a lap during which no write was committed. Uncommitted writes count against the
 /// limit, but no lap can find them, so the scan would spin for as long as a commit hangs.
 const IDLE_LAP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-/// Interval between measurements of the volume.
-const VOLUME_INTERVAL: Duration = Duration::from_secs(5);
-/// The default limit is a multiple of this, and at least this.
-const LIMIT_UNIT_BYTES: u64 = 1 << 20;
 
 /// The inputs and outputs of the scan.
 #[derive(Clone)]
@@ -115,7 +106,9 @@ impl EvictionScan {
             let (key, header) = entry?;
             *after = Some(key.clone());
             let point = key.point();
-            let n_bytes = record_bytes(&key, header.as_ref().map_or(0, |it| it.value_bytes));
+            let n_bytes = header.as_ref().map_or(0, |header| {
+                record_bytes(&key, header.value_bytes, header.expiry_ms.is_some())
+            });
             let header = header.ok().filter(|it| it.is_live(now_ms));
             match (header, key.as_page()) {
                 (Some(_), Some((range, _))) => {
@@ -163,69 +156,5 @@ impl EvictionScan {
         let Some(key) = owner.and_then(RecordKey::from_raw) else { return Ok(None) };
         let header = self.store.header(&key, ReadMode::Blocking)?;
         Ok(header.filter(|it| !flushes.hides(&key, it.version)).map(|header| (key, header)))
-    }
-}
-
-/// Tells the data thread the configured limit, or else keeps it informed of the default one.
-pub(crate) async fn set_limit(config: Config, requests: ControlSender, drain: DrainToken) {
-    let set = |n_bytes| requests.send(ControlRequest::Eviction(EvictionRequest::SetLimit(n_bytes)));
-    if let Some(limit_bytes) = config.eviction_bytes {
-        let _ = set(limit_bytes);
-        return;
-    }
-    // A simulation must not depend on the machine that runs it.
-    if cfg!(feature = "simulation") {
-        return;
-    }
-    loop {
-        let data_dir = config.data_dir.clone();
-        match shell::blocking::run(move || volume_bytes(&data_dir)).await {
-            Ok(Ok(volume_bytes)) => drop(set(default_limit(&config.store, volume_bytes))),
-            Ok(Err(error)) => tracing::warn!(%error, "cannot measure the volume for eviction"),
-            Err(_) => return,
-        }
-        if timeout(VOLUME_INTERVAL, drain.signaled()).await.is_ok() {
-            return;
-        }
-    }
-}
-
-/// Half of what the store can hold. The other half is for the records that have been evicted or
-/// overwritten: the less room they have, the more often compaction must copy the live ones.
-fn default_limit(store: &StoreConfig, volume_bytes: u64) -> u64 {
-    (store.max_table_bytes(volume_bytes) / 2 / LIMIT_UNIT_BYTES).max(1) * LIMIT_UNIT_BYTES
-}
-
-/// The part of the volume that nothing else uses. Shards that share a volume thereby leave room for
-/// each other, without knowing their number.
-fn volume_bytes(data_dir: &Path) -> io::Result<u64> {
-    let used_bytes = allocated_bytes(data_dir);
-    let space = rustix::fs::statvfs(data_dir)?;
-    Ok(space.f_bavail.saturating_mul(space.f_frsize).saturating_add(used_bytes))
-}
-
-/// The disk space of the files below `directory`, except those that vanish meanwhile.
-fn allocated_bytes(directory: &Path) -> u64 {
-    const BLOCK_BYTES: u64 = 512;
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
-        Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
-        Err(_) => 0,
-    });
-    sizes.sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use store::Durability;
-
-    use super::*;
-
-    #[test]
-    fn the_default_limit_approaches_half_of_a_large_volume() {
-        let store = StoreConfig::small(Durability::Always);
-        let limit_mib = |volume_mib: u64| default_limit(&store, volume_mib << 20) >> 20;
-        assert_eq!([0, 256, 1_024, 10_240].map(limit_mib), [1, 28, 296, 4_904]);
     }
 }

@@ -3,6 +3,7 @@
 
 mod admin;
 mod app;
+mod cache_space;
 mod config;
 #[cfg(feature = "testing")]
 pub mod contents;
@@ -38,6 +39,7 @@ mod tests;
 mod transfer;
 mod unreplicated;
 mod usage;
+mod volume_meter;
 #[cfg(not(feature = "simulation"))]
 mod volumes;
 #[cfg(feature = "simulation")]

@@ -117,7 +117,7 @@ pub(crate) async fn sample(
 }
 
 /// Sleeps for `pause`. Returns `false` if shutdown starts first.
-async fn sleep_unless_draining(drain: &DrainToken, pause: Duration) -> bool {
+pub(crate) async fn sleep_unless_draining(drain: &DrainToken, pause: Duration) -> bool {
     timeout(pause, drain.signaled()).await.is_err()
 }
 
@@ -214,7 +214,7 @@ async fn prune_when_stale(
         let Ok((is_stale, sweeper)) = check.await else { return };
         let pause = MIN_STALE_CHECK_PAUSE.max(started.elapsed() * STALE_CHECK_PAUSE_FACTOR);
         if is_stale {
-            prune(sweeper, &drain).await;
+            prune(sweeper, PRUNE_PAUSE_FACTOR, &drain).await;
         }
         if !sleep_unless_draining(&drain, pause).await {
             return;
@@ -222,8 +222,8 @@ async fn prune_when_stale(
     }
 }
 
-/// Makes one pass over the expiry index.
-async fn prune(mut sweeper: Sweeper, drain: &DrainToken) {
+/// Makes one pass over the expiry index, and pauses so many times as long as it works.
+pub(crate) async fn prune(mut sweeper: Sweeper, pause_factor: u32, drain: &DrainToken) {
     loop {
         let started = Instant::now();
         let chunk = shell::blocking::run(move || (sweeper.prune(SWEEP_RECORDS), sweeper));
@@ -232,7 +232,7 @@ async fn prune(mut sweeper: Sweeper, drain: &DrainToken) {
             Ok((Ok(false), _)) | Err(_) => return,
             Ok((Err(error), _)) => return log_or_exit(error, "cannot prune the expiry index"),
         };
-        if !sleep_unless_draining(drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
+        if !sleep_unless_draining(drain, started.elapsed() * pause_factor).await {
             return;
         }
     }

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
+use shard_api::EvictionUsage;
 use shard_api::router_protocol::Lookups;
 
 /// A metric family with a single label.
@@ -37,6 +39,8 @@ pub(crate) struct Metrics {
     expired: Counter,
     evicted: Counter,
     limit: Gauge,
+    /// For the shard's state.
+    eviction: Mutex<Option<EvictionUsage>>,
     keys: Gauge,
     bytes: Gauge,
 }
@@ -147,6 +151,7 @@ impl Metrics {
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),
             evicted: register(registry, "evicted_keys", "Keys removed by an eviction policy"),
             limit: register_bytes(registry, "eviction_limit", "Size at which keys are evicted"),
+            eviction: Mutex::default(),
             keys: register(registry, "keys", "Live keys in the ranges that the shard owns"),
             bytes: register_bytes(
                 registry,
@@ -168,6 +173,14 @@ impl Metrics {
     pub(crate) fn set_stored(&self, keys: u64, bytes: u64) {
         self.keys.set(i64::try_from(keys).unwrap_or(i64::MAX));
         self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    pub(crate) fn eviction(&self) -> Option<EvictionUsage> {
+        *self.eviction.lock()
+    }
+
+    pub(crate) fn set_eviction(&self, usage: Option<EvictionUsage>) {
+        *self.eviction.lock() = usage;
     }
 
     pub(crate) fn set_eviction_limit(&self, n_bytes: u64) {

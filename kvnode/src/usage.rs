@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use shard_api::Usage;
 use store::Store;
 use tokio::time::Instant;
@@ -63,6 +64,29 @@ impl Collector for UsageMeter {
         encoder
             .encode_descriptor("ringkv_disk_full", help, None, MetricType::Gauge)?
             .encode_gauge(&i64::from(self.store.is_disk_full()))?;
+        let tables = self.store.table_statistics();
+        for (name, help, value) in [
+            ("ringkv_tables", "Table files of the store.", tables.n_tables),
+            ("ringkv_table_bytes", "Size of the table files.", tables.n_bytes),
+            ("ringkv_table_tombstones", "Deletions in the table files.", tables.n_tombstones),
+            (
+                "ringkv_garbage_bytes",
+                "Estimated space that compaction would free.",
+                tables.garbage_bytes,
+            ),
+            ("ringkv_level0_runs", "Flushes that are waiting for compaction.", tables.n_l0_runs),
+        ] {
+            encoder
+                .encode_descriptor(name, help, None, MetricType::Gauge)?
+                .encode_gauge(&value.cast_signed())?;
+        }
+        let help = "Compactions of table files.";
+        ConstCounter::new(tables.n_compactions).encode(encoder.encode_descriptor(
+            "ringkv_compactions",
+            help,
+            None,
+            MetricType::Counter,
+        )?)?;
         let Some(usage) = self.usage() else { return Ok(()) };
         let help = "Fraction of the disk that is used or reserved. Writes are refused at 1.";
         let mut gauge =

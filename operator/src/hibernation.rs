@@ -11,8 +11,9 @@ use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::condition::{ConditionState, summarize};
-use crate::observed::{ObservedJobs, ObservedState};
-use crate::validate::ValidCluster;
+use crate::observed::{ObservedJobs, ObservedState, ObservedVolume};
+use crate::replicas::scheduling::selects;
+use crate::view::View;
 
 /// For how many seconds missing pods count as waking, instead of as a fault.
 const MAX_WAKING: i64 = 300;
@@ -26,6 +27,9 @@ const STARTING: [&str; 6] = [
     reason::COPIES_MISSING,
 ];
 const NO_PROBLEMS: &str = "no problems detected";
+const IDLE_NODES: &str = "the volumes are on their nodes' own disks, so a node autoscaler that \
+    removes those idle nodes deletes the data; annotate the nodes with \
+    cluster-autoscaler.kubernetes.io/scale-down-disabled=true and karpenter.sh/do-not-disrupt=true";
 
 /// Why the pods must not stop yet. Once they have been told to, nothing starts them again.
 pub(crate) fn obstacle(observed: &ObservedState, jobs: &ObservedJobs) -> Option<String> {
@@ -52,12 +56,12 @@ pub(crate) fn is_stopped(status: &KvClusterStatus) -> bool {
 
 /// The status once the pods have been told to stop. `n_running` counts routers too.
 pub(crate) fn stopped_status(
-    cluster: &ValidCluster,
-    observed: &ObservedState,
+    view: View<'_>,
     n_running: usize,
     before: &KvClusterStatus,
     now: &Time,
 ) -> KvClusterStatus {
+    let View { cluster, observed, .. } = view;
     let mut status = KvClusterStatus {
         observed_generation: cluster.generation,
         cluster_id: Some(cluster.id.to_string()),
@@ -80,13 +84,44 @@ pub(crate) fn stopped_status(
     for (of, state) in [
         (Available, state(false)),
         (Progressing, state(n_running > 0)),
-        (Degraded, ConditionState::no(reason::AS_SPECIFIED, NO_PROBLEMS)),
+        (Degraded, volume_condition(view)),
         (Rebalancing, ConditionState::no(reason::AT_REST, "no data moves without pods")),
         (Hibernated, state(n_running == 0)),
     ] {
         state.set(of, &mut status, before, now);
     }
     summarize(status, before, now)
+}
+
+/// Whether any volume would be lost with its node.
+pub(crate) fn has_node_bound_volumes(observed: &ObservedState) -> bool {
+    observed.volumes.values().any(ObservedVolume::is_node_bound)
+}
+
+/// Builds `Degraded`. Without pods, nothing keeps a node in use, or rebuilds a replica.
+fn volume_condition(View { observed, document, .. }: View<'_>) -> ConditionState {
+    let has_vanished = |pod: &&str| {
+        let is_node_gone = observed.volumes.get(*pod).is_some_and(|volume| {
+            let mut nodes = observed.nodes.iter();
+            volume.is_node_bound()
+                && !observed.lacks_infrastructure()
+                && !nodes.any(|(name, node)| selects(volume.affinity.as_ref(), name, node))
+        });
+        is_node_gone || observed.pvcs.get(*pod).is_none_or(|pvc| pvc.is_lost)
+    };
+    let members = document.iter().flat_map(|document| &document.members);
+    let vanished: Vec<&str> =
+        members.map(|member| member.name.as_str()).filter(has_vanished).collect();
+    if !vanished.is_empty() {
+        let message = format!(
+            "the volumes of {} have disappeared; unset spec.hibernated before more do, so that \
+             their data is rebuilt from any remaining replicas",
+            vanished.join(", ")
+        );
+        return ConditionState::yes(reason::VOLUME_UNREACHABLE, message);
+    }
+    let message = if has_node_bound_volumes(observed) { IDLE_NODES } else { NO_PROBLEMS };
+    ConditionState::no(reason::AS_SPECIFIED, message)
 }
 
 /// Adds to the status of a running cluster that it is waking up, or that an `obstacle` keeps it
@@ -138,7 +173,9 @@ mod tests {
     use super::*;
     use crate::observed::JobState;
     use crate::status::Pending;
-    use crate::tests::{Case, at, job, replicated_cluster, stable_cluster, succeeded_job};
+    use crate::tests::{
+        Case, HOSTNAME, at, job, replicated_cluster, stable_cluster, succeeded_job, volume_on,
+    };
 
     fn running(case: &Case, before: &KvClusterStatus, now: i64) -> KvClusterStatus {
         let status = case.view(|view| view.status(Pending::default(), before, &at(now)));
@@ -166,15 +203,27 @@ mod tests {
     }
 
     #[test]
+    fn node_bound_volumes_get_a_warning_and_vanished_ones_are_a_fault() {
+        let mut case = replicated_cluster(3);
+        stop(&mut case);
+        case.observed.volumes.insert("demo-1".to_owned(), volume_on(HOSTNAME, "m1"));
+        assert_eq!(case.view(volume_condition).message, IDLE_NODES);
+        case.nodes().remove("m1");
+        case.observed.pvcs.remove("demo-2");
+        let degraded = case.view(volume_condition);
+        assert!(degraded.is_true && degraded.message.contains("of demo-1, demo-2 have"));
+    }
+
+    #[test]
     fn neither_sleeping_nor_waking_is_a_fault_unless_waking_takes_too_long() {
         let mut case = replicated_cluster(3);
         let awake = running(&case, &KvClusterStatus::default(), 0);
         stop(&mut case);
-        let asleep = stopped_status(&case.cluster, &case.observed, 0, &awake, &at(1));
+        let asleep = case.view(|view| stopped_status(view, 0, &awake, &at(1)));
         assert!(is_stopped(&asleep) && asleep.is_replicated());
         assert_eq!(asleep.condition(Ready).unwrap().reason, "Hibernated");
         assert_eq!(asleep.condition(Reconciling), None);
-        assert_eq!(stopped_status(&case.cluster, &case.observed, 0, &asleep, &at(2)), asleep);
+        assert_eq!(case.view(|view| stopped_status(view, 0, &asleep, &at(2))), asleep);
         let events = crate::events::between(&awake, &asleep, None);
         assert_eq!(Vec::from_iter(events.iter().map(|it| &*it.reason)), ["Hibernated"]);
 

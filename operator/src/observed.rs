@@ -164,6 +164,8 @@ pub(crate) struct ObservedPvc {
     pub(crate) capacity: String,
     /// The storage driver's error for the last expansion, if that failed.
     pub(crate) resize_error: Option<String>,
+    /// The condition that shows an unfinished expansion, and its start in Unix seconds.
+    pub(crate) pending_resize: Option<(String, i64)>,
     /// The ID of the cluster that it was created for.
     pub(crate) cluster_id: Option<String>,
     /// The name of its PersistentVolume.
@@ -330,6 +332,7 @@ impl ObservedPvc {
             size: requested_size(pvc),
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             resize_error: resize_error(pvc),
+            pending_resize: pending_resize(pvc),
             cluster_id: pvc.labels().get(CLUSTER_ID_LABEL).cloned(),
             volume,
             is_lost: status.and_then(|status| status.phase.as_deref()) == Some("Lost"),
@@ -347,6 +350,14 @@ fn requested_size(pvc: &PersistentVolumeClaim) -> String {
     let resources = pvc.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let size = resources.and_then(|resources| resources.requests.as_ref()?.get("storage"));
     size.map(|size| size.0.clone()).unwrap_or_default()
+}
+
+fn pending_resize(pvc: &PersistentVolumeClaim) -> Option<(String, i64)> {
+    let conditions = || pvc.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let find = |kind| conditions().find(|one| one.status == "True" && one.type_ == kind);
+    let pending = find("FileSystemResizePending").or_else(|| find("Resizing"))?;
+    let since = pending.last_transition_time.as_ref().map_or(0, |time| time.0.as_second());
+    Some((pending.type_.clone(), since))
 }
 
 fn resize_error(pvc: &PersistentVolumeClaim) -> Option<String> {
@@ -384,7 +395,8 @@ impl ObservedState {
             && (is_any_unreachable
                 || self.is_infrastructure_stale
                 || !self.replication.is_settled()
-                || !self.colocated_pods().is_empty())
+                || self.replication.shortage().is_some()
+                || self.are_zones_lopsided())
     }
 
     /// Whether a storage pod does not respond to the operator, or does not exist.

@@ -85,11 +85,12 @@ impl<'a> Step<'a> {
 
     /// If this step moves a pod, returns that pod paired with each intended node or zone.
     pub(crate) fn moves(&self) -> Vec<(String, String)> {
+        use ReplacementCause::{SharedNode, SharedZone};
         match self {
             Self::ReplacePod { pod_name, why: PodReplacement::Colocated(places), .. }
-            | Self::DiscardPvc { pod_name, cause: ReplacementCause::SharedNode(places), .. } => {
-                places.iter().map(|place| ((*pod_name).to_owned(), place.clone())).collect()
-            }
+            | Self::DiscardPvc {
+                pod_name, cause: SharedNode(places) | SharedZone(places), ..
+            } => places.iter().map(|place| ((*pod_name).to_owned(), place.clone())).collect(),
             _ => Vec::new(),
         }
     }

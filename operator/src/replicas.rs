@@ -7,5 +7,5 @@ mod groups;
 pub(crate) mod healing;
 pub(crate) mod hosting;
 pub(crate) mod infrastructure;
-mod scheduling;
+pub(crate) mod scheduling;
 mod state;

@@ -19,8 +19,6 @@ use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus, UpgradeStage};
 pub(crate) use self::balance::balance_request;
 pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
-use crate::error::EXPANSION_REMEDY;
-use crate::quantity::bytes;
 use crate::upgrade::version_status;
 use crate::view::View;
 
@@ -49,7 +47,7 @@ impl View<'_> {
         let ready = ready.filter(|one| self.is_desired(&one.name)).count();
         let (available, progressing) = (self.available(), self.progressing(pending));
         let spread = self.spread(before);
-        let degraded = self.degraded(before, spread.as_ref());
+        let degraded = self.degraded(before, spread.as_ref(), now);
         let activity = match &self.ring.rebalance {
             Some(rebalance) if progressing.reason == reason::SCALING => {
                 format!("Scaling {} to {}", rebalance.from, rebalance.to)
@@ -235,8 +233,9 @@ impl View<'_> {
         &self,
         before: &KvClusterStatus,
         spread: Option<&ConditionState>,
+        now: &Time,
     ) -> ConditionState {
-        let mut worst = self.worst_problem(before, spread);
+        let mut worst = self.worst_problem(before, spread, now);
         if let Some(volumes) = self.volume_decisions() {
             worst.message = format!("{volumes}; {}", worst.message);
         }
@@ -247,6 +246,7 @@ impl View<'_> {
         &self,
         before: &KvClusterStatus,
         spread: Option<&ConditionState>,
+        now: &Time,
     ) -> ConditionState {
         if let Some(loss) = self.describe_data_loss() {
             return ConditionState::yes(reason::DATA_LOST, loss);
@@ -272,7 +272,7 @@ impl View<'_> {
         if let Some(unreadable) = joined(errors) {
             return ConditionState::yes(reason::DATA_UNREADABLE, unreadable);
         }
-        if let Some(why) = self.stuck_volume() {
+        if let Some(why) = self.stuck_volume(now) {
             return ConditionState::yes(reason::VOLUMES_CANNOT_GROW, why);
         }
         if let Some(unreachable) = self.unreachable_volumes() {
@@ -292,19 +292,6 @@ impl View<'_> {
             }
             shared_zone => ConditionState::no(reason::AS_SPECIFIED, self.warnings(shared_zone)),
         }
-    }
-
-    /// Describes a volume that its driver cannot expand to the desired size.
-    fn stuck_volume(&self) -> Option<String> {
-        let desired = self.volume_bytes();
-        self.observed.pvcs.iter().find_map(|(shard, pvc)| {
-            let (error, size) = (pvc.resize_error.as_ref()?, &pvc.capacity);
-            let is_small = bytes(size)? < desired;
-            let message = || {
-                format!("cannot expand the {size} volume of {shard}: {error}; {EXPANSION_REMEDY}")
-            };
-            is_small.then(message)
-        })
     }
 
     fn rebalancing(&self) -> ConditionState {

@@ -16,16 +16,17 @@ const memoryCell = (memory) =>
     : UNKNOWN;
 
 /**
- * Shards report the usage of their leader's host, so that of a host without a leader is unknown.
+ * Shards of an older release report only the usage of their leader's host.
  * @type {(status: Status) => Child[][]}
  */
-function hostRows({ servers }) {
+function hostRows({ servers, volumes }) {
   const replicas = servers.flatMap(({ name, copies }) =>
     copies ? Object.keys(copies.hosts) : [name],
   );
   const hosts = [...new Set(replicas)].sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
   return hosts.map((host) => {
-    const usage = servers.find((it) => it.usage && (it.copies?.leader ?? it.name) === host)?.usage;
+    const led = servers.find((it) => it.usage && (it.copies?.leader ?? it.name) === host);
+    const usage = (volumes?.find((volume) => volume.host === host) ?? led)?.usage;
     const disk = usage?.disk_bytes
       ? cell(
           percent(1 - usage.disk_free_bytes / usage.disk_bytes),

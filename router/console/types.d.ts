@@ -32,6 +32,7 @@ export interface Status {
   state: "starting" | "bootstrapping" | "converged" | "moving" | "blocked" | "lost" | "superseded";
   reasons: string[];
   servers: Shard[];
+  volumes?: { host: string; usage: Shard["usage"] }[];
   rebalance: Rebalance | null;
   lost: { server: { name: string } }[];
   /** The shard is null while it is unreachable. */

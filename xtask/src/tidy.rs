@@ -30,9 +30,10 @@ const EXTENSIONS: [&str; 12] =
     ["rs", "toml", "lock", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 8] = [
+const PURE_CRATES: [&str; 9] = [
     "crates/barrier/",
     "crates/btree/",
+    "crates/capacity/",
     "crates/consensus/",
     "crates/ring/",
     "crates/resp/",

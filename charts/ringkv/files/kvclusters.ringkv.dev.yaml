@@ -3392,6 +3392,10 @@ spec:
                 description: The outcome of balancing the shards by their size and load.
                 nullable: true
                 properties:
+                  advised:
+                    default: false
+                    description: Whether the shards have been uneven for a minute, and a balance would help.
+                    type: boolean
                   completedRequest:
                     description: |-
                       The last value of the annotation `ringkv.dev/balance` whose balance has finished, up to 256
@@ -3747,7 +3751,7 @@ spec:
                     reason:
                       description: |-
                         Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-                        `VolumeLost`, `SharedMachine`, `ClassChanged` or `NeverBound`.
+                        `VolumeLost`, `SharedMachine`, `SharedZone`, `ClassChanged` or `NeverBound`.
                       type: string
                     time:
                       description: The earliest time at which the PVC will be deleted.

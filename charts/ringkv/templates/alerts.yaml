@@ -358,6 +358,16 @@ spec:
             summary: {{ $cluster }} has replicas of one shard on the same node
             description: >-
               Losing that node would make the shard unavailable. The Spread condition names the pods.
+        - alert: RingkvReplicasShareAZone
+          expr: ringkv_operator_pods_sharing_a_zone{{ $of }} > 0
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvreplicasshareazone
+            summary: {{ $cluster }} has replicas of one shard in the same zone
+            description: >-
+              Losing that zone would make the shard unavailable. The Spread condition names the pods.
         - alert: RingkvLeadersChangeOften
           expr: increase(ringkv_operator_leader_changes_total{{ $of }}[10m]) > 5
           for: 1h

@@ -1,7 +1,7 @@
 //! Shell. `ringkv balance`: evens out the shards' sizes and loads, and follows the rebalance.
 
 use clap::Args;
-use rebalance::Status;
+use rebalance::{CANCEL_BALANCE, Status, skew_warning};
 use serde_json::json;
 
 use crate::cluster_api::BalanceResponse;
@@ -18,10 +18,14 @@ use crate::output::terminal::Terminal;
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
+    /// Stop the balance in progress. The data that has moved stays where it is
+    #[arg(long)]
+    cancel: bool,
     /// Return without waiting for the rebalance to finish
     #[arg(long)]
     no_wait: bool,
-    /// Print JSON with the fields request and, unless --no-wait is given, moved and oversized_slots
+    /// Print JSON with the fields request and, unless --no-wait is given, moved, cancelled,
+    /// oversized_slots and warning
     #[arg(long)]
     json: bool,
 }
@@ -31,12 +35,15 @@ Examples:
   ringkv plan --balance                      show what would move
   ringkv balance
   ringkv balance --no-wait && ringkv status
+  ringkv balance --cancel
 
 The number of shards stays the same, and a balanced cluster moves nothing. The rebalance continues
-if you interrupt this command.
+if you interrupt this command. Unlike scaling, it may give some shards much more of the hash ring
+than others, and then says so.
 
 HTTP API:
-  curl -X POST localhost:5000/balance";
+  curl -X POST localhost:5000/balance
+  curl -X POST localhost:5000/cancel-balance";
 
 const STATUS_PATH: &str = "/status?count=false";
 
@@ -47,9 +54,13 @@ pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
 async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
     let client = ClusterClient::from_options(&args.cluster)?;
     let before = client.status(STATUS_PATH).await?.status;
-    let response: BalanceResponse = client.post("/balance", &json!({})).await?;
+    let (path, accepted) = match args.cancel {
+        true => ("/cancel-balance", "requested that balancing stops\n"),
+        false => ("/balance", "requested a balance\n"),
+    };
+    let response: BalanceResponse = client.post(path, &json!({})).await?;
     if args.no_wait {
-        Terminal::print_document(args.json, &response, |_| "requested a balance\n".to_owned());
+        Terminal::print_document(args.json, &response, |_| accepted.to_owned());
         return Ok(());
     }
     // Another client's request may replace this one, or follow it between two polls. Either does
@@ -64,11 +75,26 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
     let after = client.status(STATUS_PATH).await?.status;
     let moved = after.epoch != before.epoch;
     let slots = &after.balance.oversized_slots;
-    let result = json!({ "request": response.request, "moved": moved, "oversized_slots": slots });
+    let completed = after.balance.completed_request.as_ref();
+    let cancelled = completed.is_some_and(|id| id.starts_with(CANCEL_BALANCE));
+    let warning = skew_warning(after.shards.iter().map(|shard| (&shard.name, shard.ring_share)));
+    let warning = warning.filter(|_| moved);
+    let result = json!({
+        "request": response.request,
+        "moved": moved,
+        "cancelled": cancelled,
+        "oversized_slots": slots,
+        "warning": warning,
+    });
+    let warning = warning.map(|text| format!("warning: {text}\n")).unwrap_or_default();
     let outcome = match moved {
+        true if cancelled => "the balance was cancelled\n",
+        false if cancelled => "no balance was moving data\n",
         true => "the shards are as even as their slots and disks allow\n",
         false => "nothing moved; the shards are as even as their slots and disks allow\n",
     };
-    Terminal::print_document(args.json, &result, |_| outcome.to_owned() + &oversized_slots(slots));
+    Terminal::print_document(args.json, &result, |_| {
+        outcome.to_owned() + &oversized_slots(slots) + &warning
+    });
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Shell. `ringkv plan`: previews the data that scaling or balancing would move.
 
 use clap::Args;
-use rebalance::{Preview, PreviewShard};
+use rebalance::{Preview, PreviewShard, PreviewVolume};
 
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::commands::status::oversized_slots;
@@ -22,7 +22,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, conflicts_with_all = ["count", "shards"])]
     balance: bool,
     /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes, shards,
-    /// oversized_slots and refused
+    /// volumes, warnings, oversized_slots and refused
     #[arg(long)]
     json: bool,
 }
@@ -75,8 +75,10 @@ pub(crate) fn text(plan: &Preview) -> String {
     }
     if plan.shards.iter().any(|shard| shard.bytes_before > 0) {
         text.push_str(&format!("\n{}", shard_table(&plan.shards)));
+        text.extend(volume_table(&plan.volumes).map(|table| format!("\n{table}")));
     }
     text.push_str(&oversized_slots(&plan.oversized_slots));
+    text.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}\n")));
     for refusal in &plan.refused {
         text.push_str(&format!("would not start: {refusal}\n"));
     }
@@ -101,9 +103,21 @@ fn shard_table(shards: &[PreviewShard]) -> String {
     humanize::table(&header, &shards.iter().map(row).collect::<Vec<_>>())
 }
 
+/// Renders each volume before and after the change, if they are known.
+fn volume_table(volumes: &[PreviewVolume]) -> Option<String> {
+    let row = |volume: &PreviewVolume| {
+        let replicas = format!("{} -> {}", volume.replicas_before, volume.replicas_after);
+        let sizes = [volume.used_bytes_before, volume.used_bytes_after, volume.usable_bytes];
+        [volume.host.clone(), replicas].into_iter().chain(sizes.map(humanize::bytes)).collect()
+    };
+    let rows: Vec<Vec<String>> = volumes.iter().map(row).collect();
+    let header = ["volume", "replicas", "used before", "used after", "capacity"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
 #[cfg(test)]
 mod tests {
-    use rebalance::{Preview, PreviewMove, PreviewShard};
+    use rebalance::{Preview, PreviewMove, PreviewShard, PreviewVolume};
 
     use super::text;
 
@@ -130,6 +144,15 @@ mod tests {
                 bytes_after: 204_800,
                 ..PreviewShard::default()
             }],
+            volumes: vec![PreviewVolume {
+                host: "kv-0".into(),
+                usable_bytes: 1 << 30,
+                replicas_before: 3,
+                replicas_after: 5,
+                used_bytes_before: 600 << 20,
+                used_bytes_after: 700 << 20,
+            }],
+            warnings: vec!["uneven zones".into()],
             oversized_slots: vec![],
             refused: vec!["kv-1 is unreachable".into()],
             command: Some("kubectl scale kvcluster/kv --replicas=3".into()),
@@ -147,6 +170,10 @@ total: 1,024 keys, 100.0 KiB
 
 shard  size before  size after
 kv-0     300.0 KiB   200.0 KiB
+
+volume  replicas  used before  used after  capacity
+kv-0      3 -> 5    600.0 MiB   700.0 MiB   1.0 GiB
+warning: uneven zones
 would not start: kv-1 is unreachable
 
 to apply the plan, run:

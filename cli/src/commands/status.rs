@@ -1,6 +1,5 @@
 //! Shell. `ringkv status`: shows the shards, their data, and any rebalance in progress.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -150,16 +149,12 @@ fn leader_changes(status: &Status, now_ms: u64) -> Option<String> {
     Some(lines.collect::<String>()).filter(|text| !text.is_empty())
 }
 
-/// Renders the usage of the hosts that lead a shard, if any reports it.
+/// Renders the usage of the hosts, if any reports it.
 fn host_table(status: &Status) -> Option<String> {
-    let hosts = status.shards.iter().filter_map(|shard| {
-        let leader = shard.replication.as_ref().and_then(|group| group.leader.as_ref());
-        Some((leader.unwrap_or(&shard.name), shard.usage?))
-    });
     let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), humanize::bytes);
-    let rows = hosts.collect::<BTreeMap<_, _>>().into_iter().map(|(host, usage)| {
+    let rows = status.host_usage().into_iter().map(|(host, usage)| {
         vec![
-            host.clone(),
+            host.to_owned(),
             format!("{:.0} %", usage.disk_used_share() * 100.0),
             humanize::bytes(usage.disk_free_bytes),
             size(usage.memory.map(|memory| memory.bytes)),

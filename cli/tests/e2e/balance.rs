@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, ensure};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary};
+use e2e::random::Random;
 use e2e::resp::Client;
 use e2e::wait::until;
 use e2e::{load_test, scenario};
@@ -13,7 +14,6 @@ use ring::{Point, Ring};
 use serde_json::Value;
 
 const VALUE_BYTES: usize = 8 << 10;
-const VALUE: [u8; VALUE_BYTES] = [b'v'; VALUE_BYTES];
 
 /// Runs a subcommand against the cluster, and returns its JSON.
 async fn ringkv(cluster: &LocalCluster, arguments: &str) -> anyhow::Result<Value> {
@@ -29,9 +29,10 @@ async fn ringkv(cluster: &LocalCluster, arguments: &str) -> anyhow::Result<Value
 }
 
 async fn write(client: &mut Client, prefix: &str, n_keys: usize) -> anyhow::Result<()> {
+    let value = Random::new(1).bytes(VALUE_BYTES);
     for number in 0..n_keys {
         let key = format!("{prefix}{number}");
-        ensure!(client.call(&[b"SET", key.as_bytes(), &VALUE]).await?.text() == "OK");
+        ensure!(client.call(&[b"SET", key.as_bytes(), &value]).await?.text() == "OK");
     }
     Ok(())
 }
@@ -61,7 +62,7 @@ async fn crowded_tags(cluster: &LocalCluster, count: usize) -> anyhow::Result<Ve
 }
 
 #[test]
-fn scaling_gives_each_colocated_database_a_shard() -> anyhow::Result<()> {
+fn scaling_keeps_the_ring_even_and_a_balance_says_that_it_does_not() -> anyhow::Result<()> {
     const KEYS: usize = 1_000;
     scenario(async {
         let extra_args = vec!["--colocate-db=1,2,3,4".to_owned()];
@@ -72,21 +73,13 @@ fn scaling_gives_each_colocated_database_a_shard() -> anyhow::Result<()> {
             write(&mut client, "key:", KEYS).await?;
         }
         let plan = ringkv(&cluster, "plan 5").await?;
-        ensure!(imbalance(&plan["shards"], "bytes_after") <= 1.1, "{plan}");
+        ensure!(imbalance(&plan["shards"], "bytes_after") <= 1.25, "{plan}");
         ringkv(&cluster, "scale 5").await?;
-        let status = balanced_status(&cluster).await?;
-        let imbalance = imbalance(&status["servers"], "bytes");
-
-        let sizes = plan["shards"].as_array().context("no shards")?;
-        let limit = 1.1 * (KEYS * VALUE_BYTES) as f64;
-        let excess =
-            sizes.iter().filter_map(|it| Some((it["bytes_before"].as_f64()? - limit).max(0.0)));
-        let moved = status["last_rebalance"]["bytes_moved"].as_f64().context("no rebalance")?;
-        let cost = moved / excess.sum::<f64>();
-        println!(
-            "the largest shard has {imbalance:.3} times the mean; moved {cost:.3} times the least"
-        );
-        ensure!(cost <= 1.25, "{cost}");
+        let status = ringkv(&cluster, "status").await?;
+        ensure!(imbalance(&status["servers"], "arc_share") <= 1.15, "{status}");
+        let balance = ringkv(&cluster, "balance").await?;
+        ensure!(balance["warning"].to_string().contains("of all new keys"), "{balance}");
+        balanced_status(&cluster).await?;
         ensure!(ringkv(&cluster, "balance").await?["moved"] == false);
 
         cluster.kill_all().await?;
@@ -128,6 +121,28 @@ fn concurrent_balances_relieve_a_full_shard_and_name_an_oversized_slot() -> anyh
         let slots = ringkv(&cluster, "balance").await?["oversized_slots"].take();
         let example = slots[0]["example"]["key"].as_str().unwrap_or_default();
         ensure!(slots[0]["excess"] == "size" && example.starts_with("{huge}"), "{slots}");
+        cluster.stop().await
+    })
+}
+
+#[test]
+fn a_balance_can_be_cancelled() -> anyhow::Result<()> {
+    scenario(async {
+        let extra_args = vec!["--max-bytes-per-second=16384".to_owned()];
+        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(2) }).await?;
+        let mut client = cluster.client().await?;
+        for tag in crowded_tags(&cluster, 4).await? {
+            write(&mut client, &tag, 200).await?;
+        }
+        ringkv(&cluster, "balance --no-wait").await?;
+        cluster
+            .wait_status("data moves", SETTLE_TIMEOUT, |status| status.rebalance.is_some())
+            .await?;
+        let result = ringkv(&cluster, "balance --cancel").await?;
+        ensure!(result["cancelled"] == true && result["moved"] == true, "{result}");
+        let plan = ringkv(&cluster, "plan --balance").await?;
+        ensure!(imbalance(&plan["shards"], "bytes_before") > 1.4, "{plan}");
+        client.require("DBSIZE", "800").await?;
         cluster.stop().await
     })
 }

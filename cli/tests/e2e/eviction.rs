@@ -11,7 +11,7 @@ use e2e::resp::{Client, frame};
 use e2e::scenario;
 use e2e::wait::until;
 
-const VOLUME_BYTES: usize = 256 << 20;
+const KEY_BYTES: usize = 400;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn options(shards: u16, flags: &str) -> Options {
@@ -27,15 +27,61 @@ async fn info(client: &mut Client, field: &str) -> anyhow::Result<String> {
 
 #[test]
 fn a_cache_is_written_five_times_its_volume_beside_a_queue() -> anyhow::Result<()> {
+    // The engine stores the long values apart from their keys, and the short ones with them.
+    let value_bytes = &[256 << 10, 3 << 10, 3 << 10, 3 << 10];
+    overrun(&Cache { replicas: 1, volume_mib: 256, written_mib: 1_280, value_bytes, expiry: &[] })
+}
+
+#[test]
+fn the_expiry_index_of_a_cache_does_not_fill_its_volume() -> anyhow::Result<()> {
+    let expiry = &["EX", "86400"];
+    overrun(&Cache {
+        replicas: 1,
+        volume_mib: 256,
+        written_mib: 100,
+        value_bytes: &[1; 200],
+        expiry,
+    })
+}
+
+#[test]
+fn the_replicas_of_a_cache_share_their_volumes() -> anyhow::Result<()> {
+    overrun(&Cache {
+        replicas: 3,
+        volume_mib: 640,
+        written_mib: 400,
+        value_bytes: &[256 << 10; 4],
+        expiry: &[],
+    })
+}
+
+/// A cluster with as many shards as replicas, and the writes to its cache.
+struct Cache {
+    replicas: u16,
+    volume_mib: usize,
+    written_mib: usize,
+    /// The values of one round.
+    value_bytes: &'static [usize],
+    expiry: &'static [&'static str],
+}
+
+/// Checks that no write fails, that a queue keeps its jobs, and that the cluster ends up healthy.
+fn overrun(
+    &Cache { replicas, volume_mib, written_mib, value_bytes, expiry }: &Cache,
+) -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
-        let shard = directory.path().join("kv-0");
-        std::fs::create_dir(&shard)?;
-        let Some(_disk) = Disk::mount(&shard, &VOLUME_BYTES.to_string()) else {
-            stages::skips::record("mounting a disk requires root");
-            return Ok(());
-        };
-        let mut cluster = LocalCluster::prepare(options(1, "--eviction 1=allkeys-lru"))?;
+        let mut disks = Vec::new();
+        for host in (0..replicas).map(|number| directory.path().join(format!("kv-{number}"))) {
+            std::fs::create_dir(&host)?;
+            let Some(disk) = Disk::mount(&host, &(volume_mib << 20).to_string()) else {
+                stages::skips::record("mounting a disk requires root");
+                return Ok(());
+            };
+            disks.push(disk);
+        }
+        let flags = format!("--eviction 1=allkeys-lru --replication-factor {replicas}");
+        let mut cluster = LocalCluster::prepare(options(replicas, &flags).longest_lease())?;
         cluster.data = directory.path().to_owned();
         cluster.launch()?;
         cluster.wait_ready().await?;
@@ -44,13 +90,18 @@ fn a_cache_is_written_five_times_its_volume_beside_a_queue() -> anyhow::Result<(
         cache.require("SELECT 1", "OK").await?;
         cache.require("SET hot value", "OK").await?;
 
-        // The engine stores the long values apart from their keys, and the short ones with them.
-        let values = [256 << 10, 3 << 10, 3 << 10, 3 << 10].map(|it| Random::new(1).bytes(it));
-        let n_rounds = 5 * VOLUME_BYTES / values.iter().map(Vec::len).sum::<usize>() + 1;
+        let values =
+            Vec::from_iter(value_bytes.iter().map(|n_bytes| Random::new(1).bytes(*n_bytes)));
+        let round_bytes: usize = value_bytes.iter().map(|n_bytes| KEY_BYTES + n_bytes).sum();
+        let n_rounds = (written_mib << 20) / round_bytes + 1;
         for round in 0..n_rounds {
-            for (index, value) in values.iter().enumerate() {
-                cache.send(&frame(&[b"SET", format!("{round}:{index}").as_bytes(), value])).await?;
-            }
+            let writes = values.iter().enumerate().map(|(index, value)| {
+                let key = format!("{:KEY_BYTES$}", format!("{round}:{index}"));
+                let mut words = vec![&b"SET"[..], key.as_bytes(), value];
+                words.extend(expiry.iter().map(|word| word.as_bytes()));
+                frame(&words)
+            });
+            cache.send(&writes.collect::<Vec<_>>().concat()).await?;
             queue.require(&format!("RPUSH jobs {round}"), &(round + 1).to_string()).await?;
             for _ in &values {
                 let reply = cache.read_reply().await?.text();
@@ -62,6 +113,12 @@ fn a_cache_is_written_five_times_its_volume_beside_a_queue() -> anyhow::Result<(
         let jobs = queue.call(&[b"LRANGE", b"jobs", b"0", b"-1"]).await?;
         ensure!(jobs.items().iter().map(|it| it.text()).eq((0..n_rounds).map(|it| it.to_string())));
         ensure!(cache.words("DBSIZE").await?.parse::<usize>()? > 200, "the cache is too empty");
+        until("no disk is reported as almost full", TIMEOUT, async || {
+            let health = Ringkv::new(["health"]).url(&cluster).json().await?.to_string();
+            ensure!(!health.contains("Full"), "{health}");
+            Ok(())
+        })
+        .await?;
         cluster.stop().await
     })
 }

@@ -162,7 +162,7 @@ pub struct VolumeReplacement {
     /// The name of the PVC.
     pub claim: String,
     /// Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
-    /// `VolumeLost`, `SharedMachine`, `ClassChanged` or `NeverBound`.
+    /// `VolumeLost`, `SharedMachine`, `SharedZone`, `ClassChanged` or `NeverBound`.
     pub reason: String,
     /// The earliest time at which the PVC will be deleted.
     pub time: Time,
@@ -180,6 +180,9 @@ pub struct BalanceStatus {
     // It is written even if it is empty, because a merge patch keeps a field that it omits.
     #[serde(default)]
     pub oversized_slots: Vec<String>,
+    /// Whether the shards have been uneven for a minute, and a balance would help.
+    #[serde(default)]
+    pub advised: bool,
 }
 
 /// The progress of a rebalance.

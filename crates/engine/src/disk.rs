@@ -48,7 +48,7 @@ use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
 use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
-use crate::{OnFailure, OpenError, StoreConfig, StoreError};
+use crate::{OnFailure, OpenError, StoreConfig, StoreError, TableStatistics};
 use snapshot::Snapshots;
 pub use volume::DiskVolume;
 use write_buffer::{WriteBuffer, Writer};
@@ -87,6 +87,8 @@ pub(super) struct Shared {
     min_fill_us: AtomicU64,
     read_failures: ReadFailures,
     read_budget: ReadBudget,
+    /// The dead bytes in the SSTs, as last estimated.
+    garbage_bytes: AtomicU64,
 }
 
 struct Memtables {
@@ -186,6 +188,7 @@ impl DiskEngine {
             min_fill_us: AtomicU64::new(0),
             read_failures: ReadFailures::default(),
             read_budget: ReadBudget::default(),
+            garbage_bytes: AtomicU64::new(0),
         });
         Ok(Self { shared, threads: Vec::new(), _lock: lock })
     }
@@ -303,6 +306,10 @@ impl Engine for DiskEngine {
 
     fn charge_memtables_to(&self, budget: &MemoryBudget) {
         self.shared.charge_memtables_to(budget);
+    }
+
+    fn table_statistics(&self) -> TableStatistics {
+        self.shared.tables.statistics(self.shared.garbage_bytes.load(Ordering::Relaxed))
     }
 
     fn headroom_bytes(&self) -> u64 {

@@ -51,6 +51,7 @@ pub use disk::{DiskEngine, DiskVolume};
 pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
 #[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyEngine};
+pub use garbage::TableStatistics;
 pub use lease::Lease;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryEngine;
@@ -58,6 +59,7 @@ pub use position::Position;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
 pub use replica::{RecoveredLog, ReplicaEngine, Volume};
+pub use reserve::reserve_path;
 #[cfg(any(test, feature = "testing"))]
 pub use simulated::SimulatedVolume;
 pub use summary::{PREFIX_BYTES, Summary};
@@ -249,6 +251,11 @@ pub trait Engine: Send + Sync {
     /// of deleted or overwritten data in the background.
     fn manage_space(&self, _is_full: bool) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// Describes the SSTs. This does no I/O.
+    fn table_statistics(&self) -> TableStatistics {
+        TableStatistics::default()
     }
 
     /// Counts the memtables against `budget` from now on.

@@ -272,9 +272,11 @@ impl Memtable {
         self.contents.read().get(cf, key).is_some()
     }
 
-    /// Whether [`ColumnFamily::Records`] contains a tombstone.
+    /// Whether the records or their expiry index contain a tombstone.
     pub(super) fn has_removals(&self) -> bool {
-        self.with_entries(ColumnFamily::Records, |records| records.values().any(Option::is_none))
+        [ColumnFamily::Records, ColumnFamily::Expiry]
+            .into_iter()
+            .any(|cf| self.with_entries(cf, |entries| entries.values().any(Option::is_none)))
     }
 
     /// Calls a function with the entries of a column family, while holding the read lock.

@@ -83,6 +83,13 @@ fn compress(value: &[u8]) -> Option<Bytes> {
     (n_bytes <= value.len() - value.len() / MIN_SAVING_DIVISOR).then(|| packed.into())
 }
 
+/// Estimates the length of a value's stored form, from a sample of it.
+pub(super) fn packed_bytes(value: &[u8]) -> usize {
+    let sample = &value[value.len().saturating_sub(SAMPLE_BYTES) / 2..];
+    let sample = &sample[..sample.len().min(SAMPLE_BYTES)];
+    compress(sample).map_or(value.len(), |packed| value.len() * packed.len() / sample.len())
+}
+
 /// Returns how many bytes [`unpack`] allocates.
 pub(super) fn decompressed_bytes(stored: &[u8]) -> u32 {
     let length = stored.strip_prefix(&[MARKER, LZ4]).and_then(|rest| rest.first_chunk());

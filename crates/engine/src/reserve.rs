@@ -13,11 +13,18 @@ use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 use crate::error::is_no_space;
+use crate::format::ENGINE_DIR;
 
 /// Below this much free space the reserve is released before any write has failed, because small
 /// files outside the engine need space too.
 const MIN_AVAILABLE_BYTES: u64 = 8 << 20;
 const FILE: &str = "RESERVE";
+
+/// The file that holds the reserve of the store in `dir`, unless that is in use.
+#[must_use]
+pub fn reserve_path(dir: &Path) -> PathBuf {
+    dir.join(ENGINE_DIR).join(FILE)
+}
 
 pub(super) struct Reserve {
     path: PathBuf,
@@ -43,6 +50,12 @@ impl Reserve {
         let volume = statvfs(self.path.parent().unwrap_or(&self.path))?;
         let reserved_bytes = if *self.is_held.lock() { self.n_bytes } else { 0 };
         Ok(volume.f_bavail.saturating_mul(volume.f_frsize) + reserved_bytes)
+    }
+
+    /// Returns the size of the file system.
+    pub(super) fn total_bytes(&self) -> io::Result<u64> {
+        let volume = statvfs(self.path.parent().unwrap_or(&self.path))?;
+        Ok(volume.f_blocks.saturating_mul(volume.f_frsize))
     }
 
     /// Like [`Reserve::available_bytes`], but 0 while the reserve is released, because that space

@@ -6,14 +6,16 @@ mod commands;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use capacity::{Layout, Site, Sites};
 use handoff::{Incarnation, Shard};
 use rebalance::ReplicationStatus;
 use ring::RingDocument;
 use shard_api::{HostedReplica, Hosts, ShardAddresses, SyncState};
 
-use crate::replica_group::{PlacementPolicy, ReplicaGroup, Site};
+use crate::replica_group::ReplicaGroup;
 use crate::view::{Desired, Infrastructure};
 
 /// The replica groups of one cluster, as last observed.
@@ -27,7 +29,9 @@ pub struct Groups {
     /// Groups whose remaining replicas should be deleted, as pairs of shard and group ID.
     obsolete: BTreeSet<(String, Option<u64>)>,
     /// The node and zone of each host. A pod that is not scheduled keeps its last known ones.
-    sites: BTreeMap<String, Site>,
+    sites: Sites,
+    /// The layout of the last round, which is slow to compute for many hosts.
+    layout: Arc<Layout>,
     /// The time of the last observation, by a monotonic clock.
     now: Duration,
 }
@@ -65,6 +69,8 @@ pub struct ObservedGroup {
     pub health_issues: BTreeMap<String, String>,
     /// If only one replica survives: its host, and the ID with which a user can accept the loss.
     pub loss: Option<(String, Incarnation)>,
+    /// Why a replica cannot be added or moved yet, if that is for lack of room.
+    pub shortage: Option<String>,
 }
 
 impl ObservedGroup {
@@ -175,7 +181,7 @@ impl Groups {
 
     /// The state of each group, by shard.
     pub fn observed(&self, desired: &Desired) -> BTreeMap<String, ObservedGroup> {
-        let policy = self.policy(desired);
+        let policy = desired.policy();
         let observe_group = |(shard, group): (&String, &Group)| {
             let reported =
                 || self.hosts.replicas_of(shard).filter(|(_, host, _)| host.is_reachable);
@@ -195,6 +201,7 @@ impl Groups {
                 last_leader: group.leader.clone().map(|(host, _)| host),
                 health_issues: health_issues.collect(),
                 loss: group.survivor_and_loss_id(shard, &self.hosts),
+                shortage: group.replicas.shortage(),
             };
             (shard.clone(), observed)
         };
@@ -256,15 +263,9 @@ impl Groups {
         })
     }
 
-    /// The placement policy that applies to every group.
-    pub fn policy<'a>(&'a self, desired: &'a Desired) -> PlacementPolicy<'a> {
-        PlacementPolicy {
-            hosts: &desired.shards,
-            sites: &self.sites,
-            replication_factor: desired.replication_factor,
-            replace_after: desired.replace_after,
-            vacating: desired.vacating.as_deref(),
-        }
+    /// Where the replicas belong, as of the last call of [`Self::commands`].
+    pub fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// The shards that have a host, a replica or a group.

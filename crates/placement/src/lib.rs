@@ -8,6 +8,7 @@ mod groups;
 mod replica_group;
 mod view;
 
+pub use capacity::Site;
 pub use groups::{Groups, ObservedGroup};
-pub use replica_group::{PlacementPolicy, PlacementStep, ReplicaGroup, Site};
+pub use replica_group::{PlacementPolicy, PlacementStep, ReplicaGroup};
 pub use view::{Desired, Infrastructure, View};

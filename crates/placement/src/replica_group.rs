@@ -9,6 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use capacity::{Placer, Replicas};
 use rebalance::{ReplicationStatus, SurvivingReplica};
 use shard_api::{Membership, ReplicaState, SyncState};
 
@@ -16,41 +17,15 @@ use shard_api::{Membership, ReplicaState, SyncState};
 /// substitute stays until the new replica is in sync.
 const AVOID_DURATION: Duration = Duration::from_secs(3_600);
 
-/// The number of consecutive hosts among which a shard's replicas are placed. Without this limit,
-/// the only host in a zone would get a replica of every shard.
-const MAX_CANDIDATE_HOSTS: usize = 6;
-
-/// The failure domains of a host, if known.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Site {
-    /// The name of the host's node.
-    pub node: Option<String>,
-    /// The name of that node's zone.
-    pub zone: Option<String>,
-}
-
-impl Site {
-    /// Returns whether the two sites are known to be on the same node, and in the same zone.
-    #[must_use]
-    pub fn shares_node_and_zone(&self, other: &Self) -> (bool, bool) {
-        let is_same = |own: &Option<String>, other| own.is_some() && own == other;
-        (is_same(&self.node, &other.node), is_same(&self.zone, &other.zone))
-    }
-}
-
 /// The placement inputs that all shards share.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementPolicy<'a> {
     /// The desired hosts, in placement order. Each is named after its own shard.
     pub hosts: &'a [String],
-    /// The site of each host, by host name.
-    pub sites: &'a BTreeMap<String, Site>,
     /// The replication factor.
     pub replication_factor: usize,
     /// How long a replica may be unreachable, unhealthy or lagging before it is replaced.
     pub replace_after: Duration,
-    /// A host that is about to lose its volume. Its replicas move to other hosts first.
-    pub vacating: Option<&'a str>,
 }
 
 /// The next action to take for a replica group.
@@ -73,6 +48,10 @@ pub struct ReplicaGroup {
     /// Hosts whose replica was given up, each with the time until which other hosts are preferred.
     avoided: BTreeMap<String, Duration>,
     desired_hosts: Vec<String>,
+    /// The desired hosts on which a new replica would not fit.
+    overfull_hosts: Vec<String>,
+    /// A host that would get a replica if it had room.
+    lacks_room: Option<String>,
     version: u64,
     /// Whether a running host withholds its report. Any such host may have a replica.
     pub(crate) may_have_hidden_replicas: bool,
@@ -96,6 +75,8 @@ impl ReplicaGroup {
             replicas,
             avoided,
             desired_hosts: Vec::new(),
+            overfull_hosts: Vec::new(),
+            lacks_room: None,
             version: 0,
             may_have_hidden_replicas: false,
         }
@@ -167,12 +148,14 @@ impl ReplicaGroup {
     }
 
     /// Updates the desired hosts and returns the next step. `now` is from a monotonic clock.
-    pub fn plan(&mut self, policy: PlacementPolicy<'_>, now: Duration) -> Option<PlacementStep> {
+    pub fn plan(
+        &mut self,
+        policy: PlacementPolicy<'_>,
+        placer: &mut Placer<'_>,
+        now: Duration,
+    ) -> Option<PlacementStep> {
         self.track_missing(policy.replace_after, now);
-        let desired_hosts = self.placement(policy);
-        if desired_hosts != self.desired_hosts {
-            (self.desired_hosts, self.version) = (desired_hosts, self.version.saturating_add(1));
-        }
+        self.choose_hosts(placer);
         // Only a user may recover a leaderless group: an empty directory may be an unmounted disk.
         self.leader_state()?;
         if let Some(new) = self.desired_hosts.iter().find(|host| !self.replicas.contains_key(*host))
@@ -221,17 +204,18 @@ impl ReplicaGroup {
         }
     }
 
-    /// Whether the replicas are on the hosts that the policy asks for, and all of them vote. A
+    /// Whether the replicas are on desired hosts that are not leaving, and all of them vote. A
     /// follower that is down or lags does not change that.
     #[must_use]
     pub fn is_placed(&self, policy: PlacementPolicy<'_>) -> bool {
+        let is_member = |host: &String| policy.hosts.contains(host);
         let all_vote = |state: &ReplicaState| {
             state.membership_version == self.version
                 && state.voters.len() == policy.replication_factor
         };
         policy.replication_factor > 1
             && self.replicas.len() == policy.replication_factor
-            && self.desired_hosts == self.placement(policy)
+            && (!is_member(&self.shard) || self.desired_hosts.iter().all(is_member))
             && self.leader_state().is_some_and(|(_, state)| all_vote(state))
     }
 
@@ -244,6 +228,7 @@ impl ReplicaGroup {
                 (Some(ReplicaState { error: Some(error), .. }), _) => {
                     format!("is unhealthy: {error}")
                 }
+                _ if self.overfull_hosts.contains(host) => return None,
                 (_, SyncState::Unreachable) => "is unreachable; check its log".to_owned(),
                 (_, SyncState::Diverged) => "has diverged from the leader; check the memory and \
                     disks of both, and move the `store` directory of the faulty one aside"
@@ -259,7 +244,7 @@ impl ReplicaGroup {
                  cost of continuing without them: ringkv accept-loss {shard}"
             )
         });
-        loss.into_iter().chain(replica_problems).collect()
+        loss.into_iter().chain(self.shortage()).chain(replica_problems).collect()
     }
 
     /// Returns the replica from which to recover a group that has lost its quorum. There is one if
@@ -284,49 +269,34 @@ impl ReplicaGroup {
         Some(SurvivingReplica { host: host.clone(), has_data, leaderless_since_ms })
     }
 
-    /// Chooses the desired hosts: the shard's own host and those that follow it, preferring other
-    /// nodes and zones. With few distinct sets of hosts, simultaneous failures hit all replicas of
-    /// some shard far less often than with random sets. The replicas of a shard that is being
-    /// removed stay where they are.
-    fn placement(&self, policy: PlacementPolicy<'_>) -> Vec<String> {
-        if policy.replication_factor == 1 {
-            return vec![self.shard.clone()];
+    /// Whether a new replica may start on a desired host. Without a leader, it stays empty.
+    pub(crate) fn may_add(&self, host: &String) -> bool {
+        !self.overfull_hosts.contains(host) || self.leader_state().is_none()
+    }
+
+    /// Explains why a replica cannot be added or moved yet, if that is for lack of room.
+    #[must_use]
+    pub fn shortage(&self) -> Option<String> {
+        Some(format!(
+            "a replica of {} is waiting for disk space or memory on {}; add shards, or grow the \
+             volumes",
+            self.shard,
+            self.lacks_room.as_ref()?
+        ))
+    }
+
+    fn choose_hosts(&mut self, placer: &mut Placer<'_>) {
+        let others = self.replicas.keys().filter(|host| !self.desired_hosts.contains(host));
+        let hosts: Vec<String> = self.desired_hosts.iter().chain(others).cloned().collect();
+        let avoided: Vec<String> = self.avoided.keys().cloned().collect();
+        let choice =
+            placer.place(Replicas { shard: &self.shard, hosts: &hosts, avoided: &avoided });
+        self.overfull_hosts = choice.overfull;
+        self.lacks_room = choice.lacks_room;
+        if choice.hosts != self.desired_hosts {
+            self.desired_hosts = choice.hosts;
+            self.version = self.version.saturating_add(1);
         }
-        let mut hosts: Vec<&String> = policy.hosts.iter().collect();
-        if let Some(own) = hosts.iter().position(|host| **host == self.shard) {
-            hosts.rotate_left(own);
-        } else {
-            hosts.retain(|host| !self.replicas.contains_key(*host));
-            hosts.splice(..0, self.replicas.keys());
-            hosts.sort_by_key(|host| **host != self.shard);
-        }
-        if hosts.len() > policy.replication_factor {
-            hosts.retain(|host| policy.vacating != Some(host));
-        }
-        let (mut hosts, avoided): (Vec<_>, Vec<_>) =
-            hosts.into_iter().partition(|host| !self.avoided.contains_key(*host));
-        hosts.truncate(if policy.hosts.contains(&self.shard) {
-            MAX_CANDIDATE_HOSTS
-        } else {
-            policy.replication_factor
-        });
-        hosts.extend(avoided);
-        let mut chosen: Vec<String> = Vec::new();
-        for _ in 0..policy.replication_factor {
-            let shares_node_and_zone =
-                |a, b| Some(policy.sites.get(a)?.shares_node_and_zone(policy.sites.get(b)?));
-            // Waiting for a missing replica is safer than putting a quorum on one node.
-            let cost = |host| {
-                let overlap =
-                    chosen.iter().filter_map(|other| shares_node_and_zone(host, other)).max();
-                let (shares_node, shares_zone) = overlap.unwrap_or_default();
-                (shares_node, self.avoided.contains_key(host), shares_zone)
-            };
-            let remaining = hosts.iter().copied().filter(|host| !chosen.contains(host));
-            let next = remaining.min_by_key(|host| cost(*host)).cloned();
-            chosen.extend(next);
-        }
-        chosen
     }
 
     /// Starts avoiding hosts whose replica has been missing for `replace_after`. Without a leader

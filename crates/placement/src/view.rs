@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use capacity::{Account, Conditions, Volume};
 use rebalance::{ShardStatus, Status};
 use ring::RingDocument;
-use shard_api::ShardAddresses;
+use shard_api::{Host, Hosts, ShardAddresses};
+
+use crate::replica_group::PlacementPolicy;
 
 /// The desired state of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -55,12 +58,58 @@ pub struct View<'a> {
 }
 
 impl Desired {
+    /// The placement policy that applies to every group.
+    #[must_use]
+    pub fn policy(&self) -> PlacementPolicy<'_> {
+        PlacementPolicy {
+            hosts: &self.shards,
+            replication_factor: self.replication_factor,
+            replace_after: self.replace_after,
+        }
+    }
+
     pub(crate) fn is_desired(&self, shard: &str) -> bool {
         self.shards.iter().any(|it| it == shard)
     }
 }
 
 impl View<'_> {
+    /// Whether ranges are moving between shards, or are about to.
+    fn is_rebalancing(&self) -> bool {
+        let n_listed = self.document.map_or(0, |document| document.listed().count());
+        self.ring.rebalance.is_some() || n_listed != self.desired.shards.len()
+    }
+
+    /// The space on the reachable hosts. One that does not report it is assumed to have plenty.
+    pub(crate) fn account(&self, hosts: &Hosts) -> Account {
+        let reachable = hosts.0.iter().filter(|(_, host)| host.is_reachable);
+        let volumes = reachable.map(|(name, host)| {
+            let volume = host.volume.clone().unwrap_or_else(|| Volume::with_room(u64::MAX));
+            // The list of replicas is newer than the measurement.
+            let store =
+                |shard: &String| (shard.clone(), volume.stores.get(shard).copied().unwrap_or(0));
+            (name.clone(), Volume { stores: host.replicas.keys().map(store).collect(), ..volume })
+        });
+        let account = Account::new(volumes.collect());
+        if self.is_rebalancing() { account.rebalancing_to(&self.desired.shards) } else { account }
+    }
+
+    pub(crate) fn conditions(&self, hosts: &Hosts) -> Conditions {
+        let is_receiving = |host: &Host| {
+            let mut states = host.replicas.values().map(|replica| replica.state.as_ref());
+            states.any(|state| state.is_none_or(|state| !state.has_data))
+        };
+        let names = || self.desired.shards.iter().cloned();
+        Conditions {
+            unreachable: names().filter(|name| hosts.reachable(name).is_none()).collect(),
+            receiving: names()
+                .filter(|name| hosts.reachable(name).is_some_and(is_receiving))
+                .collect(),
+            vacating: self.desired.vacating.clone(),
+            is_paused: self.infrastructure.has_mixed_releases,
+        }
+    }
+
     pub(crate) fn is_listed(&self, shard: &str) -> bool {
         self.document.is_some_and(|document| document.lists(shard))
     }

@@ -7,15 +7,12 @@ use ring::{ClusterVersion, DocumentError, Feature, HashTags, Mode, Move, Ring, R
 use shard_api::{Count, ShardState};
 
 use crate::action::Plan;
+use crate::balance::Measurement;
 use crate::config::CoordinatorConfig;
 use crate::desired::DesiredState;
+use crate::space::Space;
 use crate::status::ClusterState;
-use crate::view::{Observed, View, rollback_error};
-
-/// The free space that a target needs, as a percentage of the bytes it will receive.
-pub(crate) const FREE_SPACE_PERCENT: u64 = 120;
-/// The number of followers of a replicated shard.
-const FOLLOWERS: u64 = 2;
+use crate::view::{Observed, View, assignment_of, rollback_error};
 
 /// Returns the next document to commit, if any. The plan's document takes precedence over one
 /// derived from the desired state. Accepted losses are marked dead in either, or the commit would
@@ -164,43 +161,24 @@ pub(crate) fn moves_to(
     Ok(ring::diff(&View::new(next, observed).ownership(), &ring.assignment()))
 }
 
-/// Returns a message for each member of `next` that lacks the disk space for its incoming data.
-/// With replication, that includes an equal share of the followers' copies of the leaving shards.
-pub(crate) fn targets_without_space(
+/// Returns a message for each volume that lacks the space for the moves to `next`.
+pub(crate) fn volumes_without_space(
     next: &RingDocument,
     counted: &[(Move, Count)],
-    observed: &Observed,
+    measured: Option<&Measurement>,
+    space: &Space,
 ) -> Vec<String> {
-    let mut incoming: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut incoming: BTreeMap<String, u64> = BTreeMap::new();
     for (one, count) in counted {
-        *incoming.entry(&one.target).or_default() += count.bytes;
+        let stored = measured.map_or(count.bytes, |sizes| sizes.stored_bytes_of(one, count.bytes));
+        let sum = incoming.entry(one.target.clone()).or_default();
+        *sum = sum.saturating_add(stored);
     }
-    let leaving = counted.iter().filter(|(one, _)| {
-        next.members.iter().all(|member| member.name != one.source)
-            && observed.states.get(&one.source).is_some_and(|state| state.is_replicated)
-    });
-    let follower_bytes = FOLLOWERS * leaving.map(|(_, count)| count.bytes).sum::<u64>();
-    if follower_bytes > 0 {
-        for member in &next.members {
-            *incoming.entry(&member.name).or_default() +=
-                follower_bytes / next.members.len() as u64;
-        }
+    let shortages = space.shortages(&incoming);
+    match measured.filter(|_| shortages.is_empty() && !next.leaving.is_empty()) {
+        Some(measured) => space.final_shortages(measured.sizes(&assignment_of(Some(next)))),
+        None => shortages,
     }
-    incoming
-        .into_iter()
-        .filter_map(|(target, bytes)| {
-            let state = observed.states.get(target)?;
-            // A shard with no free space rejects even an empty handoff.
-            let needed = (bytes / 100 * FREE_SPACE_PERCENT).max(1);
-            (needed > state.disk_free_bytes).then(|| {
-                format!(
-                    "{target} would receive {bytes} bytes and needs {needed} bytes of free space, \
-                     but has only {} above its disk reserve; expand its volume or free up space",
-                    state.disk_free_bytes
-                )
-            })
-        })
-        .collect()
 }
 
 /// Creates the first ring document. Until all initial members respond, returns the reasons to wait.

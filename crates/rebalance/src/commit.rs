@@ -10,7 +10,7 @@ use shell::clock::Clock;
 
 use crate::action::Plan;
 use crate::balance::Measurement;
-use crate::change::{moves_to, next_document, propose, targets_without_space};
+use crate::change::{moves_to, next_document, propose, volumes_without_space};
 use crate::count::{Precision, count_moves};
 use crate::driver::Driver;
 use crate::observe::Observation;
@@ -80,7 +80,7 @@ impl<S: RingStore> Driver<S> {
         if reasons.is_empty() { Ok(next) } else { Err(reasons) }
     }
 
-    /// Returns a message for each shard that lacks the disk space for the moves to `next`.
+    /// Returns a message for each volume that lacks the space for the moves to `next`.
     async fn lack_of_space(
         &self,
         next: &RingDocument,
@@ -90,7 +90,8 @@ impl<S: RingStore> Driver<S> {
         let moves = moves_to(next, observed).map_err(|error| error.to_string())?;
         let precision = Precision::Estimate(measured);
         let counted = count_moves(&self.shared.client, addresses, moves, precision).await?;
-        Ok(targets_without_space(next, &counted, observed))
+        let space = self.shared.counter.space(&self.observation, next);
+        Ok(volumes_without_space(next, &counted, measured, &space))
     }
 
     /// Has every live member record the document, then replaces the stored one.

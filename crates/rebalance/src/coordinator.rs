@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use capacity::Sites;
 use handoff::Shard;
 use ring::{ClusterVersion, DatabaseSet};
 use shard_api::{RingMembership, ShardClient};
@@ -103,6 +104,8 @@ impl Coordinator {
     /// Requests that tokens move between the shards until their sizes and loads are even. It starts
     /// once the cluster has converged, and replaces any request that is still waiting. `id` then
     /// appears in [`Status::balance`]. Repeating a request has no effect.
+    ///
+    /// If `id` starts with [`crate::CANCEL_BALANCE`], the request stops a running balance instead.
     pub fn request_balance(&self, id: String) -> Result<(), ChangeError> {
         let membership = self.shared.membership.borrow().clone();
         balance::check_supported(&membership.ok_or(ChangeError::Starting)?.document)?;
@@ -150,6 +153,11 @@ impl Coordinator {
     /// the caller must know that all replicas and routers run the same release as they do.
     pub fn set_max_version(&self, version: ClusterVersion) {
         self.shared.update_desired(|desired| desired.max_version = version);
+    }
+
+    /// Tells where the hosts run, which determines the volumes that a change would fill.
+    pub fn set_sites(&self, sites: Sites) {
+        self.shared.counter.sites.send_replace(sites);
     }
 
     /// Opens a ring that was created for a restore to clients. Does nothing on any other ring.

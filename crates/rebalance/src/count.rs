@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use capacity::Sites;
 use futures_util::future::{join, join_all, try_join_all};
 use ring::{Move, RingDocument};
 use shard_api::{Count, ShardAddresses, ShardClient};
 use shell::clock::{Clock, SystemClock};
 use tokio::sync::{Mutex, Semaphore, watch};
 
-use crate::balance::{self, Measurement};
-use crate::change::{moves_to, targets_without_space, with_members};
+use crate::balance::{self, LoadHistory, Measurement, Shares};
+use crate::change::{moves_to, volumes_without_space, with_members};
 use crate::observe::Observation;
 use crate::profiles;
+use crate::space::Space;
 use crate::status::{ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status};
 use crate::view::assignment_of;
 
@@ -29,6 +31,9 @@ pub(crate) struct Counter {
     min_bytes: u64,
     /// The result of the most recent complete measurement.
     pub(crate) oversized_slots: watch::Sender<Vec<OversizedSlot>>,
+    /// The load of the last day. Only a coordinator takes samples.
+    pub(crate) history: watch::Sender<LoadHistory>,
+    pub(crate) sites: watch::Sender<Sites>,
     /// The most recent count of each shard.
     pub(crate) by_shard: watch::Sender<BTreeMap<String, Count>>,
     /// The monotonic time of that count. Locked while counting.
@@ -64,9 +69,8 @@ pub(crate) async fn count_moves(
         let count = match precision {
             Precision::Exact => client.count(address, one.ranges.clone()).await,
             Precision::Estimate(measured) => {
-                let uneven = measured.filter(|it| !it.is_even());
                 let sampled = client.estimate(address, one.ranges.clone()).await;
-                let bytes = uneven.map(|it| it.bytes_of(&one) as u64);
+                let bytes = measured.and_then(|measured| measured.uneven_bytes_of(&one));
                 sampled.map(|count| Count { bytes: bytes.unwrap_or(count.bytes), ..count })
             }
         };
@@ -85,6 +89,8 @@ impl Counter {
             clock: SystemClock::new(),
             min_bytes,
             oversized_slots: watch::Sender::default(),
+            history: watch::Sender::default(),
+            sites: watch::Sender::default(),
             by_shard: watch::Sender::default(),
             counted_at: Mutex::default(),
             ring_lock: Arc::default(),
@@ -139,6 +145,11 @@ impl Counter {
         Ok(measured)
     }
 
+    /// The space on the volumes, for a change to the members of `next`.
+    pub(crate) fn space(&self, observation: &Observation, next: &RingDocument) -> Space {
+        Space::new(&observation.observed, next, &self.sites.borrow())
+    }
+
     /// Computes the document that a change to `members` would commit, or else a balance. This takes
     /// seconds of CPU time for large rings, so it runs on a blocking thread, one request at a time.
     async fn document_with(
@@ -149,19 +160,22 @@ impl Counter {
     ) -> Result<RingDocument, ChangeError> {
         let guard = Arc::clone(&self.ring_lock).lock_owned().await;
         let observation = Arc::clone(observation);
+        let sites = self.sites.borrow().clone();
         let computed = shell::blocking::run(move || {
             // The work continues if the request is cancelled, so it must own the lock.
             let _guard = guard;
             let document = observation.document.clone().ok_or(ChangeError::Starting)?;
             let measured = measured.filter(|_| balance::check_supported(&document).is_ok());
-            let room = profiles::room(&observation.observed);
+            let space = |next: &RingDocument| Space::new(&observation.observed, next, &sites);
             let Some(members) = members else {
-                let next = measured.and_then(|it| balance::improve(&document, &it, &room));
+                let next = measured.and_then(|measured| {
+                    balance::improve(&document, &measured, &space(&document), Shares::Any)
+                });
                 return Ok(next.unwrap_or(document));
             };
             let next = with_members(document.clone(), &members, &observation.observed)?;
             Ok(match measured.filter(|_| next != document) {
-                Some(measured) => balance::for_new_members(next, &measured, &room),
+                Some(measured) => balance::for_new_members(next.clone(), &measured, &space(&next)),
                 None => next,
             })
         });
@@ -188,21 +202,32 @@ impl Counter {
 
         let _guard = if estimate { &self.sample_lock } else { &self.scan_lock }.lock().await;
         let measured = self.measure(observation, true).await;
-        let measured =
-            measured.map_err(|message| refused.push(message)).ok().flatten().map(Arc::new);
+        let measured = measured.map_err(|message| refused.push(message)).ok().flatten();
+        let measured = measured.map(|measured| Arc::new(self.history.borrow().filled_in(measured)));
         let next = self.document_with(observation, members, measured.clone()).await?;
         let mut preview =
             Preview { from: change.from.len(), to: change.to.len(), refused, ..Preview::default() };
+        let space = self.space(observation, &next);
+        preview.warnings.extend(space.layout.advice());
         if let Some(measured) = &measured {
+            let assignment = assignment_of(Some(&next));
+            let skew = balance::skew_warning(balance::ring_shares(&assignment).into_iter());
+            preview.warnings.extend(skew.filter(|_| next.has_chosen_tokens()));
+            preview.volumes = space.compare(observed, measured.sizes(&assignment));
             let names: Vec<&String> = change.from.iter().chain(&change.joining).collect();
-            preview.shards = measured.compare(&assignment_of(Some(&next)), &names);
+            preview.shards = measured.compare(&assignment, &names);
             preview.oversized_slots = measured.oversized_slots(&next);
         }
         let precision =
             if estimate { Precision::Estimate(measured.as_deref()) } else { Precision::Exact };
         match count_moves(&self.client, addresses, moves_to(&next, observed)?, precision).await {
             Ok(counted) => {
-                preview.refused.extend(targets_without_space(&next, &counted, observed));
+                preview.refused.extend(volumes_without_space(
+                    &next,
+                    &counted,
+                    measured.as_deref(),
+                    &space,
+                ));
                 preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
                 preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
                 let moves = counted.into_iter().map(|(one, count)| PreviewMove {

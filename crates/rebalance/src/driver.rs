@@ -23,6 +23,7 @@ use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;
 use crate::shared::{Directory, Shared, send_if_changed};
+use crate::space::volume_statuses;
 use crate::status::{BalanceStatus, ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
@@ -45,7 +46,7 @@ pub(crate) struct Driver<S> {
     pub(crate) term: u64,
     pub(crate) desired: DesiredState,
     pub(crate) observation: Arc<Observation>,
-    progress: Progress,
+    pub(crate) progress: Progress,
     last_actions: Vec<Action>,
     /// Errors from the previous round's actions.
     errors: Vec<String>,
@@ -150,6 +151,7 @@ impl<S: RingStore> Driver<S> {
                 self.migrate_tags(next).await.map(|()| true)
             }
             None => match self.commit_next(&plan).await {
+                Ok(false) | Err(_) if self.is_cancel_requested() => self.cancel_balance().await,
                 Ok(false) if plan.state == ClusterState::Converged => {
                     // A probe can take long, so the status must not wait for it.
                     if self.colocation_status().1 {
@@ -372,6 +374,7 @@ impl<S: RingStore> Driver<S> {
             state,
             reasons,
             shards: input.shards(),
+            volumes: volume_statuses(&observation.observed),
             rebalance: self.progress.current(now_ms),
             last_rebalance: self.progress.last().cloned(),
             lost: plan.map(|plan| plan.lost.clone()).unwrap_or_default(),
@@ -382,6 +385,7 @@ impl<S: RingStore> Driver<S> {
             is_colocation_pending,
             balance: BalanceStatus {
                 completed_request: self.desired.completed_balance.clone(),
+                is_advised: self.schedule.is_balance_advised,
                 oversized_slots: self.shared.counter.oversized_slots.borrow().clone(),
             },
             shard_versions: observation.observed.versions(),

@@ -25,6 +25,7 @@ mod progress;
 mod report;
 mod request;
 mod shared;
+mod space;
 mod status;
 mod store;
 mod tag_migration;
@@ -36,7 +37,7 @@ mod view;
 mod tests;
 
 pub use action::{Action, Handoff, PendingMoves, Plan};
-pub use balance::AutoBalance;
+pub use balance::{AutoBalance, CANCEL_BALANCE, skew_warning};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
@@ -47,8 +48,9 @@ pub use shared::Directory;
 pub use status::{
     BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, Excess, HandoffProgress,
     HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot, PairProgress, Preview,
-    PreviewMove, PreviewRequest, PreviewShard, Rebalance, ReplicationStatus, ShardRole,
-    ShardStatus, ShardVersions, Status, SurvivingReplica, UpgradeStage, VersionStatus,
+    PreviewMove, PreviewRequest, PreviewShard, PreviewVolume, Rebalance, ReplicationStatus,
+    ShardRole, ShardStatus, ShardVersions, Status, SurvivingReplica, UpgradeStage, VersionStatus,
+    VolumeStatus,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use upgrade::{PinInstructions, RollbackWindow, Upgrade, UpgradeInput, WindowRecord};

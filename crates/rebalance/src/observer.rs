@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use capacity::Sites;
 use ring::RingDocument;
 use shard_api::{ShardAddresses, ShardClient};
 use shell::clock::{Clock as _, SystemClock};
@@ -89,7 +90,9 @@ impl Observer {
         survey: &Survey,
         members: Option<Vec<String>>,
         estimate: bool,
+        sites: Sites,
     ) -> Result<Preview, ChangeError> {
+        self.counter.sites.send_replace(sites);
         self.counter.preview(&survey.observation, members, estimate).await
     }
 }

@@ -1,15 +1,14 @@
-//! Shell. Collects what balancing needs to know about the shards: their profiles and free space.
+//! Shell. Collects the shards' profiles, for balancing.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
-use ring::Feature;
+use ring::{Feature, RangeMap, RingDocument};
 use shard_api::ShardClient;
 
-use crate::balance::{Measurement, Room};
-use crate::change::FREE_SPACE_PERCENT;
+use crate::balance::Measurement;
 use crate::observe::Observation;
-use crate::view::{Observed, View, assignment_of};
+use crate::view::{View, assignment_of};
 
 /// Fetches the profile of every shard that owns a range. Returns `None` if the shards are too old
 /// to have one, or if some range has no reachable owner.
@@ -39,6 +38,11 @@ pub(crate) async fn measure(
             .map_err(|error| format!("cannot measure {name}: {error}"))
     });
     let profiles: BTreeMap<_, _> = try_join_all(profiles).await?.into_iter().collect();
+    Ok(Some(Measurement::new(ownership(document, &view), profiles, min_bytes)))
+}
+
+/// The present owner of every range.
+pub(crate) fn ownership(document: &RingDocument, view: &View<'_>) -> RangeMap<String> {
     let mut ownership = view.ownership();
     // A range whose handoff was decided between the polls of its two shards has no claim.
     let unclaimed = ownership.ranges().complement();
@@ -47,13 +51,5 @@ pub(crate) async fn measure(
             ownership.insert(range, owner.clone());
         }
     }
-    Ok(Some(Measurement::new(ownership, profiles, min_bytes)))
-}
-
-/// The bytes that each shard has the disk space to receive.
-pub(crate) fn room(observed: &Observed) -> Room {
-    let free_bytes = observed.states.iter().map(|(name, state)| (name, state.disk_free_bytes));
-    free_bytes
-        .map(|(name, free)| (name.clone(), (free / FREE_SPACE_PERCENT * 100) as f64))
-        .collect()
+    ownership
 }

@@ -37,6 +37,11 @@ struct RunningRebalance {
 }
 
 impl Progress {
+    /// Whether the ring is known to have had another number of members when it last converged.
+    pub(crate) fn has_settled_with_other_than(&self, n_members: usize) -> bool {
+        self.settled_members.is_some_and(|settled| settled != n_members)
+    }
+
     /// Updates the progress from one round's observations and plan.
     pub(crate) fn observe(
         &mut self,

@@ -44,6 +44,7 @@ impl StatusInput<'_> {
             ring_share: state.map_or(0.0, |state| state.owned.ranges().share()),
             error: error.or_else(|| self.observation.observed.unreachable.get(name).cloned()),
             usage: state.and_then(|state| state.usage),
+            eviction: state.and_then(|state| state.eviction),
             replication: None,
             has_open_snapshot: state.is_some_and(|state| state.has_open_snapshot),
         }

@@ -57,7 +57,9 @@ impl Shared {
             // Usage changes all the time, and no subscriber acts on it.
             for (old, new) in previous.shards.iter_mut().zip(&known.shards) {
                 old.usage = new.usage;
+                old.eviction = new.eviction;
             }
+            previous.volumes.clone_from(&known.volumes);
             previous != **known
         });
     }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use handoff::{HandoffId, Shard};
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
-use shard_api::{HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
+use shard_api::{EvictionUsage, HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
 
 pub use balance::{BalanceStatus, Excess, OversizedSlot};
-pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard};
+pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume};
 pub use version::{ShardVersions, UpgradeStage, VersionStatus};
 
 /// The response to `GET /status`.
@@ -28,6 +28,9 @@ pub struct Status {
     /// Every shard that exists or should exist: the members in join order, then the others.
     #[serde(rename = "servers")]
     pub shards: Vec<ShardStatus>,
+    /// The volumes that have replicas, which older releases do not report.
+    #[serde(default)]
+    pub volumes: Vec<VolumeStatus>,
     /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
     /// The most recently completed rebalance since the coordinator started. On Kubernetes,
@@ -79,6 +82,18 @@ impl Status {
         Duration::from_secs(if self.rebalance.is_some() { 5 } else { 1 })
     }
 
+    /// The usage of each host. If the shards run an older release, only leaders' hosts are known.
+    #[must_use]
+    pub fn host_usage(&self) -> BTreeMap<&str, Usage> {
+        let of_leaders = self.shards.iter().filter_map(|shard| {
+            let leader = shard.replication.as_ref().and_then(|group| group.leader.as_deref());
+            Some((leader.unwrap_or(&shard.name), shard.usage?))
+        });
+        let mut all: BTreeMap<_, _> = of_leaders.collect();
+        all.extend(self.volumes.iter().map(|volume| (volume.host.as_str(), volume.usage)));
+        all
+    }
+
     /// Changes `Converged` to `Moving`, for use when part of the desired state is still pending.
     pub fn mark_unfinished(&mut self) {
         if self.state == ClusterState::Converged {
@@ -93,6 +108,19 @@ impl Status {
         }
         self.mark_unfinished();
     }
+}
+
+/// The volume of one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeStatus {
+    /// The host's name.
+    pub host: String,
+    /// The number of replicas on it.
+    pub replicas: usize,
+    /// The bytes of their tables, indexes, logs and garbage.
+    pub data_bytes: u64,
+    /// The host's disk and memory usage.
+    pub usage: Usage,
 }
 
 /// A colocated database and its location.
@@ -161,6 +189,9 @@ pub struct ShardStatus {
     /// The disk and memory usage of its leader's host, if known.
     #[serde(default)]
     pub usage: Option<Usage>,
+    /// The state of its eviction, if any database has a policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<EvictionUsage>,
     /// Its current error, if any.
     pub error: Option<String>,
     /// The status of its replicas, if it is replicated.

@@ -104,6 +104,10 @@ pub enum Kind {
     LargeKey,
     /// Transactions across shards often wait for the same keys.
     ContendedKeys,
+    /// A shard has had much more than its share for a while, and a balance would relieve it.
+    Imbalance,
+    /// The keys that cannot be evicted exceed a shard's eviction limit.
+    EvictionExhausted,
     /// A kind from a later release.
     #[serde(other)]
     Unknown,
@@ -111,7 +115,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 28] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -138,6 +142,8 @@ impl Kind {
         Self::HotKey,
         Self::LargeKey,
         Self::ContendedKeys,
+        Self::Imbalance,
+        Self::EvictionExhausted,
     ];
 
     /// Whether clients are being refused for as long as the problem lasts.
@@ -214,6 +220,8 @@ impl Problem {
             | Kind::LeaderMoved
             | Kind::DiskAlmostFull
             | Kind::MemoryAlmostFull
+            | Kind::Imbalance
+            | Kind::EvictionExhausted
             | Kind::DataIncomplete => self.remedy.as_str(),
             _ => "",
         };

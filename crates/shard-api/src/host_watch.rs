@@ -91,8 +91,13 @@ impl HostWatch {
 
     fn poll(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
         let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
-        let mut host =
-            Host { address, is_reachable: false, refusal: None, replicas: BTreeMap::new() };
+        let mut host = Host {
+            address,
+            is_reachable: false,
+            refusal: None,
+            volume: None,
+            replicas: BTreeMap::new(),
+        };
         let routers = self.routers.clone();
         let mut generation = None;
         let mut backoff = BACKOFF;
@@ -115,10 +120,13 @@ impl HostWatch {
                 host.is_reachable = reported.is_some();
                 if let Some(reported) = reported {
                     host.replicas = reported.replicas;
+                    host.volume = reported.volume;
                     backoff.reset();
                 }
                 known.send_if_modified(|Hosts(known)| {
-                    known.insert(name.clone(), host.clone()).as_ref() != Some(&host)
+                    // The space changes all the time, so it is stored without waking subscribers.
+                    let previous = known.insert(name.clone(), host.clone());
+                    previous.is_none_or(|old| Host { volume: host.volume.clone(), ..old } != host)
                 });
                 if !host.is_reachable {
                     sleep(backoff.next_jittered(&OsRng)).await;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use capacity::Volume;
+
 use crate::types::{HostedReplica, ReplicaPorts, ShardAddresses};
 
 /// The hosts that have been polled, by name.
@@ -20,6 +22,8 @@ pub struct Host {
     pub refusal: Option<Refusal>,
     /// The replicas in its last response, by shard name.
     pub replicas: BTreeMap<String, HostedReplica>,
+    /// The space on its volume, if it reports that.
+    pub volume: Option<Volume>,
 }
 
 /// Why a running host does not report its state. Its replicas may well be serving. The text of each
@@ -113,7 +117,13 @@ mod tests {
             let (address, is_reachable) = (([10, 0, 0, 1], number).into(), number != unreachable);
             (
                 number.to_string(),
-                Host { address, is_reachable, refusal: None, replicas: replicas.into() },
+                Host {
+                    address,
+                    is_reachable,
+                    refusal: None,
+                    volume: None,
+                    replicas: replicas.into(),
+                },
             )
         });
         let hosts = Hosts(hosts.collect());

@@ -22,6 +22,7 @@ mod users_file;
 mod watchdog;
 
 pub use access::Access;
+pub use capacity::MemoryUsage;
 pub use client::{ClientError, ShardClient};
 pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts, Refusal};
@@ -33,8 +34,8 @@ pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::{serve, serve_with_half_close};
 pub use statistics::{
-    Activity, CollectionSize, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS,
-    MemoryUsage, Usage,
+    Activity, CollectionSize, EvictionUsage, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES,
+    MAX_LISTED_KEYS, Usage,
 };
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;

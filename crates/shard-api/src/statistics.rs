@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use capacity::MemoryUsage;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a list of hot keys or large keys.
@@ -140,13 +141,15 @@ impl Usage {
     }
 }
 
-/// The memory usage of a container, or of a process that has no memory limit.
+/// How a shard's data compares with its eviction limit. Sizes are uncompressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemoryUsage {
-    /// The memory in use, without the page cache.
-    pub bytes: u64,
-    /// The limit at which the kernel kills a process.
-    pub limit_bytes: Option<u64>,
+pub struct EvictionUsage {
+    /// The size at which keys are evicted.
+    pub limit_bytes: u64,
+    /// An upper bound on the size of all live keys.
+    pub data_bytes: u64,
+    /// The size of the keys that no policy may evict, as of the last scan.
+    pub permanent_bytes: u64,
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod version;
 
 use std::collections::BTreeMap;
 
+use capacity::Volumes;
 pub use handoff::Given;
 use handoff::{
     ClusterId, Decisions, Epoch, Handoff, HandoffId, HandoffTerms, Incarnation, RequestHeader,
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
-use crate::statistics::Usage;
+use crate::statistics::{EvictionUsage, Usage};
 
 /// The response to `GET /state`: everything that the planner needs to know about a shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -81,6 +82,12 @@ pub struct ShardState {
     /// Its host's disk and memory usage, which older releases do not report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
+    /// The volumes that have its replicas or are about to, which older releases do not report.
+    #[serde(default, skip_serializing_if = "Volumes::is_empty")]
+    pub volumes: Volumes,
+    /// The state of its eviction, if any database has a policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<EvictionUsage>,
     /// The peer addresses it last received, by shard name.
     pub peers: BTreeMap<String, String>,
     /// The handoff rate limit it last received.
@@ -121,6 +128,8 @@ impl ShardState {
             disk_free_bytes: 0,
             is_replicated: false,
             usage: None,
+            volumes: Volumes::new(),
+            eviction: None,
             peers: BTreeMap::new(),
             max_bytes_per_second: None,
             has_open_snapshot: false,

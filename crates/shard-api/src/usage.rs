@@ -3,14 +3,13 @@
 use std::time::Duration;
 use std::{fmt, fs};
 
+use capacity::MemoryUsage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use resp::redis::ProcessUsage;
-
-use crate::statistics::MemoryUsage;
 
 /// The unit of times in /proc, which Linux fixes at 100 Hz.
 const TICK: Duration = Duration::from_millis(10);

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use engine::{
     Change, ColumnFamily, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig,
-    StoreError,
+    StoreError, TableStatistics,
 };
 use parking_lot::{Mutex, MutexGuard};
 use planted::Bug;
@@ -141,6 +141,11 @@ impl Pipeline {
     /// Returns the engine's record of failed reads.
     pub fn read_failures(&self) -> ReadFailures {
         self.engine.read_failures()
+    }
+
+    /// Describes the engine's SSTs.
+    pub fn table_statistics(&self) -> TableStatistics {
+        self.engine.table_statistics()
     }
 
     /// Returns the bytes available for data, excluding the reserve and the engine's headroom.

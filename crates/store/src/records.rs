@@ -28,6 +28,11 @@ pub struct LazyRecord {
 }
 
 impl LazyRecord {
+    /// Estimates the bytes that the header and the value take on disk.
+    pub fn stored_bytes(&self) -> usize {
+        self.record.stored_bytes()
+    }
+
     /// Returns the newest header. During a write to the key, its length may be the previous one.
     pub fn header(&self) -> ScannedHeader {
         newest_header(&self.record.summary()?, self.separate_header.as_deref())

@@ -135,7 +135,16 @@ impl Sweeper {
         let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Unbounded);
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
         let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
-        self.after = self.drop_stale(entries.into_iter())?.or(last);
+        // This first check waits for the disk without the commit lock.
+        let mut stale = Vec::new();
+        for (entry_key, rest) in entries {
+            match decode_entry(&entry_key, &rest) {
+                Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
+                _ => stale.push((entry_key, rest)),
+            }
+        }
+        self.after =
+            if stale.is_empty() { last } else { self.drop_stale(stale.into_iter())?.or(last) };
         Ok(self.after.is_some())
     }
 

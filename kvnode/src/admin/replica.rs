@@ -10,6 +10,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use capacity::Volumes;
 use net::{StdListener, TcpListener};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -36,6 +37,8 @@ pub(crate) struct ReplicaApi {
     /// The lag of each reachable follower, by host. It is not part of `state`, because it changes
     /// on every tick and would end the long polls.
     pub(crate) lag: watch::Sender<BTreeMap<String, Duration>>,
+    /// The volumes of the group, which are kept apart from `membership` for a similar reason.
+    pub(crate) volumes: watch::Sender<Volumes>,
     pub(crate) metrics: ReplicaMetrics,
     /// Shared by the snapshots and the handoffs that this replica sends.
     pub(crate) rate_limit: RateLimit,
@@ -52,6 +55,7 @@ impl ReplicaApi {
             state,
             membership: watch::Sender::new(membership),
             lag,
+            volumes: watch::Sender::default(),
             metrics,
             rate_limit,
             open_snapshots,
@@ -101,8 +105,9 @@ impl ReplicaApi {
     }
 
     /// Adopts the membership, unless it is older than the current one.
-    fn update_membership(&self, membership: Membership) -> Result<(), ApiError> {
+    fn update_membership(&self, mut membership: Membership) -> Result<(), ApiError> {
         check_replica_count(membership.addresses.len().max(membership.desired_voters.len()))?;
+        self.volumes.send_replace(std::mem::take(&mut membership.volumes));
         self.membership.send_if_modified(|known| {
             // Store it unless it is older, and wake the watchers only if it differs.
             membership.version >= known.version && std::mem::replace(known, membership) != *known

@@ -10,7 +10,7 @@ use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Stored;
 use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES, Weights};
-use store::{OWNER_PAGE, RecordKey, Slice, Writes};
+use store::{OWNER_PAGE, RecordKey, Scope, Slice, Writes};
 
 use super::slots::LargestSlots;
 use super::tally::Tally;
@@ -38,10 +38,20 @@ pub(super) struct Contents {
     large_keys: Vec<(Point, LargeKey)>,
     /// The collection whose pages are being scanned, with the bytes so far.
     collection: Option<(PageRange, u64)>,
-    pub(super) slots: LargestSlots,
+    slots: LargestSlots,
+    /// The bytes that the records take on disk, in all and in the largest slots.
+    stored_bytes: f64,
+    stored_slots: LargestSlots,
 }
 
 impl Contents {
+    /// Adds the size of a key or a page to its slot: uncompressed, and on disk.
+    pub(super) fn add_size(&mut self, point: Point, n_bytes: u64, stored_bytes: u64) {
+        self.slots.add(point, n_bytes);
+        self.stored_slots.add(point, stored_bytes);
+        self.stored_bytes += stored_bytes as f64;
+    }
+
     /// Adds a live key whose name and value have `bytes` together.
     pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
         self.n_records += 1;
@@ -159,6 +169,7 @@ impl SliceState {
         let kept = self.counted.intersection(&owned);
         if kept != self.counted {
             self.contents.tally.scale(kept.share() / self.counted.share());
+            self.contents.stored_bytes *= kept.share() / self.counted.share();
             self.contents.large_keys.retain(|(point, _)| kept.contains(*point));
         }
         (self.owned, self.counted, self.is_complete) = (owned, kept, false);
@@ -242,6 +253,31 @@ impl Slices {
     pub(super) fn bytes_by_slot(&self) -> Weights {
         let slots = self.slices.values().flat_map(|it| it.contents.slots.within(&it.counted));
         Weights::new(self.estimate().to_stored().bytes as f64, slots.collect())
+    }
+
+    /// Like [`Self::bytes_by_slot`], for the bytes on disk.
+    pub(super) fn stored_bytes_by_slot(&self) -> Weights {
+        let all = || self.slices.values();
+        let stored: f64 = all().map(|state| state.contents.stored_bytes).sum();
+        let counted: f64 = all().map(|state| state.contents.tally.n_bytes()).sum();
+        let slots = all().flat_map(|state| state.contents.stored_slots.within(&state.counted));
+        Weights::new(self.estimate().n_bytes() * stored / counted.max(1.0), slots.collect())
+    }
+
+    /// Forgets the stored bytes of each slice in which a flush has hidden most keys. Deleting those
+    /// may take long, and will have the slice counted again.
+    pub(super) fn forget_flushed(&mut self, scope: Scope, ranges: &RangeSet) {
+        for state in self.slices.values_mut() {
+            let tally = &state.contents.tally;
+            let databases = tally.to_stored().databases.into_iter();
+            let flushed = databases.filter(|(database, _)| scope.includes(*database, &[]));
+            let n_flushed: u64 = flushed.map(|(_, (n_keys, _))| n_keys).sum();
+            let is_covered = !state.counted.intersection(ranges).is_empty();
+            if is_covered && 2.0 * n_flushed as f64 > tally.n_keys() {
+                state.contents.stored_bytes = 0.0;
+                state.contents.stored_slots = LargestSlots::default();
+            }
+        }
     }
 
     /// Plans a round, given the store's running totals of writes. Returns how many writes the owned

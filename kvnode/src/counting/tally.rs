@@ -31,6 +31,11 @@ impl Tally {
         self.0.iter_mut().for_each(|figure| *figure *= factor);
     }
 
+    /// The bytes. A negative estimate becomes zero.
+    pub(super) fn n_bytes(&self) -> f64 {
+        self.0.first().map_or(0.0, |bytes| bytes.max(0.0))
+    }
+
     /// The keys of all databases.
     pub(super) fn n_keys(&self) -> f64 {
         self.0.iter().skip(1).step_by(2).sum()

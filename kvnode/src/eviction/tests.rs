@@ -43,8 +43,8 @@ impl Shard {
 
     fn write(&mut self, key: RecordKey, expiry_ms: Option<u64>) {
         self.get(&key);
-        let value_bytes = (RECORD_BYTES - record_bytes(&key, 0)) as usize;
-        self.evictor.record_write(&key, value_bytes);
+        let value_bytes = (RECORD_BYTES - record_bytes(&key, 0, expiry_ms.is_some())) as usize;
+        self.evictor.record_write(&key, value_bytes, expiry_ms.is_some());
         let version = self.now_ms << VERSION_SHIFT;
         assert_eq!(unix_ms_of(version), self.now_ms);
         let kind = Kind::String;
@@ -248,4 +248,16 @@ fn all_writes_wait_for_disk_space_but_not_for_long() {
     assert!(delays_at(true, Duration::ZERO) && delays_at(true, MAX_RECLAIM_WAIT / 2));
     assert!(!delays_at(true, MAX_RECLAIM_WAIT) && !delays_at(false, MAX_RECLAIM_WAIT));
     assert!(delays_at(true, MAX_RECLAIM_WAIT));
+}
+
+#[test]
+fn keys_that_cannot_be_evicted_are_reported_until_they_are_deleted() {
+    let mut shard = Shard::new("allkeys-lru");
+    (0..2 * CAPACITY).for_each(|number| shard.set(key(QUEUE, number), None));
+    shard.evictor.observe_count(2 * CAPACITY * RECORD_BYTES);
+    assert!(shard.evictor.usage().unwrap().permanent_bytes > CAPACITY * RECORD_BYTES);
+    shard.records.clear();
+    shard.evictor.observe_count(0);
+    shard.set(key(CACHE, 0), None);
+    assert_eq!(shard.evictor.usage().unwrap().permanent_bytes, 0);
 }

@@ -119,6 +119,7 @@ impl Executor {
             }
         }
         self.eviction.resume_scan(&mut self.data, &self.range_table);
+        self.metrics.set_eviction(self.data.evictor.usage());
         was_delaying && !self.data.evictor.delays_write(None)
     }
 
@@ -162,6 +163,8 @@ impl Executor {
     /// Refreshes the statistics in INFO, the metrics and the view.
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
         self.data.evictor.end_interval(self.data.clock.expiry_now());
+        self.data.evictor.observe_count(self.data.stats.stored.bytes);
+        self.metrics.set_eviction(self.data.evictor.usage());
         eviction::observe_disk(&mut self.data);
         self.eviction.resume_scan(&mut self.data, &self.range_table);
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;

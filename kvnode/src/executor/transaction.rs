@@ -31,7 +31,8 @@ use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
 use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
+    BatchNo, BlockingLimit, HybridClock, Op, Record, RecordHeader, RecordKey,
+    TRANSACTION_EXPIRY_MS, Writer,
 };
 
 use super::messaging::broker::Broker;
@@ -393,7 +394,9 @@ impl<'a> Transaction<'a> {
         if self.data.evictor.is_enabled()
             && let Op::Put(key, record) = &op
         {
-            self.data.evictor.record_write(key, record.len());
+            let has_ttl =
+                RecordHeader::decode(record).is_ok_and(|header| header.expiry_ms.is_some());
+            self.data.evictor.record_write(key, record.len(), has_ttl);
         }
         if let Some(written) = &mut self.data.written_points {
             written.push(key.point());

@@ -1,6 +1,7 @@
 //! Shell. Serves `/admin/v1/host`: `GET` long-polls the host's state, and `POST` sends a command.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use axum::extract::{Query, State};
 use axum::routing::get;
@@ -10,9 +11,12 @@ use shard_api::{Accepted, HostCommand, HostState, HostedReplica, RouterContact};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::volume::replica_dir;
 use crate::admin::long_poll::LongPollQuery;
 use crate::admin::{ApiError, Body};
 use crate::config::Config;
+use crate::control::STORE_DIR;
+use crate::volume_meter;
 
 /// The capacity of the command queue. Further commands are rejected.
 const MAX_QUEUED_COMMANDS: usize = 16;
@@ -37,8 +41,13 @@ impl HostApi {
     pub(super) fn new(config: &Config) -> (Self, CommandQueue) {
         // Start at a random generation, so that it differs from any that was seen before a restart.
         let (generation, name) = (OsRng.next_u64() >> 16, config.name.clone());
-        let state =
-            HostState { generation, cluster: config.cluster, name, replicas: BTreeMap::new() };
+        let state = HostState {
+            generation,
+            cluster: config.cluster,
+            name,
+            replicas: BTreeMap::new(),
+            volume: None,
+        };
         let (commands, receiver) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let api =
             Self { state: watch::Sender::new(state), routers: RouterContact::default(), commands };
@@ -63,6 +72,19 @@ impl HostApi {
             state.generation += u64::from(has_changed);
             has_changed
         });
+    }
+
+    /// Keeps measuring the volume. Long polls are not woken, as they end within a second anyway.
+    pub(super) async fn measure_volume(self, config: &Config) -> Infallible {
+        let store = |shard: &String| (shard.clone(), replica_dir(config, shard).join(STORE_DIR));
+        let stores = || self.state.borrow().replicas.keys().map(store).collect();
+        let publish = |volume| {
+            self.state.send_if_modified(|state| {
+                state.volume = Some(volume);
+                false
+            });
+        };
+        volume_meter::watch(config, stores, publish).await
     }
 
     fn enqueue(&self, command: HostCommand) -> oneshot::Receiver<Result<(), ApiError>> {

@@ -19,7 +19,11 @@ pub(super) fn membership(shard: &str, own: &HostedReplica, hosts: &Hosts) -> Mem
         .map(|(shard, (host, replica))| (shard.clone(), host.address_of(replica.ports.peer)));
     let DesiredMembership { version, voters, max_bytes_per_second } = own.desired.clone();
     let (addresses, peers) = (addresses.collect(), peers.collect());
+    let holders = hosts.replicas_of(shard).map(|(name, ..)| name).chain(&voters);
+    let volumes =
+        holders.filter_map(|name| Some((name.clone(), hosts.reachable(name)?.volume.clone()?)));
     Membership {
+        volumes: volumes.collect(),
         version,
         addresses,
         desired_voters: voters,
@@ -94,6 +98,7 @@ mod tests {
             address: ([10, 0, 0, 1], 0).into(),
             is_reachable,
             refusal: None,
+            volume: None,
             replicas: [("kv".into(), replica)].into(),
         }
     }
@@ -101,7 +106,13 @@ mod tests {
     #[test]
     fn a_pod_is_ready_when_no_shard_waits_for_it() {
         let replicas = host(1, None, true).replicas;
-        let own = HostState { generation: 0, cluster: ClusterId(1), name: "b".into(), replicas };
+        let own = HostState {
+            generation: 0,
+            cluster: ClusterId(1),
+            name: "b".into(),
+            replicas,
+            volume: None,
+        };
         for (other, is_ready) in [
             (host(1, Some("b"), true), true),
             (host(1, Some("c"), true), false),

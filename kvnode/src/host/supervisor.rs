@@ -68,6 +68,7 @@ pub(super) async fn run(
     tracing::info!(shards = ?host.entries.keys(), "hosting replicas");
     let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
     tokio::select! {
+        never = host.api.clone().measure_volume(config) => match never {},
         () = host.supervise(commands) => Ok(()),
         () = shard_api::serve(listener, routes, config.access.tls.clone().into(), never) => Ok(()),
         Err(error) = platform::discover(config, watch) => Err(error),

@@ -18,6 +18,7 @@ use crate::ownership::VolumeError;
 use crate::replication::{bootstrap_group, discard_replica};
 use crate::run_error::RunError;
 use crate::unreplicated;
+use crate::volume_meter::{allocated_bytes, measure};
 
 const FILE: &str = "host.json";
 const FORMAT: u32 = 1;
@@ -126,16 +127,18 @@ impl Volume {
 
     /// The free space that the volume would have without the shard's replica.
     pub(super) fn free_bytes_without(&self, shard: &str) -> Result<u64, RunError> {
-        let used = directory_size(&replica_dir(&self.0, shard).join(STORE_DIR));
+        let used = allocated_bytes(&replica_dir(&self.0, shard).join(STORE_DIR));
         Ok(self.free_bytes()?.saturating_add(used))
     }
 
     /// Fails unless there is space for two more stores of the size of the host's own store.
     pub(super) fn check_space(&self) -> Result<(), RunError> {
-        let dir = self.0.data_dir.join(STORE_DIR);
-        let free = self.free_bytes()? >> 20;
+        let Config { data_dir, store, name, .. } = &self.0;
+        let own = [(name.clone(), data_dir.join(STORE_DIR))].into();
+        let volume = measure(data_dir, store, own).map_err(io_error_at(data_dir))?;
+        let free = volume.left_bytes() >> 20;
         let remedy = if self.0.replica_logs.is_some() { "add space" } else { "raise storage.size" };
-        match (2 * directory_size(&dir)) >> 20 {
+        match (2 * (volume.data_bytes() + volume.costs.reserve_bytes)) >> 20 {
             needed if needed <= free => Ok(()),
             needed => Err(RunError::Refused(anyhow::anyhow!(
                 "two more replicas need about {needed} MiB, but only {free} MiB are free; {remedy}"
@@ -205,15 +208,6 @@ fn io_error_at(path: &Path) -> impl Fn(io::Error) -> RunError {
     move |error| OpenError::from_io(path, error).into()
 }
 
-/// The total size of the files under `dir`. Files that disappear during the walk are skipped.
-fn directory_size(dir: &Path) -> u64 {
-    let entry_size = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => directory_size(&entry.path()),
-        found => found.map_or(0, |found| found.len()),
-    };
-    fs::read_dir(dir).into_iter().flatten().flatten().map(entry_size).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,11 +239,10 @@ mod tests {
     #[test]
     fn the_space_check_fails_if_three_replicas_do_not_fit() {
         let dir = tempfile::tempdir().unwrap();
-        let own = volume(dir.path(), "demo-0", 1);
+        let mut own = volume(dir.path(), "demo-0", 1);
         own.create("demo-0").unwrap();
         own.check_space().unwrap();
-        let sparse = fs::File::create(dir.path().join("store/engine/large")).unwrap();
-        sparse.set_len(8 << 40).unwrap();
+        own.0.store.disk_reserve_bytes = 1 << 60;
         assert!(own.check_space().unwrap_err().to_string().ends_with("raise storage.size"));
     }
 

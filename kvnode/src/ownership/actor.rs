@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use capacity::Volumes;
 use handoff::{
     Decisions, HandoffId, OwnershipError, SourceState, TargetEvent, TargetState, invariants,
 };
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep_until};
 use super::messages::{ChangeError, EventOutcome, Message, Reply};
 use super::{DriverCommand, Drivers, Mailbox, Ownership, Progress, RingReader, persistence, views};
 use crate::executor::{Admission, ControlRequest, ControlSender, RangeTable};
+use crate::metrics::Metrics;
 use crate::usage::UsageMeter;
 use changes::Preparation;
 use trimming::Trims;
@@ -39,6 +41,8 @@ pub(crate) struct Environment {
     /// The store's directory, unless it belongs to a replica, whose Raft loop maintains its format.
     pub(crate) store_dir: Option<PathBuf>,
     pub(crate) usage: UsageMeter,
+    pub(crate) volumes: watch::Receiver<Volumes>,
+    pub(crate) client_metrics: Arc<Metrics>,
     pub(crate) clock: HybridClock,
     pub(crate) control: ControlSender,
     pub(crate) drivers: Arc<dyn Drivers>,
@@ -329,6 +333,8 @@ impl Actor {
             disk_free_bytes: self.env.store.free_bytes().unwrap_or(0),
             is_replicated: self.env.store.lease().is_some(),
             usage: self.env.usage.usage(),
+            volumes: self.env.volumes.borrow().clone(),
+            eviction: self.env.client_metrics.eviction(),
             has_open_snapshot: self.env.open_snapshots.get() > 0,
             read_error: self.env.store.read_failures().last(),
             ..views::state(&self.decisions, &self.admission, &self.progress, &peers)

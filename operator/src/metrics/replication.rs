@@ -10,13 +10,14 @@ use shard_api::SyncState;
 
 use crate::view::View;
 
-const GAUGES: [(&str, &str); 6] = [
+const GAUGES: [(&str, &str); 7] = [
     ("copies_wanted", "Desired number of replicas per shard"),
     ("copies_complete", "Lowest number of in-sync replicas of any shard"),
     ("copies_filling", "Replicas that are receiving a snapshot"),
     ("copies_filled_percent", "Progress of the slowest snapshot transfer; 100 if there is none"),
     ("copies_different", "Replicas whose records differ from their leader's"),
     ("pods_sharing_a_machine", "Pods that share a node with another replica of the same shard"),
+    ("pods_sharing_a_zone", "Pods that share a zone with another replica, given three zones"),
 ];
 
 /// Avoids the label names `namespace` and `cluster`, which Prometheus often sets itself.
@@ -59,6 +60,7 @@ impl ReplicationMetrics {
             percentages.min().unwrap_or(100),
             states.filter(|it| **it == SyncState::Diverged).count(),
             view.observed.colocated_pods().into_values().filter(|shares_node| *shares_node).count(),
+            view.observed.n_pods_sharing_a_zone(view.cluster.replication_factor),
         ];
         for (gauge, value) in self.gauges.iter().zip(values) {
             gauge.get_or_create(&labels(cluster)).set(i64::try_from(value).unwrap_or(i64::MAX));

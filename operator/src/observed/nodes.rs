@@ -1,6 +1,6 @@
 //! Pure. The observed state of nodes, and which storage pods share a node or a zone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -75,6 +75,36 @@ impl ObservedState {
         let pod = self.pods.get(name).filter(|pod| pod.node_name.is_some())?;
         let zone = pod.zone.as_ref().or_else(|| self.node(name)?.labels.get(ZONE));
         Some(Site { node: pod.node_name.clone(), zone: zone.cloned() })
+    }
+
+    /// The sites of all scheduled storage pods, by name.
+    pub(crate) fn sites(&self) -> impl Iterator<Item = (String, Site)> {
+        self.pods.keys().filter_map(|pod| Some((pod.clone(), self.site(pod)?)))
+    }
+
+    /// The number of storage pods in each zone that has any.
+    pub(crate) fn zone_populations(&self) -> BTreeMap<String, usize> {
+        let mut populations = BTreeMap::new();
+        for zone in self.sites().filter_map(|(_, site)| site.zone) {
+            *populations.entry(zone).or_default() += 1;
+        }
+        populations
+    }
+
+    /// Whether the places of the pods cost fault tolerance, or room that a move could regain.
+    pub(crate) fn are_zones_lopsided(&self) -> bool {
+        let populations = self.zone_populations();
+        let extremes = populations.values().min().zip(populations.values().max());
+        !self.colocated_pods().is_empty()
+            || self.replication.advice.is_some()
+                && extremes.is_some_and(|(min, max)| min + 1 < *max)
+    }
+
+    /// The number of pods that share a zone with another replica, although there are enough zones.
+    pub(crate) fn n_pods_sharing_a_zone(&self, replication_factor: usize) -> usize {
+        let zones =
+            BTreeSet::from_iter(self.nodes.values().filter_map(|node| node.labels.get(ZONE)));
+        if zones.len() < replication_factor { 0 } else { self.colocated_pods().len() }
     }
 
     /// The storage pods on a node.

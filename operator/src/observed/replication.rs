@@ -23,6 +23,8 @@ pub(crate) struct ObservedReplication {
     pub(crate) volume_decisions: BTreeMap<String, VolumeDecision>,
     /// Storage errors with which pods have rejected commands, including their remedies.
     pub(crate) rejections: Vec<String>,
+    /// Why the number of shards wastes room in these zones, if it does.
+    pub(crate) advice: Option<String>,
 }
 
 impl ObservedReplication {
@@ -35,6 +37,11 @@ impl ObservedReplication {
     /// Whether every group is in sync on its desired hosts, with no change pending.
     pub(crate) fn is_settled(&self) -> bool {
         self.groups.values().all(|group| group.status.settled)
+    }
+
+    /// Describes a replica that is waiting for room, if any is.
+    pub(crate) fn shortage(&self) -> Option<&String> {
+        self.groups.values().find_map(|group| group.shortage.as_ref())
     }
 
     /// The groups that have a replica on this pod, or are adding one.

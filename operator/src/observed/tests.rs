@@ -151,6 +151,7 @@ fn a_pvc_is_summarized() {
         size: "1Gi".to_owned(),
         capacity: "512Mi".to_owned(),
         resize_error: Some("no room".to_owned()),
+        pending_resize: Some(("Resizing".to_owned(), 0)),
         cluster_id: Some("c".to_owned()),
         owners: vec!["o".to_owned()],
     };

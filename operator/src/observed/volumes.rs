@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crd::condition_reasons::SHARED_MACHINE;
+use crd::condition_reasons::{SHARED_MACHINE, SHARED_ZONE};
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -43,6 +43,8 @@ pub(crate) enum ReplacementCause {
     AttachFailed(String),
     /// It ties its pod to a node that has another replica, while these nodes are free.
     SharedNode(Vec<String>),
+    /// It ties its pod to a zone that has too many pods, while these zones have room.
+    SharedZone(Vec<String>),
     /// The spec now asks for this storage class.
     ClassChanged(String),
     /// Its PVC waits for a volume of a storage class that the spec no longer asks for.
@@ -58,6 +60,7 @@ impl ReplacementCause {
             Self::NodeUnreachable(_) => "NodeUnreachable",
             Self::AttachFailed(_) => "AttachFailed",
             Self::SharedNode(_) => SHARED_MACHINE,
+            Self::SharedZone(_) => SHARED_ZONE,
             Self::ClassChanged(_) => "ClassChanged",
             Self::NeverBound => "NeverBound",
         }
@@ -65,7 +68,7 @@ impl ReplacementCause {
 
     /// Whether the volume itself is healthy, and only in the wrong place or of the wrong class.
     pub(crate) const fn is_healthy(&self) -> bool {
-        matches!(self, Self::SharedNode(_) | Self::ClassChanged(_))
+        matches!(self, Self::SharedNode(_) | Self::SharedZone(_) | Self::ClassChanged(_))
     }
 }
 
@@ -77,6 +80,7 @@ impl fmt::Display for ReplacementCause {
             Self::NodeUnreachable(node) => write!(f, "its node {node} is unreachable"),
             Self::AttachFailed(error) => write!(f, "its volume cannot be attached ({error})"),
             Self::SharedNode(_) => write!(f, "its volume ties two replicas to one node"),
+            Self::SharedZone(_) => write!(f, "its volume ties the pod to a crowded zone"),
             Self::ClassChanged(class) => write!(f, "the storage class has changed to {class}"),
             Self::NeverBound => write!(f, "it waits for a volume of an earlier storage class"),
         }
@@ -105,6 +109,8 @@ pub(crate) enum KeepReason {
     NoQuorum,
     /// The pod could only run on the same node as another replica, or not at all.
     NoDestination,
+    /// Other pods have taken over its replicas, and the pod could only run in a fuller zone.
+    ZoneDown,
 }
 
 impl VolumeDecision {
@@ -124,6 +130,10 @@ impl VolumeDecision {
                     }
                     KeepReason::NoRing => "the ring has not been recovered from the volumes yet",
                     KeepReason::NoQuorum => "a shard has lost quorum. Restore its pods first",
+                    KeepReason::ZoneDown => {
+                        "its replicas have been rebuilt elsewhere, and will move back when its \
+                         zone returns. If the zone is gone for good, add nodes in another"
+                    }
                     KeepReason::NoDestination => {
                         "no node without another replica can run its pod. Add a node, or repair \
                          the current one"

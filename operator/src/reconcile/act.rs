@@ -37,6 +37,7 @@ pub(super) struct Outcome {
 
 /// Sends the desired state of the ring to the coordinator.
 fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs: &ObservedJobs) {
+    coordinator.set_sites(view.observed.sites().collect());
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }
@@ -121,7 +122,7 @@ impl Reconcile<'_> {
                 return Ok(false);
             }
             // Without a record of this move, the next operator would delete another healthy volume.
-            if matches!(cause, ReplacementCause::SharedNode(_)) {
+            if matches!(cause, ReplacementCause::SharedNode(_) | ReplacementCause::SharedZone(_)) {
                 healer.attempt(pvc, step.moves());
                 if !self.store_moves(healer.attempted_moves()).await? {
                     return Ok(false);

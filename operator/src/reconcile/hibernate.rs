@@ -9,7 +9,7 @@ use super::context::Context;
 use super::observe::Objects;
 use super::{BLOCKED_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
 use crate::build::workloads;
-use crate::hibernation::stopped_status;
+use crate::hibernation::{has_node_bound_volumes, stopped_status};
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
 use crate::view::View;
@@ -47,10 +47,11 @@ impl Reconcile<'_> {
         let n_running = observed.pods.len() + routers.count();
         let retry = needs_retry.then_some(RETRY_DELAY);
         Report {
-            status: stopped_status(&cluster, &observed, n_running, &self.stored_status(), &now()),
+            status: stopped_status(view, n_running, &self.stored_status(), &now()),
             leader_change_causes: BTreeMap::new(),
             last_rebalance: None,
-            requeue: retry.or(scheduled.is_err().then_some(BLOCKED_INTERVAL)),
+            requeue: retry.or((scheduled.is_err() || has_node_bound_volumes(&observed))
+                .then_some(BLOCKED_INTERVAL)),
             error: error.or(blocker),
         }
     }

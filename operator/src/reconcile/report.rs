@@ -77,7 +77,9 @@ impl Reconcile<'_> {
             || has_deadline
         {
             Some(REFUSAL_INTERVAL)
-        } else if view.cluster.max_storage_bytes.is_some() {
+        } else if view.cluster.max_storage_bytes.is_some()
+            || view.observed.pvcs.values().any(|pvc| pvc.pending_resize.is_some())
+        {
             Some(USAGE_INTERVAL)
         } else if !view.observed.revoked_tokens.is_empty() {
             // No event tells when this warning expires.

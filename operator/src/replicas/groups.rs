@@ -30,8 +30,7 @@ impl Groups {
         document: Option<&RingDocument>,
         now: Duration,
     ) {
-        let sites = observed.pods.keys().filter_map(|pod| Some((pod.clone(), observed.site(pod)?)));
-        self.placement.observe(hosts, sites, document, now);
+        self.placement.observe(hosts, observed.sites(), document, now);
     }
 
     /// Whether any shard that may hold data is replicated.
@@ -55,6 +54,7 @@ impl Groups {
         let refusals = self.placement.hosts().refusals();
         ObservedReplication {
             refusals: refusals.map(|(name, refusal)| (name.clone(), *refusal)).collect(),
+            advice: self.placement.layout().advice(),
             is_enabled: self.placement.is_replication_enabled(&desired),
             groups: self.placement.observed(&desired),
             reachable: reachable.map(|(name, host)| (name.clone(), host.replicas.len())).collect(),

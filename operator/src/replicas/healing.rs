@@ -10,7 +10,7 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crd::condition_reasons::SHARED_MACHINE;
+use crd::condition_reasons::{SHARED_MACHINE, SHARED_ZONE};
 use crd::{KvClusterStatus, PvcRetention, VolumeReplacement};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::ClusterState;
@@ -128,10 +128,7 @@ impl Healer {
         let pvcs = observed.pvcs.iter();
         let pvcs = pvcs.filter(|(pod_name, pvc)| view.is_desired(pod_name) && !pvc.is_terminating);
         // At most one healthy volume is replaced at a time.
-        let healthy = view.class_change().or_else(|| {
-            let (pod_name, nodes) = view.separation(self.pod_to_separate())?;
-            Some((pod_name, ReplacementCause::SharedNode(nodes)))
-        });
+        let healthy = view.class_change().or_else(|| view.separation(self.pod_to_separate()));
         let (mut decisions, mut countdowns) = (BTreeMap::new(), BTreeMap::new());
         for (pod_name, pvc) in pvcs.filter(|_| !view.observed.replication.groups.is_empty()) {
             let planned = healthy.clone().filter(|(pod, _)| pod == pod_name).map(|(_, it)| it);
@@ -190,10 +187,14 @@ impl Healer {
             }
             ReplacementCause::NodeUnreachable(_)
             | ReplacementCause::AttachFailed(_)
-            | ReplacementCause::SharedNode(_) => true,
+            | ReplacementCause::SharedNode(_)
+            | ReplacementCause::SharedZone(_) => true,
         };
         if needs_destination && view.destinations(pod_name).is_empty() {
             return VolumeDecision::Keep(cause, KeepReason::NoDestination);
+        }
+        if needs_destination && !cause.is_healthy() && view.should_await_zone(pod_name) {
+            return VolumeDecision::Keep(cause, KeepReason::ZoneDown);
         }
         let is_due = is_announced && self.now >= countdown.started + countdown.subject.delay;
         // A healthy volume is replaced only while the whole cluster is stable.
@@ -212,10 +213,11 @@ impl Healer {
         countdowns.find(|(_, it)| it.subject.purpose.is_some()).map(|(pod, _)| pod.as_str())
     }
 
-    /// That pod, if its volume is replaced to move it off a shared node.
+    /// That pod, if its volume is replaced to move it off a shared node or zone.
     fn pod_to_separate(&self) -> Option<&str> {
         let purpose = |pod: &str| self.countdowns.get(pod)?.subject.purpose;
-        self.pod_to_vacate().filter(|pod| purpose(pod) == Some(SHARED_MACHINE))
+        self.pod_to_vacate()
+            .filter(|pod| matches!(purpose(pod), Some(SHARED_MACHINE | SHARED_ZONE)))
     }
 
     /// Whether the shards are in a transient state that is not worth reporting.
@@ -255,7 +257,7 @@ impl Healer {
     /// Forgets moves that have succeeded, and moves to nodes or zones that no longer exist.
     fn forget_moves(&mut self, view: &View<'_>) {
         let observed = view.observed;
-        let is_spread = observed.are_all_placed() && observed.colocated_pods().is_empty();
+        let is_spread = observed.are_all_placed() && !observed.are_zones_lopsided();
         let has_arrived = |(pod, place): &&(String, String)| {
             observed.site(pod).is_some_and(|it| [it.node, it.zone].contains(&Some(place.clone())))
         };

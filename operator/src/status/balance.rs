@@ -38,6 +38,7 @@ impl View<'_> {
         let status = BalanceStatus {
             completed_request: current.completed_request.clone().or_else(earlier),
             oversized_slots: slots.map(ToString::to_string).collect(),
+            advised: current.is_advised,
         };
         (status != BalanceStatus::default()).then_some(status)
     }

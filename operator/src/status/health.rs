@@ -21,7 +21,14 @@ impl View<'_> {
 
     /// The message of a cluster that is not degraded, which `kubectl get` shows.
     pub(super) fn warnings(&self, shared_zone: Option<&ConditionState>) -> String {
-        let reported = self.observed.findings.warning.iter();
+        let replication = &self.observed.replication;
+        let reported = self
+            .observed
+            .findings
+            .warning
+            .iter()
+            .chain(replication.shortage())
+            .chain(&replication.advice);
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
         let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
         joined(all.chain(tokens).chain(self.describe_larger_volumes()))

@@ -137,8 +137,8 @@ impl View<'_> {
         let zone = sharing(false).map(|pods| {
             let message = format!(
                 "{pods} share a zone. If it fails, every shard with two replicas in it becomes \
-                 unavailable. Add a node in another zone; if volumes cannot move between zones, \
-                 also delete the PVC of one of these pods, but only while all replicas are in sync"
+                 unavailable. Add a node in another zone; the operator moves replicas and pods \
+                 there as soon as it has room"
             );
             ConditionState::no(reason::SHARED_ZONE, message)
         });
@@ -174,7 +174,9 @@ impl View<'_> {
             [shard] => format!("the replica of {shard} on {host} is {how}"),
             _ => format!("the replicas of {} on {host} are {how}", shards.join(", ")),
         });
-        joined(described).or_else(|| Some("a membership change is in progress".to_owned()))
+        let shortage = self.observed.replication.shortage().cloned();
+        joined(described.chain(shortage))
+            .or_else(|| Some("a membership change is in progress".to_owned()))
     }
 }
 

@@ -212,6 +212,17 @@ fn a_volume_that_cannot_grow_names_both_remedies() {
 }
 
 #[test]
+fn an_expansion_that_makes_no_progress_is_reported_after_five_minutes() {
+    let mut case = stable_cluster(2);
+    case.cluster.storage_bytes = 2 << 30;
+    case.pvc("demo-1").capacity = "1Gi".to_owned();
+    case.pvc("demo-1").pending_resize = Some(("FileSystemResizePending".to_owned(), 0));
+    assert_eq!(case.view(|view| view.stuck_volume(&at(299))), None);
+    let message = case.view(|view| view.stuck_volume(&at(300))).unwrap();
+    assert!(message.contains("demo-1 has not grown for 5 minutes"), "{message}");
+}
+
+#[test]
 fn a_condition_keeps_its_transition_time_while_its_status_is_unchanged() {
     let mut case = stable_cluster(2);
     let first = case.status(&KvClusterStatus::default(), 1);

@@ -1,12 +1,18 @@
-//! Pure. The parts of the status that describe pending and scheduled PVC deletions.
+//! Pure. The parts of the status that describe stuck expansions, and PVC deletions.
 
 use crd::ConditionType::Degraded;
 use crd::{KvClusterStatus, VolumeReplacement};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::ShardRole;
 
 use super::joined;
+use crate::error::EXPANSION_REMEDY;
 use crate::observed::VolumeDecision;
+use crate::quantity::bytes;
 use crate::view::View;
+
+/// An expansion that takes longer counts as stuck.
+const MAX_EXPANSION_MINUTES: i64 = 5;
 
 /// Withdraws the announced PVC deletions once their timers have stopped. The caller must summarize
 /// the status afterwards, to update the conditions that are derived from `Degraded`.
@@ -47,6 +53,31 @@ impl View<'_> {
         let pods = self.observed.replication.volume_decisions.keys();
         let down = pods.filter(|pod| self.observed.is_unreachable(pod));
         joined(down.map(|pod| format!("the replicas of pod {pod} have moved to other pods")))
+    }
+
+    /// Describes a volume that its driver cannot expand to the desired size, or takes too long to.
+    pub(super) fn stuck_volume(&self, now: &Time) -> Option<String> {
+        let desired = self.volume_bytes();
+        self.observed.pvcs.iter().find_map(|(pod, pvc)| {
+            let size = &pvc.capacity;
+            bytes(size).filter(|capacity| *capacity < desired)?;
+            if let Some(error) = &pvc.resize_error {
+                return Some(format!(
+                    "cannot expand the {size} volume of {pod}: {error}; {EXPANSION_REMEDY}"
+                ));
+            }
+            // The file system of a volume without a pod grows once it is mounted.
+            let (condition, since) =
+                pvc.pending_resize.as_ref().filter(|_| self.is_desired(pod))?;
+            (now.0.as_second() - since >= 60 * MAX_EXPANSION_MINUTES).then(|| {
+                format!(
+                    "the {size} volume of {pod} has not grown for {MAX_EXPANSION_MINUTES} minutes \
+                     ({condition}); see kubectl describe pvc {}, and restart the pod if its driver \
+                     cannot expand a mounted volume",
+                    pvc.name
+                )
+            })
+        })
     }
 
     /// Describes a PVC whose deletion is stuck or would lose data, with the remedy.

@@ -37,7 +37,7 @@ impl GrowthTimer {
     }
 }
 
-/// What a shard's leader reports about the volume of its pod.
+/// What a pod reports about its volume.
 struct Measurement<'a> {
     pod_name: &'a str,
     capacity: u128,
@@ -126,13 +126,19 @@ impl<'a> View<'a> {
 
     fn measurements(&self) -> impl Iterator<Item = Measurement<'a>> + use<'a> {
         let observed = self.observed;
-        self.ring.shards.iter().filter_map(move |shard| {
+        // Shards of an older release report only the volumes of their leaders.
+        let unmeasured = if self.ring.volumes.is_empty() { &self.ring.shards[..] } else { &[] };
+        let of_leaders = unmeasured.iter().filter_map(move |shard| {
             let pod_name = match observed.replication.groups.get(&shard.name) {
                 Some(group) => group.status.leader.as_ref()?,
                 None => &shard.name,
             };
+            Some((pod_name, shard.usage?))
+        });
+        let volumes = self.ring.volumes.iter().map(|volume| (&volume.host, volume.usage));
+        volumes.chain(of_leaders).filter_map(move |(pod_name, usage)| {
             let capacity = bytes(&observed.pvcs.get(pod_name)?.capacity)?;
-            Some(Measurement { pod_name, capacity, usage: shard.usage? })
+            Some(Measurement { pod_name, capacity, usage })
         })
     }
 }

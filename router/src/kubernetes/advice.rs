@@ -65,7 +65,8 @@ pub(crate) fn advice(
             let factor = request.replication_factor.filter(|factor| matches!(factor, 1 | 3));
             patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
         }
-        "/balance" => balance_command(cluster),
+        "/balance" => balance_command(cluster, ""),
+        "/cancel-balance" => balance_command(cluster, rebalance::CANCEL_BALANCE),
         "/hash-tags" => patch("hashTags", "true"),
         _ => scale(request.shards),
     };
@@ -78,11 +79,14 @@ pub(super) fn scale_command(cluster: &ClusterName, replicas: &dyn Display) -> St
     format!("kubectl scale kvcluster/{name} -n {namespace} --replicas={replicas}")
 }
 
-/// The command that requests a balance. Each request needs a new value.
-pub(super) fn balance_command(cluster: &ClusterName) -> String {
+/// The command that requests a balance. Each request needs a new value after its prefix.
+pub(super) fn balance_command(cluster: &ClusterName, prefix: &str) -> String {
     let ClusterName { namespace, name } = cluster;
     let annotation = crd::BALANCE;
-    format!("kubectl annotate --overwrite kvcluster/{name} -n {namespace} {annotation}=$(date +%s)")
+    format!(
+        "kubectl annotate --overwrite kvcluster/{name} -n {namespace} \
+         {annotation}={prefix}$(date +%s)"
+    )
 }
 
 /// The command that accepts a shard's loss with this ID.

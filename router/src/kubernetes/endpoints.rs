@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use capacity::{Site, Sites};
 use crd::api::{StoragePod, storage_pods};
 use crd::names;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -39,6 +40,15 @@ pub(super) fn shards(
         }
     }
     found
+}
+
+/// Returns the node and zone of each pod that has an endpoint.
+pub(super) fn sites(slices: &[Arc<EndpointSlice>]) -> Sites {
+    let sites = slices.iter().flat_map(|slice| &slice.endpoints).filter_map(|endpoint| {
+        let site = Site { node: endpoint.node_name.clone(), zone: endpoint.zone.clone() };
+        Some((endpoint.hostname.clone()?, site))
+    });
+    sites.collect()
 }
 
 fn location(StoragePod { address, is_serving }: StoragePod) -> ShardLocation {

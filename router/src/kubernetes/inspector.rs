@@ -130,15 +130,17 @@ impl Inspector {
     /// Reports what scaling or a balance would move, and the command that does it.
     pub(crate) async fn preview(&self, request: PreviewRequest) -> Result<Preview, ChangeError> {
         let PreviewRequest { shards, estimate } = request;
+        let sites = self.read(|resource| resource.observed.sites.clone());
         let Some(shards) = shards else {
-            let preview = self.observer.preview(&*self.survey().await?, None, estimate).await?;
-            return Ok(Preview { command: Some(balance_command(&self.cluster)), ..preview });
+            let preview =
+                self.observer.preview(&*self.survey().await?, None, estimate, sites).await?;
+            return Ok(Preview { command: Some(balance_command(&self.cluster, "")), ..preview });
         };
         if !(1..=ring::MAX_MEMBERS).contains(&shards) {
             return Err(ChangeError::InvalidShardCount(shards));
         }
         let (survey, members) = (self.survey().await?, shard_names(&self.cluster, shards));
-        let mut preview = self.observer.preview(&survey, Some(members), estimate).await?;
+        let mut preview = self.observer.preview(&survey, Some(members), estimate, sites).await?;
         let factor = self.read(|resource| resource.desired.replication_factor);
         if shards < factor {
             preview.refused.push(format!(

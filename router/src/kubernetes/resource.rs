@@ -31,6 +31,7 @@ impl<'a> Resource<'a> {
             copies: field(observed, "/status/copies"),
             rebalance: field(observed, "/status/rebalance"),
             servers: field(observed, "/status/servers"),
+            balance: field(observed, "/status/balance"),
             backup: field(observed, "/status/backup"),
             conditions: field(observed, "/status/conditions"),
             ..KvClusterStatus::default()

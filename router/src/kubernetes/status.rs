@@ -15,6 +15,8 @@ impl Resource<'_> {
         let mut status = surveyed.unwrap_or_else(|| self.status_without_ring());
         self.add_replicas(&mut status);
         status.version = self.version();
+        status.balance.is_advised =
+            self.reported.balance.as_ref().is_some_and(|balance| balance.advised);
         if status.state == ClusterState::Converged && self.is_blocked(&status) {
             status.state = ClusterState::Blocked;
         }

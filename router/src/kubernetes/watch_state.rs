@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use capacity::Sites;
 use crd::api::{ClusterName, committed_ring};
 use handoff::{ClusterId, Shard};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -13,7 +14,7 @@ use kube::runtime::watcher::Event;
 use ring::RingDocument;
 use shard_api::{Hosts, RingMembership, ShardAddresses};
 
-use super::endpoints::{ShardLocation, shards};
+use super::endpoints::{ShardLocation, shards, sites};
 
 /// The observed state that the admin routes need in addition to the routing table.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +25,8 @@ pub(crate) struct ObservedState {
     pub(crate) document: Option<Arc<RingDocument>>,
     /// The storage pod endpoints, by shard name.
     pub(crate) shards: BTreeMap<String, ShardLocation>,
+    /// The nodes and zones of those pods.
+    pub(crate) sites: Sites,
     /// The hosts' reports. `None` until the cluster is seen to use replication.
     pub(crate) hosts: Option<Arc<Hosts>>,
 }
@@ -114,6 +117,7 @@ impl WatchState {
     pub(super) fn apply_slice_event(&mut self, event: &Event<EndpointSlice>) {
         self.has_slices |= matches!(event, Event::InitDone);
         self.slices.apply_watcher_event(event);
+        self.observed.sites = sites(&self.slices.as_reader().state());
         self.update_locations();
     }
 

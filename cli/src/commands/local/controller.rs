@@ -135,7 +135,7 @@ impl Controller {
         let (cluster, mut status) = (self.fleet.cluster(), status.clone());
         status.version = self.version();
         let (State { groups, errors, .. }, desired) = (&*self.state(), self.desired(&cluster));
-        let policy = groups.policy(&desired);
+        let policy = desired.policy();
         status.reasons.extend(groups.hosts().refusals().map(|(host, refusal)| {
             format!("{host} is running, but {refusal}; restart `ringkv local`, which loses no data")
         }));
@@ -266,7 +266,7 @@ impl Controller {
         let (State { groups, retired, .. }, desired) = (&mut *self.state(), self.desired(&cluster));
         retired.retain(|shard| !cluster.desired.contains(shard) && cluster.host(shard).is_some());
         let is_settled = |shard: &String| match groups.get(shard) {
-            Some(group) => group.status(groups.policy(&desired)).settled,
+            Some(group) => group.status(desired.policy()).settled,
             None => groups.unreplicated_shard(shard).is_some(),
         };
         let is_unused = |name: &String| {

@@ -12,7 +12,9 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use rebalance::{ChangeError, Coordinator, MemberChange, Preview, PreviewRequest, Status};
+use rebalance::{
+    CANCEL_BALANCE, ChangeError, Coordinator, MemberChange, Preview, PreviewRequest, Status,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shard_api::{
@@ -44,6 +46,7 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
         .route("/remove-shard", post(remove_shard))
         .route("/scale", post(scale))
         .route("/balance", post(balance))
+        .route("/cancel-balance", post(cancel_balance))
         .route("/replication-factor", post(set_replication_factor))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
@@ -162,7 +165,14 @@ async fn scale(
 /// Joins a request that is still waiting, so that neither replaces the other.
 async fn balance(State(api): State<Api>) -> ApiResult<BalanceResponse> {
     let new_id = || format!("{:016x}", OsRng.next_u64());
-    let request = api.coordinator.pending_balance().unwrap_or_else(new_id);
+    let pending = api.coordinator.pending_balance().filter(|id| !id.starts_with(CANCEL_BALANCE));
+    let request = pending.unwrap_or_else(new_id);
+    api.coordinator.request_balance(request.clone())?;
+    Ok((StatusCode::ACCEPTED, Json(BalanceResponse { request })))
+}
+
+async fn cancel_balance(State(api): State<Api>) -> ApiResult<BalanceResponse> {
+    let request = format!("{CANCEL_BALANCE}-{:016x}", OsRng.next_u64());
     api.coordinator.request_balance(request.clone())?;
     Ok((StatusCode::ACCEPTED, Json(BalanceResponse { request })))
 }

@@ -6,7 +6,7 @@ use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 24] = [
+const ROUTES: [(&str, Role, u16); 25] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -26,6 +26,7 @@ const ROUTES: [(&str, Role, u16); 24] = [
     ("POST /accept-lost-copies", Admin, 400),
     ("POST /accept-data-loss", Admin, 400),
     ("POST /balance", Admin, 202),
+    ("POST /cancel-balance", Admin, 202),
     ("POST /hash-tags", Admin, 202),
     ("POST /snapshots", Admin, 400),
     ("DELETE /snapshots/{id}", Admin, 400),

@@ -4,6 +4,7 @@
 //! compaction is due. The estimate comes from the tables, so it needs no state that a restart or a
 //! follower would lack.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,8 +12,9 @@ use shell::clock::since_boot;
 use tokio::time::Instant;
 
 use super::{MAX_IMMUTABLE, Shared};
-use crate::StoreError;
+use crate::garbage::{Garbage, is_busy};
 use crate::tables::ReclaimPass;
+use crate::{ColumnFamily, StoreError};
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
@@ -33,12 +35,19 @@ pub(super) struct Collector {
     awaited_wal: Option<u64>,
     /// Whether the collection has needed more than one step.
     is_incremental: bool,
+    /// Keeps steady deletions, as in a queue, from starting one collection after another.
+    ignores_tombstones_until: Instant,
 }
 
 impl Collector {
     pub(super) fn new(shared: &Shared) -> Self {
         let next_estimate = Instant::now() + shared.config.garbage_interval;
-        Self { next_estimate, awaited_wal: None, is_incremental: false }
+        Self {
+            next_estimate,
+            awaited_wal: None,
+            is_incremental: false,
+            ignores_tombstones_until: next_estimate,
+        }
     }
 
     /// When [`Collector::step`] is due even if no table has changed.
@@ -95,7 +104,7 @@ impl Collector {
     /// Estimates the garbage, and starts or stops a collection accordingly.
     fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
         let started = Instant::now();
-        let garbage = shared.tables.garbage(|cf, key| {
+        let mut garbage = shared.tables.garbage(|cf, key| {
             shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, key))
         })?;
         let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
@@ -105,10 +114,18 @@ impl Collector {
             shared.flush_active()?;
         }
         let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
+        shared.garbage_bytes.store(garbage.dead_bytes, Ordering::Relaxed);
+        if self.awaited_wal.is_none() && started < self.ignores_tombstones_until {
+            garbage.n_dense_tombstones = 0;
+        } else if !is_busy(&shared.config, since_full_memtable) {
+            shared.add_unflushed_tombstones(&mut garbage);
+        }
         if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
             self.awaited_wal = None;
         } else if self.awaited_wal.is_none() {
             tracing::debug!(?garbage, "collecting garbage");
+            self.ignores_tombstones_until =
+                started + shared.config.garbage_interval * BACKOFF_INTERVALS;
             (self.awaited_wal, self.is_incremental) = (shared.flush_active()?, false);
         }
         Ok(())
@@ -121,6 +138,17 @@ impl Collector {
 }
 
 impl Shared {
+    /// A quiet store may never flush its last deletions.
+    fn add_unflushed_tombstones(&self, garbage: &mut Garbage) {
+        let active = Arc::clone(&self.memtables.read().active);
+        for cf in ColumnFamily::ALL {
+            active.with_entries(cf, |entries| {
+                let n_tombstones = entries.values().filter(|value| value.is_none()).count();
+                garbage.add_tombstones(n_tombstones as u64, entries.len() as u64);
+            });
+        }
+    }
+
     /// Returns the WAL number of the oldest unflushed memtable.
     fn oldest_unflushed_wal(&self) -> u64 {
         let memtables = self.memtables.read();

@@ -20,18 +20,17 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A store that reclaims early acts as on a full volume from this many memtables before that.
 const URGENT_MARGIN_MEMTABLES: u64 = 2;
-/// It starts to reclaim when it could grow by no more than that, plus its size divided by this.
-const EARLY_MARGIN_DIVISOR: u64 = 4;
+/// It starts to reclaim when it could grow by no more than that, plus the volume's size divided by
+/// this, or its own size if that is less. The volume then stays below the alert for a full disk.
+const EARLY_MARGIN_DIVISOR: u64 = 6;
 /// The number of level 0 runs while compaction keeps up.
 const USUAL_L0_RUNS: u64 = 4;
 
 impl StoreConfig {
-    /// The size that the SSTs can reach before a volume of `volume_bytes` counts as full.
+    /// The bytes that must be free for flushes, and for compactions that keep up with them.
     #[must_use]
-    pub fn max_table_bytes(&self, volume_bytes: u64) -> u64 {
-        let (flushed_bytes, compacted_bytes) = self.working_bytes(USUAL_L0_RUNS);
-        let usable_bytes = volume_bytes.saturating_sub(self.disk_reserve_bytes + flushed_bytes);
-        usable_bytes - compacted_bytes.min(usable_bytes / 2)
+    pub const fn usual_working_bytes(&self) -> (u64, u64) {
+        self.working_bytes(USUAL_L0_RUNS)
     }
 
     /// The space to flush all memtables, and the space to then compact level 0. That compaction
@@ -65,7 +64,8 @@ impl Shared {
     pub(super) fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
         self.reserve.maintain()?;
         let urgent_margin = URGENT_MARGIN_MEMTABLES * self.config.memtable_bytes;
-        let early_margin = urgent_margin + self.tables.n_bytes() / EARLY_MARGIN_DIVISOR;
+        let spare_bytes = self.reserve.total_bytes()? / EARLY_MARGIN_DIVISOR;
+        let early_margin = urgent_margin + self.tables.n_bytes().min(spare_bytes);
         let is_urgent = self.is_within(urgent_margin)?;
         let is_early = self.is_within(early_margin)?;
         let is_full = is_full || is_urgent;

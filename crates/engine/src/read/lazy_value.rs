@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::failures::ReadFailures;
 use super::run::{Run, resolve};
-use crate::packing::{BlobId, is_tagged, referenced_blob, stored_summary};
+use crate::packing::{BlobId, blob_key, is_tagged, packed_bytes, referenced_blob, stored_summary};
 use crate::{ReadMode, StoreError, Summary};
 
 /// A value that a scan has found. It keeps the blob files of that scan from being deleted. If it
@@ -40,6 +40,17 @@ impl LazyValue {
             Some(summary) => Ok(summary),
             None => blobs.load(key, self.stored.clone()).map(|value| Summary::of(&value)),
         }
+    }
+
+    /// Estimates the bytes that the value takes in SSTs, or will once it is flushed. This does not
+    /// read its blob.
+    pub fn stored_bytes(&self) -> usize {
+        let Some((key, blobs)) = &self.source else { return packed_bytes(&self.stored) };
+        let blob_bytes = referenced_blob(&self.stored).and_then(|id| {
+            let key = blob_key(id, key);
+            Some(blobs.runs.iter().find_map(|run| run.find(&key))?.block_bytes(&key))
+        });
+        self.stored.len() + blob_bytes.unwrap_or(0)
     }
 
     /// Returns the ID of the value's blob, if the reference to it has no summary.

@@ -123,6 +123,18 @@ impl TableReader {
         index.may_contain(lookup).unwrap_or(true)
     }
 
+    /// The size of the data block that would hold a key, or the mean if the index does not fit.
+    pub(super) fn block_bytes(&self, key: &[u8]) -> usize {
+        self.load_index();
+        let index = self.index.get().and_then(Option::as_ref);
+        let exact = index.and_then(|index| {
+            let block = index.blocks.candidates(key).next()?;
+            Some(u64::from(index.offsets[block + 1] - index.offsets[block]))
+        });
+        exact.unwrap_or_else(|| self.n_bytes() / self.table.metadata.data_block_count.max(1))
+            as usize
+    }
+
     /// Whether non-blocking reads can succeed.
     pub(crate) fn has_index(&self) -> bool {
         matches!(self.index.get(), Some(Some(_)))

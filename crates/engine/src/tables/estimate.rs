@@ -2,8 +2,10 @@
 //!
 //! lsm-tree counts tombstones, but not the bytes that they or newer values make obsolete.
 
+use std::sync::atomic::Ordering;
+
 use super::Tables;
-use crate::garbage::Garbage;
+use crate::garbage::{Garbage, TableStatistics};
 use crate::packing::parse_blob_key;
 use crate::read::row_cache::Lookup;
 use crate::read::table_reader::{Damage, TableReader};
@@ -13,6 +15,23 @@ use crate::{ColumnFamily, ReadMode, StoreError};
 const SAMPLES: u64 = 128;
 
 impl Tables {
+    /// Sums up the metadata of the SSTs.
+    pub(in super::super) fn statistics(&self, garbage_bytes: u64) -> TableStatistics {
+        let lists = ColumnFamily::ALL.map(|cf| self.list(cf));
+        let tables = || lists.iter().flat_map(|list| list.tables());
+        let expiry = lists[ColumnFamily::Expiry as usize].tables();
+        TableStatistics {
+            n_tables: tables().chain(lists.iter().flat_map(|list| list.blob_tables())).count()
+                as u64,
+            n_bytes: self.n_bytes(),
+            n_tombstones: tables().map(|reader| reader.table.tombstone_count()).sum(),
+            n_expiry_entries: expiry.map(|reader| reader.table.metadata.item_count).sum(),
+            n_l0_runs: self.n_l0_runs() as u64,
+            n_compactions: self.n_compactions.load(Ordering::Relaxed),
+            garbage_bytes,
+        }
+    }
+
     /// Estimates the garbage that flushing and compacting would free, by sampling entries at evenly
     /// spaced byte offsets. `is_in_memory` returns whether a memtable has a newer entry for a key.
     pub(in super::super) fn garbage(
@@ -24,11 +43,14 @@ impl Tables {
         for (cf, list) in ColumnFamily::ALL.into_iter().zip(self.pin()) {
             let newest_first: Vec<&TableReader> = list.tables().map(|table| &**table).collect();
             for (n_newer, table) in newest_first.iter().enumerate() {
+                garbage
+                    .add_tombstones(table.table.tombstone_count(), table.table.metadata.item_count);
                 sample(&mut garbage, table, step, |key| {
                     let newer = &newest_first[..n_newer];
                     Ok(is_in_memory(cf, key) || is_dead(Lookup::new(cf, key), table, newer)?)
                 })?;
             }
+            garbage.blob_bytes += list.blob_bytes;
             // Other dead blobs are freed without a flush or a compaction.
             for table in list.blob_tables() {
                 let is_shadowed =

@@ -1,13 +1,16 @@
 //! Pure. Plans the host commands that give each shard its replicas. [`crate::ReplicaGroup`] decides
 //! where replicas should be, and when one may be deleted.
 
+use std::sync::Arc;
+
+use capacity::Placer;
 use handoff::Shard;
 use rebalance::{ClusterState, ShardRole};
 use shard_api::{DesiredMembership, HostCommand, HostOperation, HostedReplica, Membership};
 
 use super::{Group, Groups};
 use crate::replica_group::PlacementStep;
-use crate::view::View;
+use crate::view::{Desired, View};
 
 /// The operations on one shard's replicas, each with the host that should execute it.
 type Operations = Vec<(String, HostOperation)>;
@@ -22,6 +25,16 @@ impl Groups {
         accepted_losses: &[Shard],
         new_id: impl Fn() -> u64,
     ) -> Vec<HostCommand> {
+        let account = view.account(&self.hosts);
+        let Desired { shards, replication_factor, .. } = view.desired;
+        Arc::make_mut(&mut self.layout).update(
+            shards,
+            &self.sites,
+            *replication_factor,
+            account.max_replicas(),
+        );
+        let layout = Arc::clone(&self.layout);
+        let mut placer = Placer::new(&layout, account, view.conditions(&self.hosts));
         let mut commands = Vec::new();
         for shard in self.shards() {
             let max_group_id =
@@ -41,7 +54,7 @@ impl Groups {
                     operations =
                         match group.survivor_and_loss_id(&shard, &self.hosts).filter(is_accepted) {
                             Some((survivor, _)) => vec![(survivor, bootstrap())],
-                            None => self.reconcile_group(view, &shard, &mut group),
+                            None => self.reconcile_group(view, &shard, &mut group, &mut placer),
                         };
                     self.by_shard.insert(shard.clone(), group);
                 }
@@ -122,18 +135,24 @@ impl Groups {
     }
 
     /// Plans the operations that move a group one step towards its desired hosts.
-    fn reconcile_group(&self, view: &View<'_>, shard: &str, group: &mut Group) -> Operations {
+    fn reconcile_group(
+        &self,
+        view: &View<'_>,
+        shard: &str,
+        group: &mut Group,
+        placer: &mut Placer<'_>,
+    ) -> Operations {
         let mut operations = Operations::new();
         // `None` if the host is unreachable or has no replica of the shard.
         let is_in_group = |host: &str| {
             let replica = self.hosts.reachable(host)?.replicas.get(shard)?;
             Some(replica.group == Some(group.id))
         };
-        let policy = self.policy(view.desired);
+        let policy = view.desired.policy();
         // Shrinking to the shard's own host would leave the only replica on a terminating volume.
         let is_unsafe = policy.replication_factor == 1
             && view.infrastructure.terminating_volumes.contains(shard);
-        match if is_unsafe { None } else { group.replicas.plan(policy, self.now) } {
+        match if is_unsafe { None } else { group.replicas.plan(policy, placer, self.now) } {
             Some(PlacementStep::Remove(host)) => {
                 group.replicas.mark_removed(&host);
                 operations.extend(
@@ -159,7 +178,10 @@ impl Groups {
         // missing voter until a new replica on the same host proves that the voter is gone.
         for host in &desired_hosts {
             group.replicas.mark_added(host);
-            if is_in_group(host).is_none() && self.unreplicated_shard(host).is_none() {
+            if is_in_group(host).is_none()
+                && self.unreplicated_shard(host).is_none()
+                && group.replicas.may_add(host)
+            {
                 operations.push((host.clone(), HostOperation::Join(group.incarnation, group.id)));
             }
         }

@@ -42,6 +42,7 @@ fn empty() -> World {
         address: ([10, 0, 0, octet], 1).into(),
         is_reachable: true,
         refusal: None,
+        volume: None,
         replicas: [].into(),
     };
     let hosts = Hosts((0..3).map(|number| (shard(number.into()), host(number))).collect());
@@ -317,4 +318,18 @@ fn a_replica_that_restarts_on_a_running_pod_is_still_present() {
     (world.host(1).is_reachable, world.state(2, 0).has_data) = (false, false);
     world.commands(0);
     assert_eq!(world.observed()["demo-0"].n_present, 1);
+}
+
+#[test]
+fn a_replica_is_rebuilt_only_once_its_volume_has_room() {
+    let mut world = replicated();
+    let stores = [(shard(0), 100)].into();
+    world.host(0).volume = Some(capacity::Volume { stores, ..capacity::Volume::with_room(1_000) });
+    world.host(2).replicas.remove("demo-0");
+    world.host(2).volume = Some(capacity::Volume::with_room(99));
+    assert_eq!(world.commands(0), NONE);
+    let shortage = world.observed()["demo-0"].shortage.clone().unwrap();
+    assert!(shortage.contains("disk space or memory on demo-2"), "{shortage}");
+    world.host(2).volume = Some(capacity::Volume::with_room(100));
+    assert_eq!(world.commands(0), ["2 Join(5)"]);
 }

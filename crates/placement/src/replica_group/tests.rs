@@ -1,5 +1,9 @@
 //! Hosts are named by single letters, which also serve as the IDs of their replicas.
 
+use std::collections::BTreeSet;
+
+use capacity::{Account, Conditions, Layout, Site, Sites};
+
 use super::PlacementStep::{Add, Dissolve, Remove};
 use super::*;
 
@@ -10,13 +14,7 @@ fn names(letters: &str) -> Vec<String> {
 }
 
 fn policy(hosts: &[String], replication_factor: usize) -> PlacementPolicy<'_> {
-    PlacementPolicy {
-        hosts,
-        sites: const { &BTreeMap::new() },
-        replication_factor,
-        replace_after: Duration::from_secs(REPLACE_AFTER),
-        vacating: None,
-    }
+    PlacementPolicy { hosts, replication_factor, replace_after: Duration::from_secs(REPLACE_AFTER) }
 }
 
 fn plan(
@@ -25,7 +23,15 @@ fn plan(
     replication_factor: usize,
     seconds: u64,
 ) -> Option<PlacementStep> {
-    group.plan(policy(&names(hosts), replication_factor), Duration::from_secs(seconds))
+    let hosts = names(hosts);
+    let layout = Layout::new(&hosts, &Sites::new(), replication_factor, 6);
+    let mut placer = Placer::new(&layout, Account::default(), Conditions::default());
+    group.plan(policy(&hosts, replication_factor), &mut placer, Duration::from_secs(seconds))
+}
+
+fn place(group: &mut ReplicaGroup, hosts: &[String], sites: &Sites, conditions: Conditions) {
+    let layout = Layout::new(hosts, sites, 3, 6);
+    group.choose_hosts(&mut Placer::new(&layout, Account::default(), conditions));
 }
 
 /// Reports these replicas as reachable and in sync, with these voters. The first is the leader.
@@ -144,20 +150,23 @@ fn a_shard_is_not_reported_empty_while_a_replica_may_have_data() {
 }
 
 #[test]
-fn replicas_are_spread_over_the_nodes_and_zones_of_nearby_hosts() {
+fn replicas_are_spread_over_nodes_and_zones() {
     let hosts = names("abcdefg");
     for (nodes, zones, expected) in [
-        ("1123456", "xxxxxxx", "acd"),
-        ("1234567", "xxyyzzz", "ace"),
-        ("1234567", "xxxxxyz", "afb"),
-        ("1111111", "xxxxxxx", "abc"),
+        ("1123456", "xxxxxxx", (3, 1)),
+        ("1234567", "xxyyzzz", (3, 3)),
+        ("1234567", "xxxxxyz", (3, 3)),
+        ("1111111", "xxxxxxx", (1, 1)),
     ] {
         let sites = names(nodes).into_iter().zip(names(zones));
         let sites = sites.map(|(node, zone)| Site { node: Some(node), zone: Some(zone) });
         let sites = &hosts.iter().cloned().zip(sites).collect();
         let mut group = ReplicaGroup::new("a", names("a"));
-        group.plan(PlacementPolicy { sites, ..policy(&hosts, 3) }, Duration::ZERO);
-        assert_eq!(group.membership().desired_voters, names(expected));
+        place(&mut group, &hosts, sites, Conditions::default());
+        let chosen = || group.desired_hosts.iter().map(|host| &sites[host]);
+        let nodes = BTreeSet::from_iter(chosen().map(|site| &site.node));
+        let zones = BTreeSet::from_iter(chosen().map(|site| &site.zone));
+        assert_eq!((nodes.len(), zones.len()), expected);
     }
 }
 
@@ -190,7 +199,7 @@ fn a_substitute_never_shares_a_node_with_another_replica() {
         let sites = &hosts.iter().cloned().zip(sites).collect();
         let mut group = ReplicaGroup::new("a", names("abc"));
         group.avoided.insert("c".to_owned(), Duration::MAX);
-        group.plan(PlacementPolicy { sites, ..policy(&hosts, 3) }, Duration::ZERO);
+        place(&mut group, &hosts, sites, Conditions::default());
         assert_eq!(group.membership().desired_voters, names(expected));
     }
 }
@@ -199,7 +208,8 @@ fn a_substitute_never_shares_a_node_with_another_replica() {
 fn a_host_is_vacated_only_if_enough_others_are_left() {
     for (hosts, expected) in [("abcd", "bcd"), ("abc", "abc")] {
         let (mut group, hosts) = (ReplicaGroup::new("a", names("abc")), names(hosts));
-        group.plan(PlacementPolicy { vacating: Some("a"), ..policy(&hosts, 3) }, Duration::ZERO);
+        let conditions = Conditions { vacating: Some("a".to_owned()), ..Conditions::default() };
+        place(&mut group, &hosts, &Sites::new(), conditions);
         assert_eq!(group.membership().desired_voters, names(expected));
     }
 }

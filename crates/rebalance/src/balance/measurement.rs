@@ -4,12 +4,13 @@ use std::array;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ring::{Move, Point, RangeMap, RingDocument, RingRange, SLOTS, colocated_slot};
+use ring::{Move, Point, RangeMap, RingDocument, SLOTS, colocated_slot};
 use shard_api::{Profile, Weights};
 
+use super::distribution::Distribution;
 use crate::status::{Excess, OversizedSlot, PreviewShard};
 
-/// Bytes, and commands per second.
+/// Bytes on disk, and commands per second.
 pub(super) type Weight = [f64; 2];
 pub(super) const BYTES: usize = 0;
 pub(super) const LOAD: usize = 1;
@@ -18,88 +19,101 @@ pub(super) const LOAD: usize = 1;
 const MIN_LOAD: f64 = 1_000.0;
 /// Load is also ignored if it has just fallen below this share, as after a bulk import.
 const MIN_CONTINUING_SHARE: f64 = 0.1;
-/// Data or load is even if the slots that stand out have less than this share of it.
-const MAX_EVEN_SHARE: f64 = 0.1;
 /// A slot is reported if it alone exceeds the mean by this factor.
 const OVERSIZED_FACTOR: f64 = 1.1;
+/// A shard gets no more than this share of what its volumes can hold, while others have less.
+const COMFORTABLE_FILL: f64 = 0.6;
+/// Volumes count as equal unless one lowers the size of its shard by this share.
+const MIN_HANDICAP_SHARE: f64 = 0.1;
 
 /// The size and load of a cluster's slots, and their present owners.
 #[derive(Clone, Debug)]
 pub(crate) struct Measurement {
     ownership: RangeMap<String>,
-    /// For each range of `ownership`: its first slot, the evenly spread weight before it, and that
-    /// weight in each of its slots.
-    spread: Vec<(u32, Weight, Weight)>,
-    /// The slots that stand out, in ring order, each with the sum of the weights before it. A last
-    /// entry, at [`SLOTS`], has the sum of all.
-    heavy: Vec<(u32, Weight)>,
-    /// The mean size below which differences do not matter, in bytes.
+    /// One for each element of a [`Weight`].
+    pub(super) dimensions: [Distribution; 2],
+    /// The uncompressed bytes of keys and values, which users are shown.
+    logical: Distribution,
+    /// The mean size below which differences do not matter, in bytes on disk.
     min_bytes: f64,
+    /// The bytes by which each shard on small volumes should stay below the others.
+    handicaps: BTreeMap<String, f64>,
     /// Whether the shards are busy, but some have not had their ranges for long enough.
     lacks_load: bool,
     profiles: BTreeMap<String, Profile>,
 }
 
 impl Measurement {
-    /// `ownership` must cover the ring. An owner without a profile counts as empty.
+    /// `ownership` must cover the ring. An owner without a profile counts as empty. `min_bytes` is
+    /// the mean uncompressed size below which differences do not matter.
     pub(crate) fn new(
         ownership: RangeMap<String>,
         profiles: BTreeMap<String, Profile>,
         min_bytes: u64,
     ) -> Self {
-        let min_bytes = min_bytes as f64;
         let sum = |figure: fn(&Profile) -> f64| profiles.values().map(figure).sum::<f64>();
-        let is_busy = profiles.values().any(|it| it.load.total >= MIN_LOAD)
-            && sum(|it| it.current_load) >= MIN_CONTINUING_SHARE * sum(|it| it.load.total);
-        let is_sampled = profiles.values().all(|it| it.is_sampled);
-
-        let mut slots: BTreeMap<u32, Weight> = BTreeMap::new();
-        let mut densities: BTreeMap<&String, Weight> = BTreeMap::new();
-        let mut add_dimension = |at: usize, of: fn(&Profile) -> &Weights, min_heavy: f64| {
-            let total: f64 = profiles.values().map(|it| of(it).total).sum();
-            let rest: f64 = profiles.values().map(|it| of(it).rest()).sum();
-            // The shards' figures for even data differ only by their errors, so they are pooled.
-            let is_even = total - rest < min_heavy.max(MAX_EVEN_SHARE * total);
-            let pooled = total / sum(|it| it.ring_share);
-            for (name, profile) in &profiles {
-                let density =
-                    if is_even { pooled } else { of(profile).rest() / profile.ring_share };
-                densities.entry(name).or_default()[at] = sanitized(density) / f64::from(SLOTS);
-                for (slot, weight) in of(profile).slots.iter().filter(|_| !is_even) {
-                    if *slot < SLOTS && ownership.get(Point::of_slot(*slot)) == Some(name) {
-                        slots.entry(*slot).or_default()[at] = sanitized(*weight);
-                    }
-                }
-            }
+        let is_busy = profiles.values().any(|shard| shard.load.total >= MIN_LOAD)
+            && sum(|shard| shard.current_load)
+                >= MIN_CONTINUING_SHARE * sum(|shard| shard.load.total);
+        let is_sampled = profiles.values().all(|shard| shard.is_sampled);
+        let combine = |figure: fn(&Profile) -> &Weights, min_mean: f64| {
+            Distribution::of_shards(&ownership, &profiles, figure, min_mean * profiles.len() as f64)
         };
-        add_dimension(BYTES, |it| &it.bytes, min_bytes * profiles.len() as f64);
-        if is_busy && is_sampled {
-            add_dimension(LOAD, |it| &it.load, 0.0);
+        let logical = combine(|shard| &shard.bytes, min_bytes as f64);
+        // Compressed and uncompressed sizes cannot be compared.
+        let on_disk: fn(&Profile) -> &Weights =
+            match profiles.values().all(|shard| shard.stored.is_some()) {
+                true => |shard| shard.stored.as_ref().unwrap_or(&shard.bytes),
+                false => |shard| &shard.bytes,
+            };
+        let stored_bytes: f64 = profiles.values().map(|shard| on_disk(shard).total).sum();
+        let min_bytes = min_bytes as f64 * stored_bytes.max(1.0) / logical.total().max(1.0);
+        let load = (is_busy && is_sampled).then(|| combine(|shard| &shard.load, 0.0));
+        Self {
+            dimensions: [combine(on_disk, min_bytes), load.unwrap_or_default()],
+            ownership,
+            logical,
+            min_bytes,
+            handicaps: BTreeMap::new(),
+            lacks_load: is_busy && !is_sampled,
+            profiles,
         }
+    }
 
-        let spread = ownership.iter().scan(Weight::default(), |sum, (range, owner)| {
-            let slots = slots_of(range);
-            let density = densities.get(owner).copied().unwrap_or_default();
-            let before = *sum;
-            *sum = add(before, density.map(|it| it * slots.len() as f64));
-            Some((slots.start, before, density))
-        });
-        let spread = spread.collect();
-        let heavy = slots.into_iter().chain([(SLOTS, Weight::default())]);
-        let heavy = heavy.scan(Weight::default(), |sum, (slot, weight)| {
-            Some((slot, std::mem::replace(sum, add(*sum, weight))))
-        });
-        let lacks_load = is_busy && !is_sampled;
-        Self { ownership, spread, heavy: heavy.collect(), min_bytes, lacks_load, profiles }
+    /// Allows for the bytes that each member's volumes can hold. If some cannot take an even
+    /// share, the load is ignored, because it would draw the data back to them.
+    pub(super) fn within(mut self, limits: &BTreeMap<String, f64>) -> Self {
+        let mut unshared = self.total()[BYTES];
+        let fill = COMFORTABLE_FILL.max(unshared / limits.values().sum::<f64>().max(1.0));
+        let mut ceilings: Vec<_> =
+            limits.iter().map(|(name, limit)| (name, fill * limit)).collect();
+        ceilings.sort_by(|one, other| one.1.total_cmp(&other.1));
+        let mut level = 0.0;
+        for (n_served, (_, ceiling)) in ceilings.iter().enumerate() {
+            level = ceiling.min(unshared / (ceilings.len() - n_served) as f64);
+            unshared -= level;
+        }
+        let handicaps = ceilings.into_iter().map(|(name, ceiling)| (name.clone(), level - ceiling));
+        self.handicaps =
+            handicaps.filter(|(_, bytes)| *bytes > MIN_HANDICAP_SHARE * level).collect();
+        if !self.handicaps.is_empty() {
+            self.dimensions[LOAD] = Distribution::default();
+        }
+        self
     }
 
     pub(crate) const fn ownership(&self) -> &RangeMap<String> {
         &self.ownership
     }
 
-    /// Whether size and load are both proportional to the share of the ring.
+    /// Whether even shares of the ring make for a balance.
     pub(crate) fn is_even(&self) -> bool {
-        self.heavy_slots().next().is_none()
+        let mut heavy = self.dimensions.iter().flat_map(Distribution::heavy_slots);
+        heavy.next().is_none() && self.handicaps.is_empty()
+    }
+
+    pub(super) fn has_load(&self) -> bool {
+        self.total()[LOAD] > 0.0
     }
 
     /// A shard that has not counted all of its ranges yet, if there is one.
@@ -112,91 +126,89 @@ impl Measurement {
         !self.lacks_load && self.uncounted_shard().is_none()
     }
 
-    pub(super) fn weigh(&self, slots: Range<u32>) -> Weight {
-        let [start, end] = [slots.start, slots.end].map(|slot| self.weight_before(slot));
-        array::from_fn(|at| (end[at] - start[at]).max(0.0))
-    }
-
-    fn weight_before(&self, slot: u32) -> Weight {
-        let range = self.spread.partition_point(|(start, ..)| *start <= slot).checked_sub(1);
-        let (start, before, density) =
-            range.and_then(|index| self.spread.get(index).copied()).unwrap_or_default();
-        let spread = add(before, density.map(|it| it * f64::from(slot - start)));
-        let heavy = self.heavy.get(self.heavy.partition_point(|(heavy, _)| *heavy < slot));
-        add(spread, heavy.map(|(_, before)| *before).unwrap_or_default())
+    pub(super) fn weigh(&self, slots: &Range<u32>) -> Weight {
+        self.dimensions.each_ref().map(|dimension| dimension.weigh(slots))
     }
 
     pub(super) fn total(&self) -> Weight {
-        self.weigh(0..SLOTS)
+        self.weigh(&(0..SLOTS))
+    }
+
+    /// What a shard counts as holding before it gets any slot.
+    pub(super) fn handicap(&self, shard: &str) -> Weight {
+        [self.handicaps.get(shard).copied().unwrap_or(0.0), 0.0]
+    }
+
+    fn total_with_handicaps(&self) -> Weight {
+        add(self.total(), [self.handicaps.values().sum(), 0.0])
     }
 
     /// The mean over `n_members`, or the least that matters if that is more.
     pub(super) fn mean(&self, n_members: usize) -> Weight {
-        let [bytes, load] = self.total().map(|total| total / n_members as f64);
+        let [bytes, load] = self.total_with_handicaps().map(|total| total / n_members as f64);
         [bytes.max(self.min_bytes), load.max(1.0)]
     }
 
     /// What each of `n_members` should end up with, given `extra_bytes` on top of the measured
     /// ones. A slot that is too large takes a shard for itself, and the others share the rest.
     pub(super) fn level(&self, n_members: usize, extra_bytes: f64) -> Weight {
-        let mut sizes: Vec<f64> = self.heavy_slots().map(|(_, weight)| weight[BYTES]).collect();
+        let mut sizes: Vec<f64> =
+            self.dimensions[BYTES].heavy_slots().map(|(_, size)| size).collect();
         sizes.sort_by(f64::total_cmp);
-        let [measured_bytes, load] = self.total();
-        let mut bytes = measured_bytes + extra_bytes;
+        let mut bytes = self.total_with_handicaps()[BYTES] + extra_bytes;
         let mut n_sharing = n_members as f64;
         while let Some(size) = sizes.pop_if(|size| n_sharing > 1.0 && *size > bytes / n_sharing) {
             bytes -= size;
             n_sharing -= 1.0;
         }
         // A negligible amount of data must not stand in the way of balancing the load.
-        let min_bytes = if load > 0.0 { self.min_bytes } else { 0.0 };
+        let min_bytes = if self.has_load() { self.min_bytes } else { 0.0 };
         [(bytes / n_sharing).max(min_bytes), self.mean(n_members)[LOAD]]
-    }
-
-    fn heavy_slots(&self) -> impl Iterator<Item = (u32, Weight)> {
-        self.heavy.iter().zip(self.heavy.iter().skip(1)).map(|((slot, before), (_, after))| {
-            (*slot, array::from_fn(|at| after[at] - before[at]))
-        })
-    }
-
-    fn weights<'a>(&self, assignment: &'a RangeMap<String>) -> BTreeMap<&'a String, Weight> {
-        let mut weights: BTreeMap<&String, Weight> = BTreeMap::new();
-        for (range, owner) in assignment.iter() {
-            let weight = weights.entry(owner).or_default();
-            *weight = add(*weight, self.weigh(slots_of(range)));
-        }
-        weights
     }
 
     /// The greatest factor by which a shard would exceed the mean in size or load. A shard with a
     /// slot above the mean is compared with that slot instead, since no placement can do better.
-    pub(crate) fn imbalance(&self, assignment: &RangeMap<String>, n_members: usize) -> f64 {
-        let mean = self.mean(n_members);
-        let mut bounds: BTreeMap<Option<&String>, Weight> = BTreeMap::new();
-        for (slot, weight) in self.heavy_slots() {
-            let bound = bounds.entry(assignment.get(Point::of_slot(slot))).or_insert(mean);
-            *bound = array::from_fn(|at| bound[at].max(weight[at]));
-        }
-        let ratios = self.weights(assignment).into_iter().flat_map(|(name, weight)| {
-            let bound = bounds.get(&Some(name)).unwrap_or(&mean);
-            [BYTES, LOAD].map(|at| weight[at] / bound[at])
+    pub(super) fn imbalance(&self, assignment: &RangeMap<String>, n_members: usize) -> f64 {
+        let ratios = [BYTES, LOAD].into_iter().flat_map(|at| {
+            let mean = self.mean(n_members)[at];
+            let mut bounds: BTreeMap<Option<&String>, f64> = BTreeMap::new();
+            for (slot, weight) in self.dimensions[at].heavy_slots() {
+                let bound = bounds.entry(assignment.get(Point::of_slot(slot))).or_insert(mean);
+                *bound = bound.max(weight);
+            }
+            self.dimensions[at].by_owner(assignment).into_iter().map(move |(name, weight)| {
+                (weight + self.handicap(name)[at]) / bounds.get(&Some(name)).unwrap_or(&mean)
+            })
         });
         ratios.fold(0.0, f64::max)
     }
 
-    /// The bytes that a move transfers.
-    pub(crate) fn bytes_of(&self, one: &Move) -> f64 {
-        one.ranges.iter().map(|range| self.weigh(slots_of(range))[BYTES]).sum()
+    /// The bytes that each shard would have on disk.
+    pub(crate) fn sizes(&self, assignment: &RangeMap<String>) -> BTreeMap<String, u64> {
+        let sizes = self.dimensions[BYTES].by_owner(assignment).into_iter();
+        sizes.map(|(name, bytes)| (name.clone(), bytes as u64)).collect()
     }
 
-    /// The bytes that each shard would receive on the way to `assignment`.
-    pub(super) fn bytes_received(&self, assignment: &RangeMap<String>) -> BTreeMap<String, f64> {
-        let mut received = BTreeMap::new();
+    /// The uncompressed bytes that a move transfers, unless a sample would estimate them well.
+    pub(crate) fn uneven_bytes_of(&self, one: &Move) -> Option<u64> {
+        let is_uneven = !self.is_even() || self.logical.heavy_slots().next().is_some();
+        is_uneven.then(|| self.logical.weigh_ranges(&one.ranges) as u64)
+    }
+
+    /// What a move of so many uncompressed bytes takes on disk.
+    pub(crate) fn stored_bytes_of(&self, one: &Move, n_bytes: u64) -> u64 {
+        let weigh = |bytes: &Distribution| bytes.weigh_ranges(&one.ranges).max(1.0);
+        (n_bytes as f64 * weigh(&self.dimensions[BYTES]) / weigh(&self.logical)) as u64
+    }
+
+    /// The bytes on disk that each shard would receive on the way to `assignment`.
+    pub(super) fn bytes_received(&self, assignment: &RangeMap<String>) -> BTreeMap<String, u64> {
+        let mut received: BTreeMap<String, f64> = BTreeMap::new();
         for one in ring::diff(&self.ownership, assignment) {
-            let bytes = self.bytes_of(&one);
-            *received.entry(one.target).or_default() += bytes;
+            *received.entry(one.target).or_default() +=
+                self.dimensions[BYTES].weigh_ranges(&one.ranges);
         }
-        received
+        received.into_iter().map(|(name, bytes)| (name, bytes as u64)).collect()
     }
 
     /// Compares each of the named shards now, and with `assignment`.
@@ -205,17 +217,18 @@ impl Measurement {
         assignment: &RangeMap<String>,
         names: &[&String],
     ) -> Vec<PreviewShard> {
-        let weights = [&self.ownership, assignment].map(|it| self.weights(it));
+        let figures = [&self.logical, &self.dimensions[LOAD]]
+            .map(|figure| [figure.by_owner(&self.ownership), figure.by_owner(assignment)]);
         let shard = |name: &&String| {
-            let [before, after] = weights.each_ref().map(|weights| {
-                weights.get(name).copied().unwrap_or_default().map(|it| it.round() as u64)
-            });
+            let own =
+                |all: &BTreeMap<&String, f64>| all.get(name).map_or(0, |own| own.round() as u64);
+            let [bytes, load] = figures.each_ref().map(|both| both.each_ref().map(own));
             PreviewShard {
                 name: (*name).clone(),
-                bytes_before: before[BYTES],
-                bytes_after: after[BYTES],
-                commands_per_second_before: before[LOAD],
-                commands_per_second_after: after[LOAD],
+                bytes_before: bytes[0],
+                bytes_after: bytes[1],
+                commands_per_second_before: load[0],
+                commands_per_second_after: load[1],
             }
         };
         names.iter().map(shard).collect()
@@ -224,10 +237,13 @@ impl Measurement {
     /// The slots that prevent a balance among the members of `document`.
     pub(crate) fn oversized_slots(&self, document: &RingDocument) -> Vec<OversizedSlot> {
         let mean = self.mean(document.members.len());
-        let describe = |(slot, weight): (u32, Weight)| {
-            let mut excesses = [(BYTES, Excess::Size), (LOAD, Excess::Load)].into_iter();
-            let (_, excess) =
-                excesses.find(|(at, _)| weight[*at] > OVERSIZED_FACTOR * mean[*at])?;
+        let mut excesses = BTreeMap::new();
+        for (at, excess) in [(LOAD, Excess::Load), (BYTES, Excess::Size)] {
+            let slots = self.dimensions[at].heavy_slots();
+            let oversized = slots.filter(|(_, weight)| *weight > OVERSIZED_FACTOR * mean[at]);
+            excesses.extend(oversized.map(|(slot, _)| (slot, excess)));
+        }
+        let describe = |(slot, excess): (u32, Excess)| {
             let shard = self.ownership.get(Point::of_slot(slot))?;
             let mut colocated = document.colocated_databases.iter();
             Some(OversizedSlot {
@@ -238,20 +254,10 @@ impl Measurement {
                 example: self.profiles.get(shard)?.examples.get(&slot).cloned(),
             })
         };
-        self.heavy_slots().filter_map(describe).collect()
+        excesses.into_iter().filter_map(describe).collect()
     }
-}
-
-/// Limits a reported figure to what the sums here can hold.
-fn sanitized(weight: f64) -> f64 {
-    if weight.is_finite() { weight.clamp(0.0, u64::MAX as f64) } else { 0.0 }
 }
 
 pub(super) fn add(one: Weight, other: Weight) -> Weight {
     array::from_fn(|at| one[at] + other[at])
-}
-
-/// The numbers of the slots in a range, which must consist of whole slots.
-pub(super) const fn slots_of(range: RingRange) -> Range<u32> {
-    range.start().slot_number()..range.last().slot_number() + 1
 }

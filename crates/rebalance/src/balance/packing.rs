@@ -24,11 +24,14 @@ const MAX_PENALTY_SHARE: f64 = 0.8;
 const MAX_PASSES: usize = 8;
 
 /// Something that cannot be split.
+#[derive(Clone)]
 pub(super) struct Item {
     /// Its weight, as a fraction of what each bin should hold.
     pub(super) weight: Weight,
     /// The cost of moving it.
     pub(super) bytes: f64,
+    /// Its part of the ring, as a multiple of an even share.
+    pub(super) share: f64,
     /// The bin that has it now, unless that is being removed.
     pub(super) home: Option<usize>,
 }
@@ -53,10 +56,17 @@ pub(super) enum Strategy {
     PackTightly,
 }
 
-/// Returns the bin of each item. `room` has the bytes that each bin can receive, which is exceeded
-/// only for an item that has no home and fits nowhere. Bins are relieved down to `target`.
-pub(super) fn pack(items: &[Item], room: &[f64], target: f64, strategy: Strategy) -> Vec<usize> {
-    let bins = room.iter().map(|room| Bin { weight: Weight::default(), room: *room }).collect();
+/// Returns the bin of each item. The limits of a bin are exceeded only for an item that has no home
+/// and fits nowhere. Bins are relieved down to `target`.
+pub(super) fn pack(
+    mut items: Vec<Item>,
+    bins: Vec<Bin>,
+    target: f64,
+    strategy: Strategy,
+) -> Vec<usize> {
+    shed_excess_shares(&mut items, &bins);
+    let items = &items[..];
+    let unavoidable = unavoidable_weights(items, &bins);
     let mut packing = Packing { items, bins, places: vec![None; items.len()], target };
     let mut order: Vec<usize> = (0..items.len()).collect();
     order.sort_by(|a, b| items[*b].size().total_cmp(&items[*a].size()));
@@ -67,7 +77,7 @@ pub(super) fn pack(items: &[Item], room: &[f64], target: f64, strategy: Strategy
             packing.put(index, home);
         }
     }
-    packing.place_large(large, small, strategy);
+    packing.place_large(large, unavoidable, strategy);
     for &index in small.iter().filter(|index| items[**index].home.is_none()) {
         let bin = packing.cheapest_bin(index).map_or_else(|| packing.roomiest_bin(), |it| it.0);
         packing.put(index, bin);
@@ -87,10 +97,36 @@ fn fill(weight: Weight) -> f64 {
     weight.into_iter().fold(0.0, f64::max)
 }
 
-struct Bin {
-    weight: Weight,
+/// The weight for which the large items must leave room in each bin.
+fn unavoidable_weights(items: &[Item], bins: &[Bin]) -> Vec<Weight> {
+    let n_bins = bins.len() as f64;
+    let small = || items.iter().filter(|item| item.size() < MIN_LARGE_SIZE);
+    // Every bin needs its share of the ordinary data, and so gets that load.
+    let load: f64 = small().map(|item| item.weight[LOAD].min(item.weight[BYTES])).sum();
+    // It also gets the part of the ring that the others may not have, and the data in it.
+    let min_share = (n_bins - bins.iter().skip(1).map(|bin| bin.spare_share).sum::<f64>()).max(0.0);
+    let bytes: f64 = small().map(|item| item.weight[BYTES].min(item.share)).sum();
+    bins.iter().map(|bin| add(bin.weight, [min_share * bytes / n_bins, load / n_bins])).collect()
+}
+
+/// Takes the lightest parts of the ring from the bins that have too much of it.
+fn shed_excess_shares(items: &mut [Item], bins: &[Bin]) {
+    let mut spare: Vec<f64> = bins.iter().map(|bin| bin.spare_share).collect();
+    let mut items: Vec<&mut Item> = items.iter_mut().collect();
+    items.sort_by(|one, other| (other.size() / other.share).total_cmp(&(one.size() / one.share)));
+    for item in items {
+        item.home.take_if(|home| spare[*home] < item.share);
+        item.home.into_iter().for_each(|home| spare[home] -= item.share);
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Bin {
+    pub(super) weight: Weight,
     /// The bytes that it can still receive. Items that leave free none, since they leave later.
-    room: f64,
+    pub(super) room: f64,
+    /// How much more of the ring it may get.
+    pub(super) spare_share: f64,
 }
 
 struct Packing<'a> {
@@ -107,28 +143,32 @@ impl Packing<'_> {
         let previous = self.places[index].replace(bin);
         for (bin, sign) in previous.map(|bin| (bin, -1.0)).into_iter().chain([(bin, 1.0)]) {
             let bytes = if item.home == Some(bin) { 0.0 } else { item.bytes };
-            let Bin { weight, room } = &mut self.bins[bin];
+            let Bin { weight, room, spare_share } = &mut self.bins[bin];
             *weight = add(*weight, item.weight.map(|it| sign * it));
             *room -= sign * bytes;
+            *spare_share -= sign * item.share;
         }
     }
 
-    /// The bins that have the disk space for an item.
-    fn bins_with_room(&self, item: &Item) -> impl Iterator<Item = usize> {
-        (0..self.bins.len())
-            .filter(|bin| item.home == Some(*bin) || item.bytes <= self.bins[*bin].room)
+    /// Whether a bin has the disk space for an item, and may have its part of the ring.
+    fn has_room(&self, bin: usize, index: usize) -> bool {
+        let item = &self.items[index];
+        let Bin { room, spare_share, .. } = self.bins[bin];
+        self.places[index] == Some(bin)
+            || item.share <= spare_share && (item.home == Some(bin) || item.bytes <= room)
+    }
+
+    fn bins_with_room(&self, index: usize) -> impl Iterator<Item = usize> {
+        (0..self.bins.len()).filter(move |bin| self.has_room(*bin, index))
     }
 
     fn roomiest_bin(&self) -> usize {
-        let bins = 0..self.bins.len();
-        bins.max_by(|a, b| self.bins[*a].room.total_cmp(&self.bins[*b].room)).unwrap_or_default()
+        let rank = |bin: &Bin| [f64::from(bin.spare_share < GRAIN), -bin.room, 0.0];
+        lowest(self.bins.iter().map(rank).enumerate()).map_or(0, |(bin, _)| bin)
     }
 
-    fn place_large(&mut self, large: &[usize], small: &[usize], strategy: Strategy) {
-        // Every bin needs its share of the ordinary data, and so must leave room for that load.
-        let weights = small.iter().map(|index| self.items[*index].weight);
-        let ordinary_load: f64 = weights.map(|weight| weight[LOAD].min(weight[BYTES])).sum();
-        let mut placed = vec![[0.0, ordinary_load / self.bins.len() as f64]; self.bins.len()];
+    /// `placed` has the weight with which each bin starts.
+    fn place_large(&mut self, large: &[usize], mut placed: Vec<Weight>, strategy: Strategy) {
         let harmless_fill = if strategy == Strategy::MoveLittle { MAX_LARGE_FILL } else { 0.0 };
         for &index in large {
             let item = &self.items[index];
@@ -140,7 +180,7 @@ impl Packing<'_> {
                 let excess = if is_over { fill_of_large - advantage } else { 0.0 };
                 [excess, f64::from(!is_home), item.fill_with(self.bins[bin].weight)]
             };
-            let best = lowest(self.bins_with_room(item).map(|bin| (bin, rank(bin))));
+            let best = lowest(self.bins_with_room(index).map(|bin| (bin, rank(bin))));
             let bin = best.map_or_else(|| self.roomiest_bin(), |(bin, _)| bin);
             placed[bin] = add(placed[bin], item.weight);
             self.put(index, bin);
@@ -177,11 +217,14 @@ impl Packing<'_> {
     /// Returns the other bin to which an item adds the least penalty, and that penalty.
     fn cheapest_bin(&self, index: usize) -> Option<(usize, f64)> {
         let item = &self.items[index];
-        let others = self.bins_with_room(item).filter(|bin| self.places[index] != Some(*bin));
+        let others = self.bins_with_room(index).filter(|bin| self.places[index] != Some(*bin));
         let rank = |bin: usize| {
             let weight = self.bins[bin].weight;
             // What matters is how full the bin is in those respects in which the item weighs.
-            let crowding = (0..weight.len()).map(|at| weight[at] * item.weight[at]).sum();
+            let crowding: f64 = (0..weight.len()).map(|at| weight[at] * item.weight[at]).sum();
+            // A bin that has used up its share of the ring could no longer be filled.
+            let spare_share = Some(self.bins[bin].spare_share).filter(|share| share.is_finite());
+            let crowding = crowding - spare_share.unwrap_or(0.0) * item.share;
             [self.penalty_change(bin, item.weight), f64::from(item.home != Some(bin)), crowding]
         };
         lowest(others.map(|bin| (bin, rank(bin)))).map(|(bin, [penalty, ..])| (bin, penalty))
@@ -242,6 +285,7 @@ impl Packing<'_> {
         for &index in small {
             let Item { weight, home, .. } = self.items[index];
             if let Some(home) = home.filter(|home| self.places[index] != Some(*home))
+                && self.has_room(home, index)
                 && self.penalty_change(home, weight) <= 0.0
             {
                 self.put(index, home);

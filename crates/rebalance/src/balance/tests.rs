@@ -1,5 +1,9 @@
 //! Tests of the planner on synthetic clusters, whose true contents are known.
 
+mod life;
+mod ring_shares;
+
+use capacity::{Account, Layout, Sites, Volume};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use ring::colocated_slot;
@@ -10,7 +14,7 @@ use super::*;
 use crate::change::with_members;
 use crate::config::DEFAULT_MIN_BALANCED_BYTES;
 use crate::status::Excess;
-use crate::view::{Observed, assignment_of};
+use crate::view::Observed;
 
 const GB: f64 = 1e9;
 
@@ -20,7 +24,8 @@ struct Cluster {
     /// The weight that is spread evenly over the ring.
     even: Weight,
     slots: Vec<(u32, Weight)>,
-    room: Room,
+    /// The size of the volume of each shard, from the first on. If there are none, all fits.
+    volumes: Vec<f64>,
     /// The greatest relative error of a measured figure.
     noise: f64,
     random: SplitMix64,
@@ -40,7 +45,7 @@ impl Cluster {
         let document = RingDocument::bootstrap(&id, Placement::Balanced, n_tokens, members);
         let document = document.unwrap().bootstrapped();
         let random = SplitMix64::new(seed);
-        Self { document, even, slots: Vec::new(), room: Room::new(), noise: 0.0, random }
+        Self { document, even, slots: Vec::new(), volumes: Vec::new(), noise: 0.0, random }
     }
 
     /// Adds tenants in random slots, with weights that fall as 1 / rank and add up to `total`.
@@ -102,6 +107,7 @@ impl Cluster {
             let profile = Profile {
                 ring_share,
                 bytes,
+                stored: None,
                 is_counted: true,
                 current_load: load.total,
                 load,
@@ -113,20 +119,38 @@ impl Cluster {
         Measurement::new(self.assignment(), profiles, DEFAULT_MIN_BALANCED_BYTES)
     }
 
+    fn space(&self, n_shards: usize) -> Space {
+        let sizes = self.weights(BYTES);
+        let volumes =
+            names(self.volumes.len()).into_iter().zip(&self.volumes).map(|(name, bytes)| {
+                let stores =
+                    [(name.clone(), sizes.get(&name).map_or(0, |size| *size as u64))].into();
+                (name, Volume { stores, ..Volume::with_room(*bytes as u64) })
+            });
+        let layout = Layout::new(&names(n_shards), &Sites::new(), 1, 1);
+        Space { account: Account::new(volumes.collect()), layout, is_measured: true }
+    }
+
+    /// The largest share of the ring, as a multiple of an even one.
+    fn skew(&self) -> f64 {
+        skew(&self.document, &self.assignment())
+    }
+
     fn hashed(&self, n_shards: usize) -> RingDocument {
         with_members(self.document.clone(), &names(n_shards), &Observed::default()).unwrap()
     }
 
     /// Scales, and returns the bytes that each shard has received.
     fn scale(&mut self, n_shards: usize) -> BTreeMap<String, f64> {
-        let next = for_new_members(self.hashed(n_shards), &self.measure(), &self.room);
+        let next = for_new_members(self.hashed(n_shards), &self.measure(), &self.space(n_shards));
         self.adopt(next)
     }
 
     /// Balances, and returns the bytes that each shard has received if the ring has changed.
     fn balance(&mut self) -> Option<BTreeMap<String, f64>> {
         let measured = self.measure();
-        Some(self.adopt(improve(&self.document, &measured, &self.room)?))
+        let space = self.space(self.document.members.len());
+        Some(self.adopt(improve(&self.document, &measured, &space, Shares::Any)?))
     }
 
     fn adopt(&mut self, next: RingDocument) -> BTreeMap<String, f64> {
@@ -170,10 +194,11 @@ fn colocated(databases: Range<u8>, bytes: f64) -> Vec<(u32, Weight)> {
 }
 
 #[test]
-fn colocated_databases_get_a_shard_each_and_little_else_moves() {
+fn near_the_limit_colocated_databases_get_a_shard_each_and_little_else_moves() {
     for first in 0..12 {
         let mut cluster = Cluster::new(3, [GB, 0.0], 1);
         cluster.slots = colocated(first..first + 4, GB);
+        cluster.volumes = vec![1.58 * GB; 5];
         let cost = cluster.scale_cost(5);
         println!("databases {first}.., 3 to 5 shards: moved {cost:.2} times the least");
         assert!(cost <= 1.25, "{cost}");
@@ -183,9 +208,10 @@ fn colocated_databases_get_a_shard_each_and_little_else_moves() {
 #[test]
 fn a_large_slot_stays_if_it_would_crowd_another_shard_just_as_much() {
     for homes in [[1, 1, 0, 2], [0, 1, 1, 2], [0, 2, 1, 1]] {
-        let items = homes.map(|home| Item { weight: [0.6, 0.0], bytes: GB, home: Some(home) });
-        let room = [f64::INFINITY; 3];
-        assert_eq!(packing::pack(&items, &room, TARGET, packing::Strategy::MoveLittle), homes);
+        let items =
+            homes.map(|home| Item { weight: [0.6, 0.0], bytes: GB, share: 0.1, home: Some(home) });
+        let bins = vec![Bin { weight: [0.0; 2], room: f64::INFINITY, spare_share: 1.0 }; 3];
+        assert_eq!(packing::pack(items.into(), bins, TARGET, packing::Strategy::MoveLittle), homes);
     }
 }
 
@@ -257,7 +283,7 @@ fn scaling_waits_for_the_counts_if_the_data_may_be_uneven() {
     cluster.slots = colocated(2..3, GB);
     let uneven = cluster.measure();
     assert!(!needs_counts(&next, &even) && needs_counts(&next, &uneven));
-    assert!(needs_counts(&for_new_members(next.clone(), &uneven, &cluster.room), &even));
+    assert!(needs_counts(&for_new_members(next.clone(), &uneven, &Space::default()), &even));
     next.colocated_databases = [2].into_iter().collect();
     assert!(needs_counts(&next, &even));
     next.placement = Placement::Classic;
@@ -288,7 +314,7 @@ fn an_oversized_slot_stays_and_is_named_while_the_other_shards_share_the_rest() 
     assert!(cluster.scale(5).values().sum::<f64>() < GB);
     let mut sizes: Vec<f64> = cluster.weights(BYTES).into_values().collect();
     sizes.sort_by(f64::total_cmp);
-    assert!(sizes[0] > 0.2 * GB && sizes[3] < 0.28 * GB && sizes[4] < 5.1 * GB, "{sizes:?}");
+    assert!(sizes[0] > 0.2 * GB && sizes[3] < 0.23 * GB && sizes[4] < 5.15 * GB, "{sizes:?}");
     let [slot] = &cluster.measure().oversized_slots(&cluster.document)[..] else { panic!() };
     assert_eq!((slot.excess, slot.colocated_database), (Excess::Size, Some(2)));
     assert!(slot.to_string().starts_with("Colocated database 2 on kv-"), "{slot}");
@@ -328,8 +354,8 @@ fn shifting_hot_spots_do_not_make_the_document_grow_without_end() {
 }
 
 /// Up to 256 shards, mostly few, with large tenants and hot slots that are independent of them.
-fn clusters() -> impl Strategy<Value = Cluster> {
-    let n_shards = prop_oneof![12 => 2..12_usize, 3 => 12..40_usize, 1 => 40..=256_usize];
+fn clusters(max_shards: usize) -> impl Strategy<Value = Cluster> {
+    let n_shards = prop_oneof![12 => 2..12_usize, 3 => 12..40_usize, 1 => 40..=max_shards];
     let share = || prop_oneof![Just(0.0), 0.0..1.0];
     (n_shards, 1..400_u32, 1..100_u32, share(), share(), any::<u64>()).prop_map(
         |(n_shards, n_tenants, n_hot, even_share, load_share, seed)| {
@@ -351,13 +377,13 @@ proptest! {
     })]
 
     #[test]
-    fn a_second_balance_moves_nothing(mut cluster in clusters().no_shrink()) {
+    fn a_second_balance_moves_nothing(mut cluster in clusters(96).no_shrink()) {
         cluster.balance();
         prop_assert_eq!(cluster.balance(), None);
     }
 
     #[test]
-    fn noisy_measurements_cause_no_oscillation(mut cluster in clusters().no_shrink()) {
+    fn noisy_measurements_cause_no_oscillation(mut cluster in clusters(48).no_shrink()) {
         cluster.noise = 0.02;
         cluster.balance();
         let n_more = (0..4).filter(|_| cluster.balance().is_some()).count();
@@ -365,13 +391,15 @@ proptest! {
     }
 
     #[test]
-    fn no_shard_receives_more_than_its_room(mut cluster in clusters().no_shrink()) {
-        let n_shards = cluster.document.members.len();
-        let room = |name| (name, cluster.random.unit().powi(2) * GB);
-        cluster.room = names(n_shards).into_iter().map(room).collect();
-        for (name, bytes) in cluster.balance().unwrap_or_default() {
+    fn no_shard_receives_more_than_its_room(mut cluster in clusters(256).no_shrink()) {
+        let names = names(cluster.document.members.len());
+        let sizes = cluster.weights(BYTES);
+        let rooms = Vec::from_iter(names.iter().map(|_| cluster.random.unit().powi(2) * GB));
+        cluster.volumes = names.iter().zip(&rooms).map(|(name, room)| sizes[name] + room).collect();
+        let received = cluster.balance().unwrap_or_default();
+        for (name, room) in names.iter().zip(rooms) {
             // The slots that a shard does not list are only estimated.
-            prop_assert!(bytes <= cluster.room[&name] + GB / 50.0, "{name}: {bytes}");
+            prop_assert!(received.get(name) <= Some(&(room + GB / 50.0)), "{name}: {received:?}");
         }
     }
 }

@@ -65,6 +65,7 @@ impl Tracker {
             state: if is_between_handoffs { ClusterState::Moving } else { plan.state },
             reasons: plan.reasons,
             shards: StatusInput { document: Some(document), desired, observation, counts }.shards(),
+            volumes: crate::space::volume_statuses(observed),
             rebalance: self.progress.current(now_ms),
             last_rebalance: self.progress.last().cloned(),
             lost: plan.lost,

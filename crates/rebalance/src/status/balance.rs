@@ -10,6 +10,9 @@ use shard_api::KeyName;
 pub struct BalanceStatus {
     /// The ID of the last request whose tokens have been chosen. Its data may still be moving.
     pub completed_request: Option<String>,
+    /// Whether the shards have been uneven for a minute, and a balance would help.
+    #[serde(default)]
+    pub is_advised: bool,
     /// The slots that no placement can balance, as of the last measurement.
     pub oversized_slots: Vec<OversizedSlot>,
 }
@@ -33,7 +36,7 @@ pub struct OversizedSlot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Excess {
-    /// The bytes of its keys and values.
+    /// Its bytes on disk.
     Size,
     /// Its rate of commands.
     Load,

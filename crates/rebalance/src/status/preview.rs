@@ -63,6 +63,12 @@ pub struct Preview {
     /// The present and the joining shards. Empty if they cannot be measured.
     #[serde(default)]
     pub shards: Vec<PreviewShard>,
+    /// The volumes of their hosts. Empty if they cannot be measured.
+    #[serde(default)]
+    pub volumes: Vec<PreviewVolume>,
+    /// The drawbacks of the result, with their remedies.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The slots that would prevent a balance after the change.
     #[serde(default)]
     pub oversized_slots: Vec<OversizedSlot>,
@@ -102,4 +108,21 @@ pub struct PreviewShard {
     pub commands_per_second_before: u64,
     /// That rate after the change.
     pub commands_per_second_after: u64,
+}
+
+/// One volume now, and once a change is complete and its garbage has been collected.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviewVolume {
+    /// The name of its host.
+    pub host: String,
+    /// Its size, without what other programs and hosts use.
+    pub usable_bytes: u64,
+    /// The number of its replicas now.
+    pub replicas_before: usize,
+    /// That number after the change.
+    pub replicas_after: usize,
+    /// The bytes of its data, reserves and room for compactions now.
+    pub used_bytes_before: u64,
+    /// Those bytes after the change.
+    pub used_bytes_after: u64,
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use capacity::Volume;
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,9 @@ pub struct HostState {
     /// The replicas on its volume, by shard name.
     #[serde(rename = "copies")]
     pub replicas: BTreeMap<String, HostedReplica>,
+    /// The space on its volume, in replicated mode. A change does not start a new generation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume: Option<Volume>,
 }
 
 /// One replica on a host.

@@ -19,6 +19,9 @@ pub struct Profile {
     pub ring_share: f64,
     /// The bytes of keys and values.
     pub bytes: Weights,
+    /// The bytes that those take on disk: compressed, and with their headers and index entries.
+    /// Older releases do not report them.
+    pub stored: Option<Weights>,
     /// Whether every owned range has been counted since the shard acquired it.
     pub is_counted: bool,
     /// The commands per second during the last ten seconds.

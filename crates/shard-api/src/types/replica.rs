@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use capacity::Volumes;
 use serde::{Deserialize, Serialize};
 
 use super::leader_change::LeaderChange;
@@ -30,6 +31,9 @@ pub struct Membership {
     pub is_polled_by_routers: bool,
     /// The rate limit for snapshot transfers and handoffs, in bytes per second.
     pub max_bytes_per_second: Option<u64>,
+    /// The volumes of the group's current and desired hosts.
+    #[serde(default, skip_serializing_if = "Volumes::is_empty")]
+    pub volumes: Volumes,
 }
 
 /// An exit notice: a host has seen the exit of the process that led a term. Followers of that

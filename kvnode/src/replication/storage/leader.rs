@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{
     Change, ColumnFamily, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
-    ReplicaEngine, Scan, Snapshot, Summary, encode_changes,
+    ReplicaEngine, Scan, Snapshot, Summary, TableStatistics, encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -129,6 +129,10 @@ impl Engine for ReplicatedEngine {
 
     fn charge_memtables_to(&self, budget: &MemoryBudget) {
         self.disk.charge_memtables_to(budget);
+    }
+
+    fn table_statistics(&self) -> TableStatistics {
+        self.disk.table_statistics()
     }
 
     fn headroom_bytes(&self) -> u64 {

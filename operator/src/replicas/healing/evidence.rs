@@ -1,8 +1,8 @@
 //! Pure. Finds evidence that a volume is unreachable, and the nodes that its pod could move to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observed::{NodeHealth, ObservedNode, ReplacementCause, ZONE};
+use crate::observed::{NodeHealth, ObservedNode, ObservedVolume, ReplacementCause, ZONE};
 use crate::replicas::scheduling::{feasible_nodes, selects};
 use crate::view::View;
 
@@ -50,10 +50,10 @@ impl<'a> View<'a> {
                 changing == Some(pod_name.as_str()) && !self.may_return_to_node(pod_name);
             if shares_node || must_move || self.volume_loss(pod_name).is_some() {
                 nodes.extend(self.nodes_without_peers(pod_name));
-            } else if colocated.contains_key(pod_name.as_str()) {
-                let candidates = self.nodes_without_peers(pod_name).into_iter();
-                nodes.extend(candidates.filter(|(_, node)| self.free_zone(node).is_some()));
             }
+        }
+        for pod_name in self.pods_in_fullest_zones() {
+            nodes.extend(self.nodes_in_emptier_zones(pod_name));
         }
         nodes
     }
@@ -65,10 +65,81 @@ impl<'a> View<'a> {
         !self.observed.is_infrastructure_stale && nodes.iter().any(|(name, _)| Some(*name) == own)
     }
 
-    /// The zone of a node, if no storage pod is in that zone.
-    fn free_zone(&self, node: &'a ObservedNode) -> Option<&'a String> {
-        let mut sites = self.observed.pods.keys().filter_map(|pod| self.observed.site(pod));
-        node.labels.get(ZONE).filter(|zone| !sites.any(|site| site.zone.as_ref() == Some(zone)))
+    /// If the zones are lopsided, the last pod of each of the fullest. Moving an earlier one
+    /// would shift the replicas of all that follow it.
+    fn pods_in_fullest_zones(&self) -> Vec<&'a str> {
+        let observed = self.observed;
+        let mut zones: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for shard in self.cluster.shards() {
+            let pod = observed.pods.get_key_value(&shard).zip(observed.site(&shard));
+            let Some(((pod_name, _), site)) = pod else { return Vec::new() };
+            site.zone.into_iter().for_each(|zone| zones.entry(zone).or_default().push(pod_name));
+        }
+        let most = zones.values().map(Vec::len).max();
+        let is_scaled = observed.pods.keys().all(|pod| self.is_desired(pod));
+        let most = most.filter(|_| is_scaled && observed.are_zones_lopsided());
+        zones
+            .values()
+            .filter(|pods| Some(pods.len()) == most)
+            .filter_map(|pods| pods.last().copied())
+            .collect()
+    }
+
+    /// The nodes without a storage pod whose zone has at least two fewer than that of this one.
+    fn nodes_in_emptier_zones(&self, pod_name: &str) -> Nodes<'a> {
+        let populations = self.observed.zone_populations();
+        let population = |zone: &String| populations.get(zone).copied().unwrap_or(0);
+        let own = self.observed.site(pod_name).and_then(|site| site.zone);
+        let n_own = own.as_ref().map_or(0, population);
+        let mut nodes = self.nodes_without_peers(pod_name);
+        nodes.retain(|(name, node)| {
+            node.labels.get(ZONE).is_some_and(|zone| population(zone) + 1 < n_own)
+                && self.observed.pods_on(name).next().is_none()
+        });
+        nodes
+    }
+
+    /// Finds a pod whose move would even out the zones, and the untried zones with room for it.
+    fn zone_move(
+        &self,
+        chosen: Option<&'a str>,
+        keeps_volume: bool,
+    ) -> Option<(&'a str, Vec<String>)> {
+        let observed = self.observed;
+        let is_settled = keeps_volume || observed.replication.is_settled();
+        let others = self.pods_in_fullest_zones().into_iter().filter(|_| is_settled);
+        chosen.into_iter().chain(others).find_map(|pod_name| {
+            observed.volumes.get(pod_name).filter(|_| !observed.is_infrastructure_stale)?;
+            let nodes = self.nodes_in_emptier_zones(pod_name).into_iter().filter(|node| {
+                observed.nodes_with_room.contains(node.0)
+                    && self.can_volume_follow(pod_name, *node) == keeps_volume
+            });
+            let mut zones =
+                BTreeSet::from_iter(nodes.filter_map(|(_, node)| node.labels.get(ZONE)));
+            zones.retain(|zone| {
+                observed.replication.tried_moves.iter().all(|(_, place)| place != *zone)
+            });
+            (!zones.is_empty()).then(|| (pod_name, zones.into_iter().cloned().collect()))
+        })
+    }
+
+    /// Whether a new volume would give no shard a replica back, and only crowd the remaining zones.
+    pub(super) fn should_await_zone(&self, pod_name: &str) -> bool {
+        let observed = self.observed;
+        let serving = observed.sites().filter(|(pod, _)| !observed.is_unreachable(pod));
+        let serving = BTreeSet::from_iter(serving.filter_map(|(_, site)| site.zone));
+        let is_serving =
+            |node: &ObservedNode| node.labels.get(ZONE).is_some_and(|zone| serving.contains(zone));
+        // A pod whose Node has been deleted has no zone, but its volume may still have one.
+        let is_zone_down = match observed.site(pod_name).and_then(|site| site.zone) {
+            Some(zone) => !serving.contains(&zone),
+            None => !observed.volumes.get(pod_name).is_some_and(ObservedVolume::is_node_bound),
+        };
+        let mut groups = observed.replication.groups.values();
+        is_zone_down
+            && serving.len() < self.cluster.replication_factor
+            && groups.all(|group| group.desired_hosts.iter().all(|host| host != pod_name))
+            && self.destinations(pod_name).iter().all(|(_, node)| is_serving(node))
     }
 
     /// The nodes that have room for a pod, and have no other replica of any of the pod's shards.
@@ -110,29 +181,23 @@ impl<'a> View<'a> {
     /// Finds a colocated pod that can move without a new volume, and its untried nodes or zones.
     pub(crate) fn relocation(&self) -> Option<(&'a str, Vec<String>)> {
         let observed = self.observed;
-        observed.colocated_pods().into_iter().rev().find_map(|(pod_name, shares_node)| {
-            let nodes = if shares_node {
-                self.emptier_nodes(pod_name)
-            } else {
-                self.destinations(pod_name)
-            };
-            let reachable =
-                nodes.into_iter().filter(|node| self.can_volume_follow(pod_name, *node));
-            let places = reachable.filter_map(|(name, node)| match shares_node {
-                true => Some(name),
-                false => self.free_zone(node),
-            });
-            let mut places: Vec<String> = places.cloned().collect();
+        let sharing =
+            observed.colocated_pods().into_iter().rev().filter(|(_, shares_node)| *shares_node);
+        let node_move = sharing.map(|(pod_name, _)| pod_name).find_map(|pod_name| {
+            let nodes = self.emptier_nodes(pod_name).into_iter();
+            let reachable = nodes.filter(|node| self.can_volume_follow(pod_name, *node));
+            let mut places: Vec<String> = reachable.map(|(name, _)| name.clone()).collect();
             places.retain(|place| {
                 !observed.replication.tried_moves.contains(&(pod_name.to_owned(), place.clone()))
             });
             (!places.is_empty()).then_some((pod_name, places))
-        })
+        });
+        node_move.or_else(|| self.zone_move(None, true))
     }
 
-    /// Finds a pod that can leave a shared node only with a new volume, and the nodes it could move
-    /// to. `chosen` is the previously selected pod, whose replicas may have moved away since.
-    pub(super) fn separation(&self, chosen: Option<&str>) -> Option<(&'a str, Vec<String>)> {
+    /// Finds a pod that can leave a shared node or a crowded zone only with a new volume.
+    /// `chosen` is the previously selected pod, whose replicas may have moved away since.
+    pub(super) fn separation(&self, chosen: Option<&str>) -> Option<(&'a str, ReplacementCause)> {
         let observed = self.observed;
         let is_healthy =
             observed.pods.keys().all(|pod| !self.is_desired(pod) || !observed.is_unreachable(pod))
@@ -147,14 +212,22 @@ impl<'a> View<'a> {
         // Replicas may share a node temporarily while they are being placed.
         let colocated =
             colocated.filter(|_| observed.replication.is_settled()).map(|(pod_name, _)| pod_name);
-        chosen.into_iter().chain(colocated).find_map(|pod_name| {
+        let node_move = chosen.into_iter().chain(colocated).find_map(|pod_name| {
             observed.volumes.get(pod_name)?;
             let untried = self.emptier_nodes(pod_name).into_iter().filter(|node| {
                 !self.can_volume_follow(pod_name, *node)
                     && !observed.replication.tried_moves.iter().any(|(_, place)| place == node.0)
             });
             let nodes: Vec<String> = untried.map(|(name, _)| name.clone()).collect();
-            (!nodes.is_empty()).then_some((pod_name, nodes))
+            (!nodes.is_empty()).then_some((pod_name, ReplacementCause::SharedNode(nodes)))
+        });
+        node_move.or_else(|| {
+            // Its replicas might not fit on the new volume.
+            if self.ring.volumes.iter().any(|volume| volume.usage.disk_full) {
+                return None;
+            }
+            let (pod_name, zones) = self.zone_move(chosen, false)?;
+            Some((pod_name, ReplacementCause::SharedZone(zones)))
         })
     }
 }

@@ -1,6 +1,7 @@
 mod classes;
 mod outages;
 mod world;
+mod zones;
 
 use k8s_openapi::jiff::Timestamp;
 use shard_api::SyncState;

@@ -1,13 +1,12 @@
 //! Pure. Problems with disk space and memory. Their texts have no measured figures, because the
 //! operator copies them into the resource's status.
 
-use rebalance::ShardStatus;
+use capacity::ALMOST_FULL;
+use rebalance::{ShardStatus, Status};
 use shard_api::{MemoryUsage, Usage};
 
 use super::{Facts, Kind, Problem, named};
 
-/// The share of a disk at which it counts as almost full, as in the alert RingkvDiskAlmostFull.
-const MAX_DISK_SHARE: f64 = 0.85;
 /// A disk that is mostly used by other programs is no problem while it has this much room, and
 /// room for the cluster's data to double.
 const AMPLE_DISK_BYTES: u64 = 2 << 30;
@@ -32,23 +31,49 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     }
     let data_bytes = shards.iter().map(|shard| shard.bytes).fold(0, u64::saturating_add);
     let is_low = |usage: Usage| {
-        usage.disk_used_share() >= MAX_DISK_SHARE
+        usage.disk_used_share() >= ALMOST_FULL
             && usage.disk_free_bytes < AMPLE_DISK_BYTES.max(data_bytes)
     };
-    let low = shards.iter().filter(|shard| !is_refusing(shard) && shard.usage.is_some_and(is_low));
-    if let Some(hosts) = named("host", low.map(host)) {
+    let usage = facts.status.map(Status::host_usage).unwrap_or_default();
+    let is_reported =
+        |name: &str| shards.iter().filter(is_refusing).any(|shard| host(shard) == name);
+    let low = usage.iter().filter(|(host, usage)| is_low(**usage) && !is_reported(host));
+    if let Some(hosts) = named("host", low.map(|(host, _)| *host)) {
         let summary = format!("The disk is almost full on {hosts}.");
         let remedy = format!("Once it is full, writes that add data fail. {add_space}");
         problems.push(Problem::new(Kind::DiskAlmostFull, summary, remedy));
     }
-    let tight = shards.iter().filter(|shard| is_tight(shard.usage.and_then(|it| it.memory)));
+    let tight = usage.iter().filter(|(_, usage)| is_tight(usage.memory));
     let router = is_tight(facts.service.memory).then(|| "this router".to_owned());
-    for place in named("host", tight.map(host)).into_iter().chain(router) {
+    for place in named("host", tight.map(|(host, _)| *host)).into_iter().chain(router) {
         let summary = format!("Memory is close to its limit on {place}.");
         let remedy = "A process is killed when the limit is reached. Raise the memory limit.";
         problems.push(Problem::new(Kind::MemoryAlmostFull, summary, remedy));
     }
+    problems.extend(exhausted_eviction(shards).into_iter().chain(imbalance(facts)));
     problems.into_iter().map(|problem| problem.with_topic(TOPIC)).collect()
+}
+
+fn exhausted_eviction(shards: &[ShardStatus]) -> Option<Problem> {
+    let exhausted = shards.iter().filter(|shard| {
+        shard.eviction.is_some_and(|eviction| eviction.permanent_bytes >= eviction.limit_bytes)
+    });
+    let shards = named("shard", exhausted.map(|shard| shard.name.as_str()))?;
+    let summary = format!("Keys that cannot be evicted exceed the eviction limit of {shards}.");
+    let remedy = "The cache is at its minimum, writes to it are slow, and eviction cannot keep \
+        the disk from filling. Add disk space or shards, or raise an explicit limit.";
+    Some(Problem::new(Kind::EvictionExhausted, summary, remedy))
+}
+
+fn imbalance(facts: &Facts<'_>) -> Option<Problem> {
+    facts.status.filter(|status| status.balance.is_advised)?;
+    let summary = "A shard has much more than its share of the data, the load or the ring.";
+    let remedy = "It will reach its limits before the others. Balance the shards.";
+    let command = match &facts.kubernetes {
+        Some(cluster) => facts.kubectl(&format!("ringkv plan --balance {}", cluster.name)),
+        None => Some(format!("ringkv plan --balance --url {}", facts.url)),
+    };
+    Some(Problem::new(Kind::Imbalance, summary, remedy).with_command(command))
 }
 
 fn is_full(shard: &ShardStatus) -> bool {

@@ -62,7 +62,7 @@ pub(crate) fn hosts(n_up: usize) -> Option<Arc<Hosts>> {
         };
         let (address, replicas) =
             (([10, 0, 0, id], 6401).into(), [("kv-0".into(), replica)].into());
-        (name, Host { address, is_reachable: true, refusal: None, replicas })
+        (name, Host { address, is_reachable: true, refusal: None, volume: None, replicas })
     });
     Some(Arc::new(Hosts(hosts.collect())))
 }

@@ -121,7 +121,11 @@ fn a_shard_is_routed_to_the_last_leader_of_its_newest_group() {
         )];
         let (address, replicas) = (([10, 0, 0, host], 1).into(), copies.into());
         Hosts(
-            [(String::new(), Host { address, is_reachable: true, refusal: None, replicas })].into(),
+            [(
+                String::new(),
+                Host { address, is_reachable: true, refusal: None, volume: None, replicas },
+            )]
+            .into(),
         )
     };
     watch_state.set_hosts(leader(2, u128::MAX, Some((6, 2))));

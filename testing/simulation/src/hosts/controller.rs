@@ -120,7 +120,7 @@ impl Controller<'_> {
                 == BTreeSet::from_iter(&self.desired.shards),
         };
         let commands = self.groups.commands(&view, &[], || SystemClock::new().unix_ms());
-        let policy = self.groups.policy(&self.desired);
+        let policy = self.desired.policy();
         let is_settled = self.groups.all().all(|group| group.status(policy).settled);
         self.shared.is_settled.set(is_settled && commands.is_empty());
         commands

@@ -179,7 +179,13 @@ impl World {
             let address = ([10, 0, 0, 1], 1).into();
             (
                 pod.clone(),
-                Host { address, is_reachable: true, refusal: None, replicas: replicas.collect() },
+                Host {
+                    address,
+                    is_reachable: true,
+                    refusal: None,
+                    volume: None,
+                    replicas: replicas.collect(),
+                },
             )
         });
         Hosts(hosts.collect())

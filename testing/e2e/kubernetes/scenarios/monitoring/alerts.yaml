@@ -614,6 +614,26 @@ tests:
                 Losing that node would make the shard unavailable. The Spread condition names the
                 pods.
 
+  - name: replicas stay in one zone, unlike during a drain
+    interval: 1m
+    input_series:
+      - series: ringkv_operator_pods_sharing_a_zone{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/demo"}
+        values: 2x70
+      - series: ringkv_operator_pods_sharing_a_zone{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 2x19 0x50
+    alert_rule_test:
+      - {alertname: RingkvReplicasShareAZone, eval_time: 29m, exp_alerts: []}
+      - alertname: RingkvReplicasShareAZone
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ringkv-system, service: ringkv-metrics, kvcluster: shop/demo}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvreplicasshareazone
+              summary: KvCluster shop/demo has replicas of one shard in the same zone
+              description: >-
+                Losing that zone would make the shard unavailable. The Spread condition names the
+                pods.
+
   - name: leaders keep changing, unlike in a rolling update
     interval: 1m
     input_series:

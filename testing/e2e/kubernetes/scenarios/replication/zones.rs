@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::node_failures::{FAILOVER_GOAL, wait_replica_down};
 use super::pvcs::Audit;
-use super::{Fixture, node_of, spec};
-use crate::harness::cluster::SETTLE_TIMEOUT;
+use super::{Fixture, LOW_RATE, Volumes, healing_spec, node_of, spec};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::namespace::exclusive_scenario;
 use crate::harness::undo::Undo;
 use crate::harness::{nodes, wait};
@@ -32,14 +32,7 @@ fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Res
         let mut fixture = Fixture::start(namespace, &spec)?;
         let cluster = fixture.cluster.clone();
         fixture.settle_spread()?;
-        let mut written = 0;
-        wait::until("the volumes are filled", SETTLE_TIMEOUT, || {
-            cluster.fill("ballast:", written..written + FILL_STEP)?;
-            written += FILL_STEP;
-            let used = cluster.disk_used_share()?;
-            ensure!(used >= USED_SHARE, "{used:.2} is used");
-            Ok(())
-        })?;
+        fill(&cluster, "ballast:")?;
 
         let zones = nodes::zones(settings)?;
         let pods = cluster.pods("node")?;
@@ -71,5 +64,94 @@ fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Res
         fixture.require_recovery("the zone returns", Duration::MAX)?;
         audit.require_none()?;
         fixture.finish()
+    })
+}
+
+#[test]
+fn six_pods_halve_the_data_of_three_and_no_later_step_fills_a_volume() -> anyhow::Result<()> {
+    exclusive_scenario("room", |namespace| {
+        let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
+        spec["storage"] = json!({ "class": "zonal", "size": "1Gi" });
+        let mut fixture = Fixture::with_rate(namespace, &spec, LOW_RATE)?;
+        let cluster = fixture.cluster.clone();
+        fixture.settle_spread()?;
+        fill(&cluster, "first:")?;
+        double(&mut fixture)?;
+        fixture.require_no_errors("scaling out", Duration::MAX)?;
+
+        fill(&cluster, "second:")?;
+        let zones = nodes::zones(namespace.settings)?;
+        let spared = &zones[&fixture.client_node];
+        for zone in BTreeSet::from_iter(zones.values().filter(|zone| *zone != spared)) {
+            let in_zone = zones.keys().filter(|node| zones[*node] == *zone);
+            let dead = in_zone.map(|node| nodes::power_off(namespace.settings, node));
+            let dead = dead.collect::<anyhow::Result<Vec<Undo>>>()?;
+            fixture.require_recovery("a zone fails", Duration::MAX)?;
+            cluster.wait_condition("Spread", "False", SETTLE_TIMEOUT)?;
+            cluster.fill(zone, 0..FILL_STEP)?;
+            drop(dead);
+            wait_even(&fixture)?;
+            fixture.require_recovery("the zone returns", Duration::MAX)?;
+        }
+
+        cluster.patch_spec(&json!({ "storage": { "class": "sized" } }))?;
+        for (pvc, uid) in cluster.pvcs()? {
+            super::pvcs::wait_replaced(&cluster, &pvc, &uid)?;
+        }
+        wait_even(&fixture)?;
+        fixture.require_no_errors("a change of class", Duration::MAX)?;
+        fixture.finish()
+    })
+}
+
+/// Scales from three pods to six, and compares the volumes with the plan.
+fn double(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let cluster = fixture.cluster.clone();
+    let names_six = |plan: &Value| plan["warnings"].to_string().contains("with 6 shards");
+    cluster.wait_response("/plan?shards=5", "the plan names a better size", names_six)?;
+    let plan = cluster
+        .wait_response("/plan?shards=6", "a forecast", |plan| plan["volumes"][5].is_object())?;
+    let before = figures(&wait_even(fixture)?, "/data_bytes");
+    let max_bytes = 0.6 * before.iter().sum::<f64>() / 3.0;
+    fixture.shards = 6;
+    cluster.scale(fixture.shards)?;
+    wait::until("the garbage is collected", SETTLE_TIMEOUT, || {
+        let status = wait_even(fixture)?;
+        let after = figures(&status, "/data_bytes");
+        ensure!(after.iter().all(|bytes| *bytes <= max_bytes), "{before:?} became {after:?}");
+        let sizes = figures(&status, "/usage/disk_bytes").into_iter();
+        let used =
+            sizes.zip(figures(&status, "/usage/disk_free_bytes")).map(|(size, left)| size - left);
+        let ratios: Vec<f64> = used
+            .zip(figures(&plan, "/used_bytes_after"))
+            .map(|(used, planned)| planned / used)
+            .collect();
+        ensure!(ratios.iter().all(|ratio| (ratio - 1.0).abs() <= 0.15), "{ratios:?}");
+        println!("    bytes {before:?} became {after:?}; plan / result: {ratios:.2?}");
+        Ok(())
+    })
+}
+
+/// Returns the status once every pod has three replicas, and each shard is in three zones.
+fn wait_even(fixture: &Fixture) -> anyhow::Result<Value> {
+    fixture.settle_spread()?;
+    let is_even = |status: &Value| figures(status, "/replicas") == vec![3.0; fixture.shards];
+    fixture.cluster.wait_response("/status", "the replicas are even", is_even)
+}
+
+/// One figure of each volume in a status or a plan.
+fn figures(document: &Value, pointer: &str) -> Vec<f64> {
+    let volumes = document["volumes"].as_array().into_iter().flatten();
+    volumes.filter_map(|volume| volume.pointer(pointer)?.as_f64()).collect()
+}
+
+fn fill(cluster: &Cluster, prefix: &str) -> anyhow::Result<()> {
+    let mut written = 0;
+    wait::until("the volumes are filled", SETTLE_TIMEOUT, || {
+        cluster.fill(prefix, written..written + FILL_STEP)?;
+        written += FILL_STEP;
+        let used = cluster.disk_used_share()?;
+        ensure!(used >= USED_SHARE, "{used:.2} is used");
+        Ok(())
     })
 }

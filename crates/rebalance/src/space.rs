@@ -1,0 +1,153 @@
+//! Pure. Applies the model of disk space to the shards' reports, for a ring with given members.
+
+use std::collections::BTreeMap;
+
+use capacity::{Account, Layout, Sites, Volume, Volumes, with_margin};
+use ring::RingDocument;
+use shard_api::Usage;
+
+use crate::status::{PreviewVolume, VolumeStatus};
+use crate::view::Observed;
+
+const REPLICATION_FACTOR: usize = 3;
+const MIB: u64 = 1 << 20;
+
+/// Bytes on disk, by shard.
+type Sizes = BTreeMap<String, u64>;
+
+/// The volumes now, and where the replicas belong once the ring has its members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Space {
+    pub(crate) account: Account,
+    pub(crate) layout: Layout,
+    /// Whether every shard has reported its volumes. An older release reports only the free space
+    /// of its leader, which says what fits now, but allows no forecast.
+    pub(crate) is_measured: bool,
+}
+
+impl Space {
+    pub(crate) fn new(observed: &Observed, next: &RingDocument, sites: &Sites) -> Self {
+        let members: Vec<String> = next.members.iter().map(|member| member.name.clone()).collect();
+        let is_replicated = observed.states.values().any(|state| state.is_replicated);
+        let factor = if is_replicated { REPLICATION_FACTOR } else { 1 };
+        let mut volumes = reported_volumes(observed);
+        let layout =
+            Layout::new(&members, sites, factor, Account::new(volumes.clone()).max_replicas());
+        for (shard, state) in &observed.states {
+            let assumed = layout.hosts_of(shard).filter(|_| state.volumes.is_empty());
+            for host in state.volumes.keys().chain(assumed) {
+                let room = observed.states.get(host).unwrap_or(state).disk_free_bytes;
+                let volume = volumes.entry(host.clone()).or_insert_with(|| Volume::with_room(room));
+                volume.stores.entry(shard.clone()).or_default();
+            }
+        }
+        let is_measured = observed.states.values().all(|state| !state.volumes.is_empty());
+        Self { account: Account::new(volumes), layout, is_measured }
+    }
+
+    /// The bytes that a shard can receive, even if all others on its volumes receive as many.
+    pub(crate) fn room(&self, shard: &str) -> f64 {
+        let growth = self.account.volumes_of(shard).map(Volume::max_growth_bytes).min();
+        growth.map_or(f64::INFINITY, |bytes| bytes as f64 * MIB as f64 / with_margin(MIB) as f64)
+    }
+
+    /// The size that each member can reach, if all others on its volumes reach it too.
+    pub(crate) fn limits(&self) -> BTreeMap<String, f64> {
+        let mut limits = BTreeMap::new();
+        for volume in self.forecast(Sizes::new()).volumes().values() {
+            let bytes = volume.max_growth_bytes() as f64;
+            for shard in volume.stores.keys() {
+                let limit = limits.entry(shard.clone()).or_insert(bytes);
+                *limit = bytes.min(*limit);
+            }
+        }
+        limits
+    }
+
+    /// The volumes once the members have these sizes. There are none if that is unknown.
+    pub(crate) fn forecast(&self, sizes: Sizes) -> Account {
+        if self.is_measured {
+            self.account.forecast(&self.layout, sizes)
+        } else {
+            Account::default()
+        }
+    }
+
+    /// Returns a message for each volume on which the data that these shards receive would not fit.
+    pub(crate) fn shortages(&self, incoming: &Sizes) -> Vec<String> {
+        let after = self.account.clone().with_incoming(incoming);
+        let volumes = after.volumes().iter().filter_map(|(host, volume)| {
+            let received = volume.stores.keys().filter_map(|shard| incoming.get(shard).copied());
+            let received = received.reduce(u64::saturating_add)?.div_ceil(MIB);
+            // A shard with no free space rejects even an empty handoff.
+            Some(format!("{host} would receive {received} MiB, {}", self.describe_lack(volume)?))
+        });
+        volumes.collect()
+    }
+
+    /// Returns a message for each volume that could not take over the replicas of leaving hosts.
+    pub(crate) fn final_shortages(&self, sizes: Sizes) -> Vec<String> {
+        let after = self.forecast(sizes);
+        let volumes = after.volumes().iter().filter_map(|(host, volume)| {
+            let before = &self.account.volumes().get(host)?.stores;
+            let shard = volume.stores.keys().find(|shard| !before.contains_key(*shard))?;
+            Some(format!("{host} would get a replica of {shard}, {}", self.describe_lack(volume)?))
+        });
+        volumes.collect()
+    }
+
+    fn describe_lack(&self, volume: &Volume) -> Option<String> {
+        let lacking = volume.needed_bytes().checked_sub(volume.usable_bytes)? / MIB + 1;
+        let other_size =
+            self.layout.next_even_size().map(|size| format!(", or scale to {size} shards"));
+        Some(format!(
+            "and needs {lacking} MiB more for that; expand its volume or free up space{}",
+            other_size.unwrap_or_default()
+        ))
+    }
+
+    /// Compares each volume now, and once the members have these sizes.
+    pub(crate) fn compare(&self, observed: &Observed, sizes: Sizes) -> Vec<PreviewVolume> {
+        let before = reported_volumes(observed);
+        let after = self.forecast(sizes);
+        let known = before.iter().filter(|_| self.is_measured).chain(after.volumes());
+        let volumes = BTreeMap::from_iter(known).into_iter().map(|(host, volume)| {
+            let both = [before.get(host), after.volumes().get(host)];
+            let replicas = both.map(|volume| volume.map_or(0, |volume| volume.stores.len()));
+            let used = both.map(|volume| volume.map_or(0, Volume::needed_bytes));
+            PreviewVolume {
+                host: host.clone(),
+                usable_bytes: volume.usable_bytes,
+                replicas_before: replicas[0],
+                replicas_after: replicas[1],
+                used_bytes_before: used[0],
+                used_bytes_after: used[1],
+            }
+        });
+        volumes.collect()
+    }
+}
+
+/// The status of every volume that has a replica of a reachable shard. A cache's garbage counts as
+/// free, because it is left in place only until the space is needed.
+pub(crate) fn volume_statuses(observed: &Observed) -> Vec<VolumeStatus> {
+    let statuses = reported_volumes(observed).into_iter().map(|(host, mut volume)| {
+        let data_bytes = volume.data_bytes();
+        for (shard, n_bytes) in &mut volume.stores {
+            let eviction = observed.states.get(shard).and_then(|state| state.eviction);
+            *n_bytes = eviction.map_or(*n_bytes, |eviction| eviction.data_bytes.min(*n_bytes));
+        }
+        let usage = Usage {
+            disk_bytes: volume.total_bytes,
+            disk_free_bytes: volume.left_bytes(),
+            disk_full: volume.left_bytes() == 0,
+            memory: volume.memory,
+        };
+        VolumeStatus { host, replicas: volume.stores.len(), data_bytes, usage }
+    });
+    statuses.collect()
+}
+
+fn reported_volumes(observed: &Observed) -> Volumes {
+    observed.states.values().flat_map(|state| state.volumes.clone()).collect()
+}
