@@ -46,7 +46,7 @@ use super::tables::Tables;
 use super::wal::Wal;
 use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
-use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, Summary};
+use super::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError, TableStatistics};
 use snapshot::Snapshots;
@@ -259,17 +259,22 @@ impl Engine for DiskEngine {
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        let entries = self.scan_lazy(cf, from, to);
+        let entries = without_tombstones(self.scan_lazy(cf, from, to));
         Box::new(entries.map(|entry| entry.and_then(|(key, value)| Ok((key, value.load()?)))))
     }
 
-    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> RawScan<LazyValue> {
         // Memtables first, so that one flushed concurrently is seen twice instead of missed.
         let memtables: Vec<_> = self.shared.memtables.read().newest_first().cloned().collect();
         let memtables =
             memtables.into_iter().map(|it| it.scan(cf, from.map(Key::new), to.map(Key::new), None));
         let tables = self.shared.tables.list(cf);
-        Box::new(without_tombstones(tables.scan(memtables, from, to, &self.shared.read_failures)))
+        Box::new(tables.scan(memtables, from, to, &self.shared.read_failures))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {

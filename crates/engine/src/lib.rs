@@ -138,9 +138,9 @@ pub enum ReadMode {
 /// An iterator over entries in key order. It is not a snapshot: it may observe later commits.
 pub type Scan<V = Bytes> = Box<dyn Iterator<Item = Result<(Bytes, V), StoreError>> + Send>;
 
-/// An iterator over the entries of a [`Snapshot`] in key order. It may include removed keys, whose
-/// value is `None`, so that the work per item is bounded even after a mass deletion.
-pub type SnapshotScan<V = Bytes> = Scan<Option<V>>;
+/// An iterator over entries in key order that may include removed keys, whose value is `None`, so
+/// that the work per item is bounded even after a mass deletion.
+pub type RawScan<V = Bytes> = Scan<Option<V>>;
 
 /// A read-only view of an engine at one point in time. Dropping it may delete SST files, which is
 /// slow.
@@ -151,10 +151,10 @@ pub trait Snapshot: Send + Sync {
         cf: ColumnFamily,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
-    ) -> SnapshotScan<LazyValue>;
+    ) -> RawScan<LazyValue>;
 
     /// Like [`Snapshot::scan_lazy`], and loads every value.
-    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> SnapshotScan {
+    fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> RawScan {
         Box::new(self.scan_lazy(cf, from, to).map(|entry| {
             let (key, value) = entry?;
             Ok((key, value.map(LazyValue::load).transpose()?))
@@ -205,8 +205,13 @@ pub trait Engine: Send + Sync {
     }
 
     /// Like [`Engine::scan`], but reads only the large values that the caller loads.
-    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
-        Box::new(self.scan(cf, from, to).map(|entry| entry.map(|(key, it)| (key, it.into()))))
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> RawScan<LazyValue> {
+        Box::new(self.scan(cf, from, to).map(|entry| entry.map(|(key, it)| (key, Some(it.into())))))
     }
 
     /// Takes a snapshot, without any I/O. It contains every completed commit and no later one. A

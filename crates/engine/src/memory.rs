@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Scan, Snapshot, SnapshotScan};
+use super::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Scan, Snapshot};
 use crate::StoreError;
 
 /// An in-memory engine that tracks unsynced commits, so that it can simulate a power loss.
@@ -124,7 +124,7 @@ impl Snapshot for MemoryTables {
         cf: ColumnFamily,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
-    ) -> SnapshotScan<LazyValue> {
+    ) -> RawScan<LazyValue> {
         Box::new(self.range(cf, from, to).map(|(key, value)| Ok((key, Some(value.into())))))
     }
 }

@@ -112,7 +112,8 @@ fn headers(
         let ends = [first, last].map(|key| Bound::Included(&key.as_bytes()[..]));
         let found = stored.scan(ends[0], ends[1]).take(records.len() + 1).map(|entry| {
             let (key, record) = entry?;
-            Ok(unless_corrupt(&key, record.header().map(Some))?.map(|header| (key, header)))
+            let header = record.map(|record| record.header()).transpose();
+            Ok(unless_corrupt(&key, header)?.map(|header| (key, header)))
         });
         let found = found.collect::<Result<Vec<_>, StoreError>>()?;
         if found.len() <= records.len() {

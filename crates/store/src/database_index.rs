@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily, Engine, Scan};
+use engine::{Change, ColumnFamily, Engine, LazyValue, RawScan};
 use parking_lot::{RwLock, RwLockReadGuard};
 use ring::{DatabaseSet, Point, RingRange};
 
@@ -75,11 +75,11 @@ impl DatabaseIndexes {
         };
         let start = entry_key(database, &range.start().to_be_bytes());
         let after = after.map(|key| entry_key(database, split(key).0)).filter(|key| *key >= start);
-        let entries: Scan = if after.as_ref().is_some_and(|after| *after >= end) {
+        let entries: RawScan<LazyValue> = if after.as_ref().is_some_and(|after| *after >= end) {
             Box::new(std::iter::empty())
         } else {
             let from = after.as_deref().map_or(Bound::Included(&start[..]), Bound::Excluded);
-            self.engine.scan(ColumnFamily::Meta, from, Bound::Excluded(&end))
+            self.engine.scan_lazy(ColumnFamily::Meta, from, Bound::Excluded(&end))
         };
         Some(IndexScan { entries, _guard: guard })
     }
@@ -100,9 +100,10 @@ impl DatabaseIndexes {
     }
 }
 
-/// The keys in an index, with their headers if known. These lack the length of the value.
+/// The keys in an index, with their headers if known. These lack the length of the value. A removed
+/// entry has the header [`RecordHeader::REMOVED`], and may lack the end of its key.
 pub(super) struct IndexScan<'a> {
-    entries: Scan,
+    entries: RawScan<LazyValue>,
     _guard: RwLockReadGuard<'a, DatabaseSet>,
 }
 
@@ -111,7 +112,13 @@ impl Iterator for IndexScan<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let invalid = || StoreError::Corrupt("invalid entry in the index of a database".into());
-        Some(self.entries.next()?.and_then(|(key, value)| decode(&key, &value).ok_or_else(invalid)))
+        Some(self.entries.next()?.and_then(|(key, value)| {
+            let entry = match value {
+                Some(value) => decode(&key, &value.load()?),
+                None => record_key(&key, &[]).map(|key| (key, Some(RecordHeader::REMOVED))),
+            };
+            entry.ok_or_else(invalid)
+        }))
     }
 }
 
@@ -146,6 +153,9 @@ fn entry_key(database: u8, suffix: &[u8]) -> Bytes {
 fn decode(key: &[u8], value: &[u8]) -> Option<(RecordKey, Option<RecordHeader>)> {
     let (n_rest_bytes, value) = value.split_first()?;
     let (rest, header) = value.split_at_checked(usize::from(*n_rest_bytes))?;
-    let key = RecordKey::from_raw([key.get(PREFIX.len() + 1..)?, rest].concat().into())?;
-    Some((key, RecordHeader::decode(header).ok()))
+    Some((record_key(key, rest)?, RecordHeader::decode(header).ok()))
+}
+
+fn record_key(entry_key: &[u8], rest: &[u8]) -> Option<RecordKey> {
+    RecordKey::from_raw([entry_key.get(PREFIX.len() + 1..)?, rest].concat().into())
 }

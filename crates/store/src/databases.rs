@@ -151,7 +151,33 @@ impl Store {
         Ok(())
     }
 
-    /// Like [`Store::scan_headers`], but reads the index of `scope` if there is one.
+    /// Narrows `range` down to the parts that may hold keys of `database` or their pages, by
+    /// reading at most `limit` entries of its index. The result holds only beyond the key `after`.
+    pub fn ranges_of_database(
+        &self,
+        database: u8,
+        range: RingRange,
+        after: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RingRange>, StoreError> {
+        let Some(index) = self.records.indexes.scan(database, range, after) else {
+            return Ok(vec![range]);
+        };
+        let mut ranges = Vec::from_iter(after.map(|key| key.point().slot()));
+        for (n_read, entry) in (1..).zip(index) {
+            let (key, header) = entry?;
+            let slot = key.point().slot();
+            ranges.extend((header != Some(RecordHeader::REMOVED)).then_some(slot));
+            if n_read == limit {
+                ranges.extend(RingRange::new(slot.start(), range.last()));
+                break;
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Like [`Store::scan_headers`], but reads the index of `scope` if there is one, and includes
+    /// [removed](RecordHeader::REMOVED) keys.
     pub(super) fn scan_scope(
         &self,
         scope: Scope,
@@ -162,7 +188,12 @@ impl Store {
             Scope::Database(database) => self.records.indexes.scan(database, range, after),
             Scope::All => None,
         };
-        let Some(index) = index else { return Box::new(self.scan_headers(range, after)) };
+        let Some(index) = index else {
+            return Box::new(self.scan_raw(range, after).map(|entry| {
+                let (key, record) = entry?;
+                Ok((key, record.map_or(Ok(RecordHeader::REMOVED), |record| record.header())))
+            }));
+        };
         Box::new(index.filter_map(|entry| match entry {
             Ok((key, Some(header))) => Some(Ok((key, Ok(header)))),
             Ok((key, None)) => {
@@ -176,13 +207,17 @@ impl Store {
     /// Returns the next keys of a pass.
     fn advance(&self, pass: &mut Pass) -> Result<Vec<Visited>, StoreError> {
         let mut found = Vec::new();
+        let mut n_seen = 0;
         let mut n_bytes = 0;
         while let Some(range) = pass.ranges.last().copied() {
             for entry in self.scan_scope(pass.scope, range, pass.after.take().as_ref()) {
                 let (key, header) = entry?;
                 n_bytes += key.as_bytes().len();
-                found.push((key.clone(), header.ok()));
-                if found.len() >= MAX_STEP_ENTRIES || n_bytes >= MAX_STEP_KEY_BYTES {
+                n_seen += 1;
+                if !matches!(header, Ok(RecordHeader::REMOVED)) {
+                    found.push((key.clone(), header.ok()));
+                }
+                if n_seen >= MAX_STEP_ENTRIES || n_bytes >= MAX_STEP_KEY_BYTES {
                     let last_page =
                         key.as_page().map(|(pages, _)| RecordKey::page(pages, u64::MAX));
                     pass.after = last_page.or(Some(key));

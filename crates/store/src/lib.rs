@@ -197,6 +197,17 @@ impl Store {
         range: RingRange,
         after: Option<&RecordKey>,
     ) -> impl Iterator<Item = Result<(RecordKey, LazyRecord), StoreError>> + Send + use<> {
+        let entries = self.scan_raw(range, after);
+        entries.filter_map(|entry| entry.map(|(key, record)| Some((key, record?))).transpose())
+    }
+
+    /// Like [`Self::scan_lazy`], and includes the removed keys that await compaction.
+    fn scan_raw(
+        &self,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> impl Iterator<Item = Result<(RecordKey, Option<LazyRecord>), StoreError>> + Send + use<>
+    {
         let range = key_range(range, after);
         let entries = range.map(|(from, to)| {
             let (from, to) = (from.as_ref(), to.as_ref());

@@ -319,6 +319,9 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
+    /// Stands for a removed key that a scan has to pass until it is compacted away.
+    pub const REMOVED: Self = Self { version: u64::MAX, ..Self::FLUSHED };
+
     /// Stands for a flushed record in a scan.
     pub(crate) const FLUSHED: Self = Self {
         version: 0,

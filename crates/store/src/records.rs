@@ -97,13 +97,16 @@ impl Records {
         self.engine.read_failures().record(error);
     }
 
-    /// Iterates over the records, with the guarantees of [`Engine::scan`].
+    /// Iterates over the records, with the guarantees of [`Engine::scan`]. A removed key that has
+    /// not been compacted away has no record.
     pub(super) fn scan(
         &self,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
-    ) -> impl Iterator<Item = Result<(RecordKey, LazyRecord), StoreError>> + Send + use<> {
-        let headers = self.has_headers().then(|| self.engine.scan(ColumnFamily::Headers, from, to));
+    ) -> impl Iterator<Item = Result<(RecordKey, Option<LazyRecord>), StoreError>> + Send + use<>
+    {
+        let headers =
+            self.has_headers().then(|| self.engine.scan_lazy(ColumnFamily::Headers, from, to));
         let mut headers = headers.map(Iterator::peekable);
         self.engine.scan_lazy(ColumnFamily::Records, from, to).map(move |entry| {
             let (key, record) = entry?;
@@ -112,11 +115,11 @@ impl Records {
                 && let Some(header) = headers.next_if(|it| !matches!(it, Ok((at, _)) if *at > key))
             {
                 let (at, header) = header?;
-                separate_header = (at == key).then_some(header);
+                separate_header = header.filter(|_| at == key).map(LazyValue::load).transpose()?;
             }
             let key = RecordKey::from_raw(key)
                 .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
-            Ok((key, LazyRecord { record, separate_header }))
+            Ok((key, record.map(|record| LazyRecord { record, separate_header })))
         })
     }
 

@@ -6,7 +6,7 @@ use std::iter::{self, Peekable};
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
-use engine::{ColumnFamily, LazyValue, SnapshotScan, StoreError};
+use engine::{ColumnFamily, LazyValue, RawScan, StoreError};
 use ring::{Point, RingRange};
 
 use super::record::{Record, RecordKey};
@@ -85,8 +85,8 @@ impl fmt::Debug for Snapshot {
 
 /// Joins the next record with its separately stored header, if it has one.
 fn next_entry(
-    records: &mut Peekable<SnapshotScan<LazyValue>>,
-    headers: &mut Peekable<SnapshotScan<LazyValue>>,
+    records: &mut Peekable<RawScan<LazyValue>>,
+    headers: &mut Peekable<RawScan<LazyValue>>,
     flushes: &Flushes,
     is_wanted: impl Fn(&RecordKey) -> bool,
 ) -> Result<Option<Entry>, StoreError> {

@@ -156,11 +156,12 @@ impl Writer {
     /// writes and removals into account. Flushed records appear as tombstones, so that the caller
     /// can bound its work.
     pub fn scan_from(&mut self, range: RingRange, after: Option<&RecordKey>) -> WriterScan<'_> {
-        self.scan_scope(Scope::All, range, after)
+        self.forget_released();
+        self.overlaid(Box::new(self.store.scan_headers(range, after)), range, after)
     }
 
-    /// Like [`Writer::scan_from`]. For one database, it may omit the records of the others, and the
-    /// lengths of the values.
+    /// Like [`Writer::scan_from`], and includes [removed](RecordHeader::REMOVED) keys. For one
+    /// database, it may omit the records of the others, and the lengths of the values.
     pub fn scan_scope(
         &mut self,
         scope: Scope,
@@ -168,7 +169,15 @@ impl Writer {
         after: Option<&RecordKey>,
     ) -> WriterScan<'_> {
         self.forget_released();
-        let committed = self.store.scan_scope(scope, range, after);
+        self.overlaid(self.store.scan_scope(scope, range, after), range, after)
+    }
+
+    fn overlaid<'a>(
+        &'a self,
+        committed: HeaderScan<'a>,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> WriterScan<'a> {
         let pending = key_range(range, after).map(|range| self.overlay.range(range));
         let pending = pending.unwrap_or_default().peekable();
         WriterScan {

@@ -84,7 +84,10 @@ impl Fixture {
         let config = StoreConfig::small(Durability::Always);
         let on_failure = Arc::new(|error: &_| panic!("the store failed: {error}"));
         let store = Store::with_engine(Arc::clone(&engine) as Arc<_>, config, on_failure);
-        let store = store.expect("a store");
+        Self::with_store(store.expect("a store"), engine, unix_ms)
+    }
+
+    fn with_store(store: Store, engine: Arc<FaultyEngine>, unix_ms: u64) -> Self {
         let (dir, time) = (TempDir::new().expect("a directory"), Arc::new(TestClock::default()));
         time.advance(unix_ms);
         let wall = Arc::clone(&time) as Arc<_>;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::Shared;
 use crate::memtable::{Key, Memtable, UndoLog};
 use crate::read::table_list::TableList;
-use crate::{ColumnFamily, LazyValue, ReadFailures, Snapshot, SnapshotScan, StoreError};
+use crate::{ColumnFamily, LazyValue, RawScan, ReadFailures, Snapshot, StoreError};
 
 /// Limits the memory that snapshots pin, and the number of undo logs that a commit updates.
 const MAX_SNAPSHOTS: usize = 4;
@@ -145,7 +145,7 @@ impl Snapshot for DiskSnapshot {
         cf: ColumnFamily,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
-    ) -> SnapshotScan<LazyValue> {
+    ) -> RawScan<LazyValue> {
         let state = Arc::clone(&self.0);
         let view = self.0.view.lock();
         let Some(view) = &*view else { return Box::new(state.check().err().map(Err).into_iter()) };

@@ -25,7 +25,7 @@ use super::table_reader::TableReader;
 use crate::memtable::prefix;
 use crate::merge::{Entry, Source, merge};
 use crate::packing::{BlobId, referenced_blob, stored_summary, verbatim};
-use crate::{ReadMode, SnapshotScan, StoreError, Summary};
+use crate::{RawScan, ReadMode, StoreError, Summary};
 
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(crate) const NEWEST: SeqNo = SeqNo::MAX;
@@ -231,7 +231,7 @@ impl TableList {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         failures: &ReadFailures,
-    ) -> SnapshotScan<LazyValue> {
+    ) -> RawScan<LazyValue> {
         let failures = failures.clone();
         let blobs =
             self.blobs.clone().map(|runs| Arc::new(Blobs { runs, failures: failures.clone() }));

@@ -15,11 +15,11 @@ fn key(n: u8) -> String {
     format!("key {n:03}")
 }
 
-fn scan_all(snapshot: &dyn Snapshot) -> SnapshotScan {
+fn scan_all(snapshot: &dyn Snapshot) -> RawScan {
     snapshot.scan(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded)
 }
 
-fn live(entries: SnapshotScan) -> Model {
+fn live(entries: RawScan) -> Model {
     entries.map(Result::unwrap).filter_map(|(key, value)| Some((key, value?))).collect()
 }
 

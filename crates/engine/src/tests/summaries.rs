@@ -22,7 +22,7 @@ fn expected_summaries() -> Vec<Summary> {
 fn lazy_values(engine: &DiskEngine) -> impl Iterator<Item = LazyValue> + use<> {
     engine
         .scan_lazy(ColumnFamily::Records, Bound::Unbounded, Bound::Unbounded)
-        .map(|entry| entry.unwrap().1)
+        .filter_map(|entry| entry.unwrap().1)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::SCRIPT_DATABASE;
 use ring::{Feature, HashTags, Point, RingRange};
 use shard_api::router_protocol::RangeRefusal;
-use store::{BatchNo, RecordKey, Scope};
+use store::{BatchNo, RecordHeader, RecordKey, Scope};
 
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
@@ -15,6 +15,8 @@ use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
 pub(crate) const MAX_CHUNK_RECORDS: usize = 2_048;
 /// A chunk also ends after examining this many bytes of records.
 const MAX_CHUNK_BYTES: usize = 16 << 20;
+/// And after passing this many removed keys, which take less time than records.
+const MAX_CHUNK_REMOVED: usize = 4 * MAX_CHUNK_RECORDS;
 /// Seeking past the pages of a collection takes about as long as examining this many records.
 const SEEK_RECORDS: usize = 16;
 
@@ -142,6 +144,7 @@ pub(super) fn scan_chunk(
     let mut removals = Vec::new();
     let (mut n_seen, mut n_skipped, mut last_upper_half) = (0, 0, None);
     let mut n_bytes = 0;
+    let mut n_removed = 0;
     let mut scan = transaction.scan(scope, range, None)?;
     while let Some(entry) = scan.next() {
         let (key, header) = entry?;
@@ -149,15 +152,23 @@ pub(super) fn scan_chunk(
         let upper_half = key.point().0 >> 64;
         let is_chunk_full = n_seen - n_skipped >= chunk.limit
             || n_seen >= MAX_CHUNK_RECORDS
+            || n_removed >= MAX_CHUNK_REMOVED
             || n_bytes >= MAX_CHUNK_BYTES;
         if is_chunk_full && last_upper_half != Some(upper_half) {
             done.next = Some(Point(upper_half << 64).max(range.start()));
             break;
         }
+        last_upper_half = Some(upper_half);
+        if matches!(header, Ok(RecordHeader::REMOVED)) {
+            n_removed += 1;
+            // Seeking pays only within a large collection.
+            if n_removed < MAX_CHUNK_REMOVED || key.as_page().is_none() {
+                continue;
+            }
+        }
         n_seen += 1;
         // Until the references of formats 11 and 12 are migrated, a header costs its whole value.
         n_bytes += key.key().len() + header.as_ref().map_or(0, |it| it.value_bytes);
-        last_upper_half = Some(upper_half);
         // A collection's pages share their upper half, so a chunk could not end among them.
         if let Some((pages, _)) = key.as_page() {
             drop(scan);

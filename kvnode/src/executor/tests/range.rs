@@ -137,3 +137,15 @@ fn a_chunk_covers_one_database_unless_it_flushes_all() {
         assert!(fixture.call_as_router(line).starts_with("ERR RINGKV.IN takes"), "{line}");
     }
 }
+
+#[test]
+fn a_chunk_passes_a_bounded_number_of_removed_keys() {
+    let dir = TempDir::new().unwrap();
+    let store = Store::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
+    let key = |number: u32| RecordKey::of(ring::KeyHash::default(), &number.to_be_bytes());
+    store.commit(&Vec::from_iter((0..10_000).map(key).map(store::Op::Remove))).unwrap();
+    let mut fixture = Fixture::with_store(store, Arc::default(), START_MS);
+    fill(&mut fixture, 10);
+    let counts = run_all_chunks(&mut fixture, "RINGKV.COUNT", "1000");
+    assert_eq!((sum(&counts), counts.len()), (10, 2));
+}

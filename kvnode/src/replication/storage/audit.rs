@@ -4,7 +4,7 @@
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::{Buf as _, Bytes};
-use engine::{Change, ColumnFamily, Engine, Snapshot, SnapshotScan, encode_changes};
+use engine::{Change, ColumnFamily, Engine, RawScan, Snapshot, encode_changes};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -125,7 +125,7 @@ impl Part {
     fn scan(
         &self,
         snapshot: &dyn Snapshot,
-    ) -> impl Iterator<Item = (u8, <SnapshotScan as Iterator>::Item)> {
+    ) -> impl Iterator<Item = (u8, <RawScan as Iterator>::Item)> {
         let first = self.first.to_be_bytes();
         let end = self.last.checked_add(1).map(u64::to_be_bytes);
         let n_finished = self.after.as_ref().map_or(0, |(family, _)| usize::from(*family));

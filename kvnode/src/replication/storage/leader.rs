@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, Engine, LazyValue, Lease, OnCommit, ReadFailures, ReadMode,
+    Change, ColumnFamily, Engine, LazyValue, Lease, OnCommit, RawScan, ReadFailures, ReadMode,
     ReplicaEngine, Scan, Snapshot, Summary, TableStatistics, encode_changes,
 };
 use parking_lot::Mutex;
@@ -85,7 +85,12 @@ impl Engine for ReplicatedEngine {
         self.reads.track(|| self.disk.read_summary(cf, key, mode))
     }
 
-    fn scan_lazy(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan<LazyValue> {
+    fn scan_lazy(
+        &self,
+        cf: ColumnFamily,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> RawScan<LazyValue> {
         self.disk.scan_lazy(cf, from, to)
     }
 
