@@ -3,7 +3,8 @@
 //! A scan goes around the ring like the hand of a clock. It moves only while the [`size_bound`]
 //! cannot rule out that the data exceeds its limit. The closer the records that it has found come
 //! to the limit, the larger the share of the lowest [`ranks`] that it evicts. If that frees nothing
-//! because all keys are in use, it evicts any.
+//! because all keys are in use, it evicts any. A second, slower scan measures the databases that do
+//! not evict, so that the first can skip them.
 
 mod accesses;
 mod limit;
@@ -45,6 +46,8 @@ const MAX_EVICTED_SHARE: f64 = 0.5;
 const MIN_ALLOWANCE_DIVISOR: u64 = 16;
 /// Writes may get ahead of the scan by a size divided by this.
 const SLACK_DIVISOR: u64 = 8;
+/// The other databases get one of this many steps even if they have not grown, to notice deletions.
+const STEPS_PER_MEASUREMENT: u64 = 16;
 /// If the disk stays short of space for this long, it is not for want of eviction or compaction, so
 /// writes stop waiting. After five seconds without a reply, a router would drop its connection.
 const MAX_RECLAIM_WAIT: Duration = Duration::from_secs(4);
@@ -62,6 +65,15 @@ pub(crate) fn record_bytes(key: &RecordKey, value_bytes: usize, has_ttl: bool) -
     (RECORD_OVERHEAD_BYTES + key.key().len() + value_bytes + index_bytes) as u64
 }
 
+/// The records that a scan covers. Each scan has its own position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScanScope {
+    /// Those of the databases that evict.
+    Caches,
+    /// All other records.
+    Others,
+}
+
 /// A key that its policy allows to evict.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
@@ -75,6 +87,7 @@ pub(crate) struct Candidate {
 pub(crate) struct Found {
     /// Where the scan has found it.
     pub(crate) point: Point,
+    /// Zero if it is outside the scope of the scan.
     pub(crate) n_bytes: u64,
     pub(crate) candidate: Option<Candidate>,
 }
@@ -90,19 +103,21 @@ pub(crate) struct Evictor {
     /// Every access to the databases whose policy depends on accesses. `None` if there are none.
     accesses: Option<AccessTable>,
     sampled: SampledAccesses,
-    size_bound: SizeBound,
+    caches: SizeBound,
+    others: SizeBound,
+    n_steps: u64,
     ranks: [Ranks; Order::COUNT],
     /// The evictable data at the end of the last lap, if it exceeded its allowance.
     overfull_bytes: Option<u64>,
     /// Whether the last lap has failed to reduce that. A key that is used during every lap outranks
     /// all samples of the previous one, so collections that keep growing would never be selected.
     is_stalled: bool,
-    /// The highest count since the keys that cannot be evicted were found to exceed the limit.
+    /// The highest count since the keys that cannot be evicted were found to displace the cache.
     peak_counted_bytes: u64,
     random: SplitMix64,
-    /// The running total of writes, by whether their database evicts.
+    /// The running total of writes, by whether they are expected to be evictable.
     written: Sizes,
-    /// The last key written, and whether its database evicts. Most pages follow their key.
+    /// The last key written, and whether it counted as evictable. Most pages follow their key.
     last_key: (Point, bool),
     /// The writes whose database is not known yet, because they are pages that precede their key.
     n_unassigned_bytes: u64,
@@ -123,7 +138,9 @@ impl Evictor {
             bulk_load_ms: None,
             accesses: policies.need_accesses().then(|| AccessTable::new(table_bytes)),
             sampled: SampledAccesses::new(),
-            size_bound: SizeBound::new(),
+            caches: SizeBound::new(),
+            others: SizeBound::new(),
+            n_steps: 0,
             ranks: Default::default(),
             overfull_bytes: None,
             is_stalled: false,
@@ -161,10 +178,14 @@ impl Evictor {
 
     /// Compares the data with the limit, once the scan has seen all of it.
     pub(crate) fn usage(&self) -> Option<EvictionUsage> {
-        let found = self.size_bound.found();
+        let found = self.found();
         Some(EvictionUsage {
-            limit_bytes: self.limit_bytes.filter(|_| self.size_bound.is_valid())?,
-            data_bytes: found.total() + self.size_bound.unscanned(self.written).total(),
+            limit_bytes: self
+                .limit_bytes
+                .filter(|_| self.caches.is_valid() && self.others.is_valid())?,
+            data_bytes: found.total()
+                + self.caches.unscanned(self.written).evictable
+                + self.others.unscanned(self.written).permanent,
             permanent_bytes: found.permanent,
         })
     }
@@ -188,13 +209,16 @@ impl Evictor {
         tables.find_map(|table| table.get(key.point(), now_ms))
     }
 
-    /// Takes the counted bytes of all keys and values. Deletions do not move the scan, so a shard
-    /// that was over its limit would otherwise seem to stay there.
+    /// Takes the counted bytes of all keys and values. Deletions do not move the scan, so deleted
+    /// keys would otherwise go on displacing the cache.
     pub(crate) fn observe_count(&mut self, n_bytes: u64) {
-        if self.usage().is_none_or(|usage| usage.permanent_bytes < usage.limit_bytes) {
+        if self
+            .usage()
+            .is_none_or(|usage| usage.permanent_bytes < usage.limit_bytes / SLACK_DIVISOR)
+        {
             self.peak_counted_bytes = 0;
         } else if n_bytes + n_bytes / SLACK_DIVISOR < self.peak_counted_bytes {
-            self.size_bound.invalidate();
+            self.measure_again();
             self.peak_counted_bytes = 0;
         } else {
             self.peak_counted_bytes = self.peak_counted_bytes.max(n_bytes);
@@ -218,7 +242,11 @@ impl Evictor {
         self.n_unassigned_bytes += record_bytes(key, value_bytes, has_ttl);
         let database = key.database();
         if database != Some(PAGE_DATABASE) {
-            self.last_key = (key.point(), database.is_some_and(|database| self.evicts(database)));
+            // A key often gets its TTL later, unless most keys of the caches never get one.
+            let found = self.caches.found();
+            let expects_ttl = has_ttl || found.evictable >= found.permanent || self.urgency() > 0.0;
+            let order = database.and_then(|database| self.policies.order(database, expects_ttl));
+            self.last_key = (key.point(), order.is_some());
         }
         let (point, evicts) = self.last_key;
         if point.slot().contains(key.point()) {
@@ -226,21 +254,36 @@ impl Evictor {
         }
     }
 
-    /// Records that the shard has gained or lost ranges.
-    pub(crate) const fn ownership_changed(&mut self) {
-        self.size_bound.invalidate();
+    /// Records that keys have come or gone without writes, as with a change of ownership.
+    pub(crate) const fn measure_again(&mut self) {
+        self.caches.invalidate();
+        self.others.invalidate();
     }
 
-    /// Whether the scan should take another step.
-    pub(crate) fn needs_scan(&self) -> bool {
-        let Some(limit_bytes) = self.current_limit() else { return false };
-        let found = self.size_bound.found();
-        let unscanned = self.size_bound.unscanned(self.written);
-        let others_may_have_grown = found.total() + unscanned.total() > limit_bytes
-            && unscanned.permanent > limit_bytes.max(found.total()) / SLACK_DIVISOR;
-        !self.size_bound.is_valid()
-            || found.evictable + unscanned.evictable > self.allowance()
-            || others_may_have_grown
+    /// Picks the scan that takes the next step, if any must.
+    pub(crate) fn next_step(&mut self) -> Option<ScanScope> {
+        let limit_bytes = self.current_limit()?;
+        let found = self.found();
+        let n_evictable_bytes = found.evictable + self.caches.unscanned(self.written).evictable;
+        let is_outdated = |bound: &SizeBound| {
+            let n_written = bound.unscanned(self.written).permanent;
+            let may_exceed_limit = n_evictable_bytes + found.permanent + n_written > limit_bytes;
+            !bound.is_valid()
+                || may_exceed_limit && n_written > limit_bytes.max(found.total()) / SLACK_DIVISOR
+        };
+        let must_evict = n_evictable_bytes > self.allowance() || is_outdated(&self.caches);
+        let period = match (must_evict, is_outdated(&self.others)) {
+            (false, false) => return None,
+            (false, true) => 1,
+            (true, true) => 2,
+            (true, false) => STEPS_PER_MEASUREMENT,
+        };
+        self.n_steps += 1;
+        Some(if self.n_steps.is_multiple_of(period) {
+            ScanScope::Others
+        } else {
+            ScanScope::Caches
+        })
     }
 
     /// The running total of the writes that a scan will see, if `pending_bytes` are uncommitted.
@@ -263,22 +306,32 @@ impl Evictor {
     }
 
     /// Moves the scan past what it has found. `written` is from [`Self::visible_writes`].
-    pub(crate) fn advance(&mut self, found: &Found, is_evicted: bool, written: Sizes) {
-        let n_bytes = if is_evicted { 0 } else { found.n_bytes };
-        self.size_bound.advance(
-            found.point,
-            Sizes::of(found.candidate.is_some(), n_bytes),
-            written,
-        );
-        self.admit(found.n_bytes);
+    pub(crate) fn advance(
+        &mut self,
+        scope: ScanScope,
+        found: &Found,
+        is_evicted: bool,
+        written: Sizes,
+    ) {
+        let left = Sizes::of(found.candidate.is_some(), if is_evicted { 0 } else { found.n_bytes });
+        let (bound, n_scanned_bytes) = match scope {
+            ScanScope::Caches => (&mut self.caches, found.n_bytes),
+            ScanScope::Others => (&mut self.others, 0),
+        };
+        bound.advance(found.point, left, written);
+        self.admit(n_scanned_bytes);
     }
 
-    /// Moves the scan from the end of the ring to its start.
-    pub(crate) fn end_lap(&mut self, written: Sizes) {
-        self.size_bound.end_lap(written);
+    /// Moves a scan from the end of the ring to its start.
+    pub(crate) fn end_lap(&mut self, scope: ScanScope, written: Sizes) {
+        if scope == ScanScope::Others {
+            self.others.end_lap(written);
+            return self.admit(0);
+        }
+        self.caches.end_lap(written);
         self.ranks.iter_mut().for_each(Ranks::end_lap);
-        let n_bytes = self.size_bound.found().evictable;
-        let is_overfull = self.size_bound.is_valid() && n_bytes > self.allowance();
+        let n_bytes = self.caches.found().evictable;
+        let is_overfull = self.caches.is_valid() && n_bytes > self.allowance();
         self.is_stalled = is_overfull && self.overfull_bytes.is_some_and(|last| n_bytes >= last);
         self.overfull_bytes = is_overfull.then_some(n_bytes);
         self.admit(0);
@@ -307,7 +360,7 @@ impl Evictor {
     /// Whether a write that adds data must wait, because eviction or compaction has fallen behind.
     /// `database` is `None` if it may be any.
     pub(crate) fn delays_write(&self, database: Option<u8>) -> bool {
-        self.is_ahead() && database.is_none_or(|database| self.evicts(database))
+        self.is_ahead() && database.is_none_or(|database| self.policies.evicts(database))
             || self.shortage.is_some() && self.expects_space()
     }
 
@@ -315,13 +368,15 @@ impl Evictor {
         self.written.evictable > self.n_admitted_bytes
     }
 
-    fn evicts(&self, database: u8) -> bool {
-        self.policies.order(database, true).is_some()
+    const fn found(&self) -> Sizes {
+        let mut found = self.caches.found();
+        found.add(self.others.found());
+        found
     }
 
     /// How far the evictable data has grown through [`EVICTING_FILL`], from 0 to 1 and beyond.
     fn urgency(&self) -> f64 {
-        let fill = self.size_bound.found().evictable as f64 / self.allowance() as f64;
+        let fill = self.caches.found().evictable as f64 / self.allowance() as f64;
         (fill - EVICTING_FILL.start) / (EVICTING_FILL.end - EVICTING_FILL.start)
     }
 
@@ -333,17 +388,17 @@ impl Evictor {
     /// The part of the limit that is left for evictable data.
     fn allowance(&self) -> u64 {
         let limit_bytes = self.current_limit().unwrap_or(u64::MAX);
-        let left_bytes = limit_bytes.saturating_sub(self.size_bound.found().permanent);
+        let left_bytes = limit_bytes.saturating_sub(self.found().permanent);
         left_bytes.max(limit_bytes.div_ceil(MIN_ALLOWANCE_DIVISOR))
     }
 
     /// Admits the writes that are certain to fit. Beyond those, it admits the slack once per lap,
     /// so that writers follow the pace of the scan instead of waiting for it to finish.
     fn admit(&mut self, n_scanned_bytes: u64) {
-        let found = self.size_bound.found();
+        let found = self.caches.found();
         let allowance = self.allowance();
         let slack = allowance / SLACK_DIVISOR;
-        let max_bytes = found.evictable + self.size_bound.unscanned(self.written).evictable;
+        let max_bytes = found.evictable + self.caches.unscanned(self.written).evictable;
         self.n_admitted_bytes = match allowance.saturating_add(slack).checked_sub(max_bytes) {
             Some(room) => self.written.evictable.saturating_add(room),
             None => {
@@ -358,7 +413,7 @@ impl Evictor {
     fn rank(&self, Candidate { key, header, order }: &Candidate) -> f64 {
         let point = key.point();
         let written_ms = unix_ms_of(header.version) as f64;
-        let salt = if *order == Order::Random { self.size_bound.lap() } else { 0 };
+        let salt = if *order == Order::Random { self.caches.lap() } else { 0 };
         let tie_breaker = SplitMix64::new((point.0 as u64).wrapping_add(salt)).unit();
         tie_breaker
             + match order {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use planted::Bug;
 use resp::redis::DATABASES;
-use ring::{PageRange, Point};
+use ring::{PageRange, Point, RangeSet};
 use shell::backoff::Backoff;
 use shell::drain::DrainToken;
 use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey, Slice};
 use store::{Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::eviction::{Candidate, Found, Policies, record_bytes};
+use crate::eviction::{Candidate, Found, Policies, ScanScope, record_bytes};
 use crate::executor::{
     ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
 };
@@ -24,6 +24,9 @@ const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 /// Pause after a lap during which no write was committed. Uncommitted writes count against the
 /// limit, but no lap can find them, so the scan would spin for as long as a commit hangs.
 const IDLE_LAP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+
+/// For each [`ScanScope`], the last record that its scan has passed in the current lap.
+pub(crate) type Cursors = [Option<RecordKey>; 2];
 
 /// The inputs and outputs of the scan.
 #[derive(Clone)]
@@ -37,8 +40,8 @@ pub(crate) struct EvictionScan {
 impl EvictionScan {
     /// Takes steps whenever the data thread asks for them, until the drain signal.
     pub(crate) async fn run(self, drain: DrainToken) -> Option<()> {
-        let mut after = None;
-        let mut written_at_last_lap = None;
+        let mut cursors = Cursors::default();
+        let mut written_at_last_lap = [None; 2];
         let mut backoff = IDLE_LAP_BACKOFF;
         loop {
             let step = tokio::select! {
@@ -46,10 +49,11 @@ impl EvictionScan {
                 () = drain.signaled() => return None,
                 step = self.request(EvictionRequest::NextStep) => step?,
             };
+            let written_at_last_lap = &mut written_at_last_lap[step.scope as usize];
             let scan = self.clone();
-            let work = move || (scan.step(&step, &mut after), after);
+            let work = move || (scan.step(&step, &mut cursors), cursors);
             let ((scanned, has_failed), last) = shell::blocking::run(work).await.ok()?;
-            after = last;
+            cursors = last;
             let written_at_lap = scanned.ends_lap.then_some(scanned.written);
             let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
             if self.request(evict).await? || has_failed {
@@ -73,13 +77,11 @@ impl EvictionScan {
         response.await.ok()
     }
 
-    /// Scans the records that follow `after`, and advances it. Also returns whether a read has
+    /// Scans the records that follow a cursor, and advances it. Also returns whether a read has
     /// failed, in which case it skips a slice of the ring.
-    pub(crate) fn step(
-        &self,
-        step: &ScanStep,
-        after: &mut Option<RecordKey>,
-    ) -> (ScanResult, bool) {
+    pub(crate) fn step(&self, step: &ScanStep, cursors: &mut Cursors) -> (ScanResult, bool) {
+        let ScanStep { scope, written, .. } = *step;
+        let after = &mut cursors[scope as usize];
         let mut found = Vec::new();
         let failure = self.scan(step, after, &mut found).err().map(StoreError::or_fatal);
         if let Some(error) = &failure {
@@ -87,7 +89,7 @@ impl EvictionScan {
             let next_slice = Slice::of(after.as_ref().map_or(Point::MIN, RecordKey::point)).end();
             *after = next_slice.map(|point| RecordKey::with_point(point, &[]));
         }
-        (ScanResult { found, written: step.written, ends_lap: after.is_none() }, failure.is_some())
+        (ScanResult { scope, found, written, ends_lap: after.is_none() }, failure.is_some())
     }
 
     fn scan(
@@ -99,8 +101,9 @@ impl EvictionScan {
         let flushes = self.store.flushes()?;
         let now_ms = self.clock.expiry_now();
         let start = after.clone();
-        let entries = step.owned.iter().flat_map(|it| self.store.scan_headers(it, start.as_ref()));
-        // The pages that are being scanned, and whether a live key has them.
+        let ranges = self.ranges(step, start.as_ref());
+        let entries = ranges.iter().flat_map(|it| self.store.scan_headers(it, start.as_ref()));
+        // The pages that are being scanned, and whether a live key in the scope has them.
         let mut collection: Option<(PageRange, bool)> = None;
         for (n_records, entry) in (1..).zip(entries) {
             let (key, header) = entry?;
@@ -114,6 +117,7 @@ impl EvictionScan {
                 (Some(_), Some((range, _))) => {
                     if collection.is_none_or(|(current, _)| current != range) {
                         let owner = self.owner_of(range, &flushes)?;
+                        let owner = owner.filter(|(key, _)| self.scope_of(key) == step.scope);
                         collection = Some((range, owner.is_some()));
                         found.extend(owner.map(|(key, header)| self.found(key, header, point, 0)));
                     }
@@ -124,16 +128,44 @@ impl EvictionScan {
                 }
                 (Some(header), None) if !flushes.hides(&key, header.version) => {
                     collection = None;
-                    found.push(self.found(key, header, point, n_bytes));
+                    found.push(match self.scope_of(&key) == step.scope {
+                        true => self.found(key, header, point, n_bytes),
+                        false => Found { point, n_bytes: 0, candidate: None },
+                    });
                 }
                 _ => {}
             }
             if n_records == MAX_STEP_RECORDS {
+                if let Some((skipped, false)) = collection {
+                    *after = after.take().max(Some(RecordKey::page(skipped, u64::MAX)));
+                }
                 return Ok(());
             }
         }
         *after = None;
         Ok(())
+    }
+
+    /// The ranges that a step must read. A cache that has few of the shard's keys has an index.
+    fn ranges(&self, step: &ScanStep, after: Option<&RecordKey>) -> RangeSet {
+        if step.scope == ScanScope::Others {
+            return step.owned.clone();
+        }
+        let caches =
+            (0..).zip(&step.extents).filter(|(database, _)| self.policies.evicts(*database));
+        let ranges = caches.flat_map(|(database, extent)| {
+            let ranges = self.store.ranges_of_database(database, *extent, after, MAX_STEP_RECORDS);
+            // A damaged index must not hide the keys.
+            ranges.map_err(StoreError::or_fatal).unwrap_or_else(|_| vec![*extent])
+        });
+        step.owned.intersection(&ranges.collect())
+    }
+
+    fn scope_of(&self, key: &RecordKey) -> ScanScope {
+        match key.database() {
+            Some(database) if self.policies.evicts(database) => ScanScope::Caches,
+            _ => ScanScope::Others,
+        }
     }
 
     fn found(&self, key: RecordKey, header: RecordHeader, point: Point, n_bytes: u64) -> Found {

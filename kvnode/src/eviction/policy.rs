@@ -161,6 +161,11 @@ impl Policies {
         self.0.get(usize::from(database))?.order(has_ttl)
     }
 
+    /// Whether a database has a policy that evicts.
+    pub(crate) fn evicts(&self, database: u8) -> bool {
+        self.order(database, true).is_some()
+    }
+
     pub(super) fn need_accesses(self) -> bool {
         self.0.iter().filter_map(|policy| policy.order(true)).any(Order::needs_accesses)
     }

@@ -17,7 +17,7 @@ const VERSION_SHIFT: u32 = 16;
 struct Shard {
     evictor: Evictor,
     records: BTreeMap<RecordKey, RecordHeader>,
-    after: Option<RecordKey>,
+    cursors: [Option<RecordKey>; 2],
     now_ms: u64,
     n_scanned: u64,
 }
@@ -32,7 +32,13 @@ impl Shard {
         let policies = Policies::try_from(vec![format!("{CACHE}={policy}")]).unwrap();
         let mut evictor = Evictor::new(policies, 64 << 10);
         evictor.set_limit(CAPACITY * RECORD_BYTES);
-        Self { evictor, records: BTreeMap::new(), after: None, now_ms: 1 << 40, n_scanned: 0 }
+        Self {
+            evictor,
+            records: BTreeMap::new(),
+            cursors: [None, None],
+            now_ms: 1 << 40,
+            n_scanned: 0,
+        }
     }
 
     fn get(&mut self, key: &RecordKey) -> bool {
@@ -54,29 +60,36 @@ impl Shard {
 
     fn set(&mut self, key: RecordKey, expiry_ms: Option<u64>) {
         self.write(key, expiry_ms);
-        while self.evictor.needs_scan() {
-            self.step();
+        while let Some(scope) = self.evictor.next_step() {
+            self.step(scope);
         }
     }
 
-    fn step(&mut self) {
+    fn step(&mut self, scope: ScanScope) {
         use std::ops::Bound::{Excluded, Unbounded};
         let written = self.evictor.visible_writes(0);
-        let from = self.after.take().map_or(Unbounded, Excluded);
+        let from = self.cursors[scope as usize].take().map_or(Unbounded, Excluded);
+        let database = if scope == ScanScope::Caches { CACHE } else { QUEUE };
         let Some((key, &header)) = self.records.range((from, Unbounded)).next() else {
-            return self.evictor.end_lap(written);
+            return self.evictor.end_lap(scope, written);
         };
         let key = key.clone();
+        let is_in_scope = key.database() == Some(database);
         let order =
             self.evictor.policies.order(key.database().unwrap(), header.expiry_ms.is_some());
-        let candidate = order.map(|order| Candidate { key: key.clone(), header, order });
+        let candidate = order.filter(|_| is_in_scope).map(|order| Candidate {
+            key: key.clone(),
+            header,
+            order,
+        });
         let is_evicted = candidate.as_ref().is_some_and(|it| self.evictor.selects(it));
         if is_evicted {
             self.records.remove(&key);
         }
-        let found = Found { point: key.point(), n_bytes: RECORD_BYTES, candidate };
-        self.evictor.advance(&found, is_evicted, written);
-        self.after = Some(key);
+        let found =
+            Found { point: key.point(), n_bytes: RECORD_BYTES * u64::from(is_in_scope), candidate };
+        self.evictor.advance(scope, &found, is_evicted, written);
+        self.cursors[scope as usize] = Some(key);
         self.n_scanned += 1;
     }
 
@@ -163,9 +176,9 @@ fn a_restore_of_a_full_cache_evicts_nothing_until_it_has_been_checked() {
     let n_keys = CAPACITY * 12 / 10;
     (0..2 * n_keys).for_each(|number| shard.set(key(CACHE, number % n_keys), None));
     shard.evictor.end_interval(BULK_LOAD_GRACE_MS);
-    assert!(shard.len() == n_keys && !shard.evictor.needs_scan());
+    assert!(shard.len() == n_keys && shard.evictor.next_step().is_none());
     shard.evictor.end_interval(BULK_LOAD_GRACE_MS + 1);
-    assert!(shard.evictor.needs_scan());
+    assert!(shard.evictor.next_step().is_some());
 }
 
 #[test]
@@ -215,8 +228,9 @@ fn writers_that_outrun_the_scan_follow_its_pace() {
     for number in 0..10 * CAPACITY {
         let n_scanned = shard.n_scanned;
         while shard.evictor.delays_write(Some(CACHE)) {
-            assert!(shard.evictor.needs_scan() && !shard.evictor.delays_write(Some(QUEUE)));
-            shard.step();
+            assert!(!shard.evictor.delays_write(Some(QUEUE)));
+            let scope = shard.evictor.next_step().unwrap();
+            shard.step(scope);
         }
         assert!(shard.n_scanned - n_scanned < CAPACITY / 4, "no write waits for a whole lap");
         shard.write(key(CACHE, number), None);
@@ -260,4 +274,12 @@ fn keys_that_cannot_be_evicted_are_reported_until_they_are_deleted() {
     shard.evictor.observe_count(0);
     shard.set(key(CACHE, 0), None);
     assert_eq!(shard.evictor.usage().unwrap().permanent_bytes, 0);
+}
+
+#[test]
+fn writes_without_a_ttl_do_not_wait_for_a_scan_that_finds_nothing_to_evict() {
+    let mut shard = Shard::new("volatile-lru");
+    (0..2 * CAPACITY).for_each(|number| shard.set(key(CACHE, number), None));
+    (0..CAPACITY).for_each(|number| shard.write(key(CACHE, number), None));
+    assert!(!shard.evictor.delays_write(Some(CACHE)));
 }

@@ -147,7 +147,7 @@ impl Executor {
             self.data.missing.retain(|point| ranges.get(point).is_some());
             self.data.watched_streams.clear();
             self.load_renames();
-            self.data.evictor.ownership_changed();
+            self.data.evictor.measure_again();
             self.traffic.recent.ownership_changed();
             self.eviction.resume_scan(&mut self.data, &self.range_table);
         }

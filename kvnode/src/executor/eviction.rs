@@ -1,17 +1,17 @@
 //! Shell. Evicts the keys that the [`Evictor`] selects, and holds writes while it is behind.
 
 use commands::Keyspace as _;
-use resp::redis::EventClasses;
-use ring::RangeSet;
+use resp::redis::{DATABASES, EventClasses};
+use ring::{RangeSet, RingRange};
 use shell::clock::since_boot;
 use shell::memory::{MemoryBudget, Reservation};
-use store::StoreError;
+use store::{Scope, StoreError};
 use tokio::sync::oneshot;
 
 use super::context::TaskContext;
 use super::transaction::ShardData;
 use super::{NotRun, RangeTable};
-use crate::eviction::{Candidate, Evictor, Found, Policies, Sizes};
+use crate::eviction::{Candidate, Evictor, Found, Policies, ScanScope, Sizes};
 
 /// The table of accesses takes the shared memory budget divided by this, up to a maximum.
 const ACCESS_TABLE_DIVISOR: usize = 8;
@@ -20,7 +20,10 @@ const MAX_ACCESS_TABLE_BYTES: usize = 64 << 20;
 /// Asks the eviction scan for a step.
 #[derive(Debug)]
 pub(crate) struct ScanStep {
+    pub(crate) scope: ScanScope,
     pub(crate) owned: RangeSet,
+    /// For each database, the part of the ring in which its keys lie.
+    pub(crate) extents: Vec<RingRange>,
     /// The running total of the writes that the step will see.
     pub(crate) written: Sizes,
 }
@@ -28,6 +31,7 @@ pub(crate) struct ScanStep {
 /// The result of a [`ScanStep`].
 #[derive(Debug)]
 pub(crate) struct ScanResult {
+    pub(crate) scope: ScanScope,
     /// In the order of the ring.
     pub(crate) found: Vec<Found>,
     pub(crate) written: Sizes,
@@ -74,9 +78,14 @@ impl EvictionDriver {
     /// Lets the scan take its next step, if it is waiting and needed.
     #[inline]
     pub(super) fn resume_scan(&mut self, data: &mut ShardData, table: &RangeTable) {
-        if let Some(step) = self.idle_scan.take_if(|_| data.evictor.needs_scan()) {
+        if self.idle_scan.is_some()
+            && let Some(scope) = data.evictor.next_step()
+            && let Some(step) = self.idle_scan.take()
+        {
+            let slots = (0..DATABASES).map(|database| table.slot_of(Scope::Database(database)));
+            let extents = slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect();
             let written = data.evictor.visible_writes(data.writer.pending_bytes() as u64);
-            let _ = step.send(ScanStep { owned: table.ranges.ranges(), written });
+            let _ = step.send(ScanStep { scope, owned: table.ranges.ranges(), extents, written });
         }
     }
 }
@@ -116,10 +125,11 @@ pub(super) fn evict_selected(
             })
         });
         is_blocked |= outcome == Some(Outcome::Blocked);
-        context.data.evictor.advance(found, outcome == Some(Outcome::Removed), scanned.written);
+        let is_evicted = outcome == Some(Outcome::Removed);
+        context.data.evictor.advance(scanned.scope, found, is_evicted, scanned.written);
     }
     if scanned.ends_lap {
-        context.data.evictor.end_lap(scanned.written);
+        context.data.evictor.end_lap(scanned.scope, scanned.written);
     }
     is_blocked
 }

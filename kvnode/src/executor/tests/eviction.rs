@@ -1,6 +1,6 @@
 use super::*;
-use crate::eviction::Policies;
-use crate::eviction_scan::EvictionScan;
+use crate::eviction::{Policies, ScanScope};
+use crate::eviction_scan::{Cursors, EvictionScan};
 
 const LIMIT_BYTES: u64 = 100_000;
 
@@ -8,7 +8,9 @@ const LIMIT_BYTES: u64 = 100_000;
 struct Cache {
     shard: Fixture,
     scan: EvictionScan,
-    after: Option<RecordKey>,
+    cursors: Cursors,
+    /// The number of keys that the scan of the cache has passed.
+    n_scanned: usize,
 }
 
 impl Cache {
@@ -20,7 +22,7 @@ impl Cache {
         let clock = shard.executor.data.clock.clone();
         let requests = tokio::sync::mpsc::unbounded_channel().0;
         let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
-        let mut cache = Self { shard, scan, after: None };
+        let mut cache = Self { shard, scan, cursors: Cursors::default(), n_scanned: 0 };
         cache.set_limit(LIMIT_BYTES);
         cache
     }
@@ -29,12 +31,18 @@ impl Cache {
         self.shard.executor.control(ControlRequest::Eviction(EvictionRequest::SetLimit(n_bytes)));
     }
 
-    /// Takes a step of the scan, unless the shard needs none.
+    /// Takes a step of the cache's scan, unless the shard needs none.
     fn scan(&mut self) -> Option<ScanResult> {
         self.shard.sync();
         let (sender, mut step) = oneshot::channel();
         self.shard.executor.control(ControlRequest::Eviction(EvictionRequest::NextStep(sender)));
-        Some(self.scan.step(&step.try_recv().ok()?, &mut self.after).0)
+        let scanned = self.scan.step(&step.try_recv().ok()?, &mut self.cursors).0;
+        if scanned.scope == ScanScope::Others {
+            self.evict(scanned);
+            return self.scan();
+        }
+        self.n_scanned += scanned.found.len();
+        Some(scanned)
     }
 
     fn evict(&mut self, scanned: ScanResult) -> bool {
@@ -58,7 +66,7 @@ impl Cache {
     /// Measures the keys, lowers the limit below their size, and scans them again.
     fn scan_over_limit(&mut self) -> ScanResult {
         self.set_limit(LIMIT_BYTES);
-        self.shard.executor.data.evictor.ownership_changed();
+        self.shard.executor.data.evictor.measure_again();
         self.settle();
         self.set_limit(1);
         self.scan().unwrap()
@@ -196,4 +204,29 @@ fn object_reports_accesses_with_and_without_eviction() {
         assert_eq!(ask("FREQ"), ["64", "8"]);
         assert_eq!(ask("IDLETIME"), ["0", "5"]);
     }
+}
+
+#[test]
+fn the_scan_of_a_small_cache_does_not_grow_with_the_other_databases() {
+    let [few, many] = [2_000, 6_000].map(|n_others| {
+        let mut cache = Cache::new("allkeys-lru");
+        let mut reindexing = store::Reindexing::new([0].into_iter().collect());
+        while !reindexing.is_finished() {
+            cache.shard.store.reindex_step(&mut reindexing).unwrap();
+        }
+        cache.shard.call("SELECT 1");
+        for number in 0..n_others {
+            cache.shard.call(&format!("SET {number} value"));
+            cache.shard.sync();
+        }
+        cache.shard.call("SELECT 0");
+        let elements: String = (0..100).map(|number| format!(" {number:0100}")).collect();
+        assert_eq!(cache.shard.call(&format!("RPUSH paged{elements}")), "100");
+        cache.settle();
+        assert_eq!(cache.shard.call("EXISTS paged"), "0", "its pages exceed the allowance");
+        (0..50).for_each(|number| cache.set(number));
+        assert!(cache.shard.executor.data.stats.lookups.evicted > 40);
+        cache.n_scanned
+    });
+    assert!(few < 2_000 && many < 2 * few, "{few} and {many}");
 }
