@@ -17,6 +17,7 @@ pub(crate) mod local;
 pub(crate) mod node;
 #[cfg(feature = "kubernetes")]
 pub(crate) mod operator;
+pub(crate) mod placeholder;
 pub(crate) mod plan;
 pub(crate) mod replication_factor;
 pub(crate) mod restore;

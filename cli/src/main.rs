@@ -23,7 +23,7 @@ use absent::{self as crd, self as operator, self as plugin};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use commands::{
     accept_loss, backup, balance, bench, certs, completions, export, hash_tags, health, import,
-    local, node, plan, replication_factor, restore, ring, router, scale, status,
+    local, node, placeholder, plan, replication_factor, restore, ring, router, scale, status,
 };
 #[cfg(feature = "kubernetes")]
 use commands::{crd, operator};
@@ -92,6 +92,9 @@ enum Command {
     Completions(completions::CompletionsArgs),
     #[command(hide = true)]
     HelpMarkdown(help_markdown::HelpMarkdownArgs),
+    /// Do nothing until the process is terminated
+    #[command(hide = true)]
+    Placeholder,
 }
 
 fn main() -> ExitCode {
@@ -160,6 +163,7 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
         Command::Crd(args) => crd::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::HelpMarkdown(args) => help_markdown::run(&args),
+        Command::Placeholder => placeholder::run(),
     }
 }
 

@@ -5,6 +5,7 @@ mod access;
 mod disruption;
 pub(crate) mod jobs;
 mod network_policy;
+mod placeholders;
 mod pod;
 mod router;
 mod secrets;
@@ -19,6 +20,7 @@ use kube::Resource;
 use kube::core::{ApiResource, DynamicObject, TypeMeta};
 use serde_json::{Value, json};
 
+pub(crate) use self::placeholders::hold_nodes;
 pub(crate) use self::pod::resources;
 pub(crate) use self::secrets::{PASSWORD, TOKEN, USERS, connection_secret, managed_secret};
 use crate::observed::ObservedState;
@@ -52,6 +54,7 @@ pub(crate) fn objects(
         network_policy::for_routers(cluster),
     ]);
     objects.extend(workloads(cluster, observed, storage_pods, cluster.spec.router.replicas));
+    objects.extend(placeholders::release_nodes(cluster, observed));
     objects
 }
 

@@ -11,7 +11,7 @@ use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::condition::{ConditionState, summarize};
-use crate::observed::{ObservedJobs, ObservedState, ObservedVolume};
+use crate::observed::{ObservedJobs, ObservedState};
 use crate::replicas::scheduling::selects;
 use crate::view::View;
 
@@ -28,8 +28,11 @@ const STARTING: [&str; 6] = [
 ];
 const NO_PROBLEMS: &str = "no problems detected";
 const IDLE_NODES: &str = "the volumes are on their nodes' own disks, so a node autoscaler that \
-    removes those idle nodes deletes the data; annotate the nodes with \
-    cluster-autoscaler.kubernetes.io/scale-down-disabled=true and karpenter.sh/do-not-disrupt=true";
+    removes those nodes deletes the data; placeholder pods prevent drains and scale-downs, but not \
+    a forced removal";
+const UNPROTECTED_NODES: &str = "a node that has a volume has no running placeholder pod, so a \
+    node autoscaler may remove it with its data; see the events of the placeholder Deployment, or \
+    unset spec.hibernated";
 
 /// Why the pods must not stop yet. Once they have been told to, nothing starts them again.
 pub(crate) fn obstacle(observed: &ObservedState, jobs: &ObservedJobs) -> Option<String> {
@@ -84,7 +87,7 @@ pub(crate) fn stopped_status(
     for (of, state) in [
         (Available, state(false)),
         (Progressing, state(n_running > 0)),
-        (Degraded, volume_condition(view)),
+        (Degraded, volume_condition(view, n_running)),
         (Rebalancing, ConditionState::no(reason::AT_REST, "no data moves without pods")),
         (Hibernated, state(n_running == 0)),
     ] {
@@ -93,13 +96,8 @@ pub(crate) fn stopped_status(
     summarize(status, before, now)
 }
 
-/// Whether any volume would be lost with its node.
-pub(crate) fn has_node_bound_volumes(observed: &ObservedState) -> bool {
-    observed.volumes.values().any(ObservedVolume::is_node_bound)
-}
-
 /// Builds `Degraded`. Without pods, nothing keeps a node in use, or rebuilds a replica.
-fn volume_condition(View { observed, document, .. }: View<'_>) -> ConditionState {
+fn volume_condition(View { observed, document, .. }: View<'_>, n_running: usize) -> ConditionState {
     let has_vanished = |pod: &&str| {
         let is_node_gone = observed.volumes.get(*pod).is_some_and(|volume| {
             let mut nodes = observed.nodes.iter();
@@ -120,8 +118,13 @@ fn volume_condition(View { observed, document, .. }: View<'_>) -> ConditionState
         );
         return ConditionState::yes(reason::VOLUME_UNREACHABLE, message);
     }
-    let message = if has_node_bound_volumes(observed) { IDLE_NODES } else { NO_PROBLEMS };
-    ConditionState::no(reason::AS_SPECIFIED, message)
+    if observed.nodes_with_volumes().is_empty() {
+        ConditionState::no(reason::AS_SPECIFIED, NO_PROBLEMS)
+    } else if n_running > 0 || observed.are_nodes_held() {
+        ConditionState::no(reason::AS_SPECIFIED, IDLE_NODES)
+    } else {
+        ConditionState::yes(reason::NODES_UNPROTECTED, UNPROTECTED_NODES)
+    }
 }
 
 /// Adds to the status of a running cluster that it is waking up, or that an `obstacle` keeps it
@@ -207,6 +210,9 @@ mod tests {
         let mut case = replicated_cluster(3);
         stop(&mut case);
         case.observed.volumes.insert("demo-1".to_owned(), volume_on(HOSTNAME, "m1"));
+        let volume_condition = |view: View<'_>| volume_condition(view, 0);
+        assert_eq!(case.view(volume_condition).message, UNPROTECTED_NODES);
+        case.observed.placeholders = case.observed.nodes_with_volumes().len().try_into().ok();
         assert_eq!(case.view(volume_condition).message, IDLE_NODES);
         case.nodes().remove("m1");
         case.observed.pvcs.remove("demo-2");

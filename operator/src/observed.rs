@@ -71,6 +71,8 @@ pub(crate) struct ObservedState {
     pub(crate) findings: Findings,
     /// Whether the routers' Deployment has finished its rollout.
     pub(crate) are_routers_current: bool,
+    /// The number of available pods that hold nodes during hibernation, if their Deployment exists.
+    pub(crate) placeholders: Option<i32>,
     /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
     pub(crate) rollout: ObservedRollout,

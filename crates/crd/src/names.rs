@@ -42,6 +42,8 @@ pub enum Component {
     Backup,
     /// A pod of the restore Job.
     Restore,
+    /// An idle pod that keeps a node with a volume in use while the cluster is hibernated.
+    Placeholder,
 }
 
 impl Component {
@@ -53,6 +55,7 @@ impl Component {
             Self::Router => "router",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::Placeholder => "placeholder",
         }
     }
 }
@@ -101,6 +104,7 @@ impl Names<'_> {
             Component::Router => self.router(),
             Component::Backup => self.backup(),
             Component::Restore => self.restore(),
+            Component::Placeholder => format!("{}-placeholder", self.0),
         }
     }
 

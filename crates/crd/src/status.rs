@@ -366,6 +366,8 @@ pub mod condition_reasons {
     pub const COPIES_MISSING: &str = "CopiesMissing";
     /// Degraded: a pod cannot reach its volume, and other pods have taken over its replicas.
     pub const VOLUME_UNREACHABLE: &str = "VolumeUnreachable";
+    /// Degraded: nothing keeps a node autoscaler from removing a volume of a hibernated cluster.
+    pub const NODES_UNPROTECTED: &str = "NodesUnprotected";
     /// Spread: the replicas of each shard are on different nodes and in different zones.
     pub const APART: &str = "Apart";
     /// Degraded and not Spread: losing one node would make a shard unavailable.

@@ -98,6 +98,11 @@ pub(super) fn for_routers(cluster: &ValidCluster) -> Manifest {
     budget(cluster, Component::Router, 1, "AlwaysAllow")
 }
 
+/// Allows no eviction, because the node may be removed afterwards.
+pub(super) fn for_placeholders(cluster: &ValidCluster) -> Manifest {
+    budget(cluster, Component::Placeholder, 0, "IfHealthyBudget")
+}
+
 fn budget(
     cluster: &ValidCluster,
     component: Component,

@@ -25,7 +25,7 @@ pub(super) const METRICS: &str = "metrics";
 const USER: i64 = 65532;
 /// Leaves time to finish in-flight commands and to flush the store.
 const GRACE_SECONDS: i64 = 60;
-const HOSTNAME: &str = "kubernetes.io/hostname";
+pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 const SECRETS_DIRECTORY: &str = "/etc/ringkv";
 
 /// The volume name, Secret name and key of a mounted Secret. The key is also the file name. No

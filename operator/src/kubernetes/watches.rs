@@ -126,6 +126,7 @@ impl Watched {
             let name = pvc.name_any();
             Some((names.shard_of_pvc(&name)?.to_owned(), ObservedPvc::of(&pvc)))
         });
+        let placeholders = ObjectRef::new(&names.account(Component::Placeholder)).within(namespace);
         ObservedState {
             stateful_set: set.map(|set| ObservedStatefulSet::of(&set)),
             pods: pods.map(|pod| (pod.name_any(), ObservedPod::of(&pod))).collect(),
@@ -133,6 +134,11 @@ impl Watched {
             routers_available: routers.unwrap_or(0),
             routers: serving,
             are_routers_current: is_rolled_out && !is_router_pending,
+            placeholders: self.deployments.get(&placeholders).map(|it| {
+                let is_scaled_up = it.spec.as_ref().and_then(|spec| spec.replicas) > Some(0);
+                let status = it.status.as_ref().filter(|_| is_scaled_up);
+                status.and_then(|status| status.available_replicas).unwrap_or(0)
+            }),
             images,
             rollout,
             revoked_tokens,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use placement::Site;
@@ -105,6 +105,23 @@ impl ObservedState {
         let zones =
             BTreeSet::from_iter(self.nodes.values().filter_map(|node| node.labels.get(ZONE)));
         if zones.len() < replication_factor { 0 } else { self.colocated_pods().len() }
+    }
+
+    /// Selects each node with which a volume would be lost.
+    pub(crate) fn nodes_with_volumes(&self) -> Vec<&NodeSelector> {
+        let mut nodes = Vec::new();
+        let volumes = self.volumes.values().filter(|volume| volume.is_node_bound());
+        for node in volumes.filter_map(|volume| volume.affinity.as_ref()) {
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        nodes
+    }
+
+    /// Whether a placeholder pod runs on each of those nodes.
+    pub(crate) fn are_nodes_held(&self) -> bool {
+        usize::try_from(self.placeholders.unwrap_or(0)) == Ok(self.nodes_with_volumes().len())
     }
 
     /// The storage pods on a node.

@@ -50,7 +50,7 @@ impl Peer {
         let port = match component {
             Component::Storage => Some(STORAGE_HTTP_PORT),
             Component::Router => Some(ROUTER_HTTP_PORT),
-            Component::Backup | Component::Restore => None,
+            Component::Backup | Component::Restore | Component::Placeholder => None,
         };
         let activity = match status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()).zip(port) {
             Some((ip, port)) if is_running => Activity::Serving(SocketAddr::new(ip, port)),

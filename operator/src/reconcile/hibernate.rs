@@ -8,8 +8,8 @@ use crd::names::Component;
 use super::context::Context;
 use super::observe::Objects;
 use super::{BLOCKED_INTERVAL, RETRY_DELAY, Reconcile, Report, now};
-use crate::build::workloads;
-use crate::hibernation::{has_node_bound_volumes, stopped_status};
+use crate::build::{hold_nodes, workloads};
+use crate::hibernation::stopped_status;
 use crate::kubernetes::apply::apply;
 use crate::kubernetes::steps;
 use crate::view::View;
@@ -28,7 +28,8 @@ impl Reconcile<'_> {
         let jobs = watched.jobs(&cluster.namespace, &cluster.name);
         let scheduled = self.schedule_backups(view, &jobs).await;
         self.memory.backup_problem = scheduled.as_ref().err().map(ToString::to_string);
-        let manifests = workloads(&cluster, &observed, 0, 0);
+        let mut manifests = hold_nodes(&cluster, &observed);
+        manifests.extend(workloads(&cluster, &observed, 0, 0));
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
         let mut needs_retry = applied.has_conflict;
         let mut error = applied.error;
@@ -50,7 +51,7 @@ impl Reconcile<'_> {
             status: stopped_status(view, n_running, &self.stored_status(), &now()),
             leader_change_causes: BTreeMap::new(),
             last_rebalance: None,
-            requeue: retry.or((scheduled.is_err() || has_node_bound_volumes(&observed))
+            requeue: retry.or((scheduled.is_err() || !observed.nodes_with_volumes().is_empty())
                 .then_some(BLOCKED_INTERVAL)),
             error: error.or(blocker),
         }

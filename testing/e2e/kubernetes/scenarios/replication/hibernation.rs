@@ -1,16 +1,18 @@
-//! Shell. A cluster hibernates in the middle of a rebalance, and wakes up with every write.
+//! Shell. A hibernated cluster keeps its data, and the nodes that hold it.
 
-use anyhow::ensure;
+use std::collections::BTreeSet;
+
+use anyhow::{Context, ensure};
 use e2e::history::unix_ms;
 use e2e::outage::Victim;
 use serde_json::json;
 
 use super::pvcs::{self, Audit};
-use super::{Volumes, healing_spec};
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use super::{Volumes, healing_spec, node_of};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
 use crate::harness::load::{self, Load};
 use crate::harness::namespace::exclusive_scenario;
-use crate::harness::{operator, wait};
+use crate::harness::{nodes, operator, wait};
 
 /// The rate keeps the errors during hibernation within what the load's report can hold.
 const LOAD: load::Settings = load::Settings { keys: 2_000, value_bytes: 500, rate: 30 };
@@ -55,6 +57,48 @@ fn a_cluster_hibernates_during_a_rebalance_and_wakes_with_its_data() -> anyhow::
         audit.require_none()?;
         // The clients still trust only the CA from before.
         load.finish().map(drop)
+    })
+}
+
+#[test]
+fn the_nodes_of_local_volumes_cannot_be_drained_and_their_loss_is_reported() -> anyhow::Result<()> {
+    exclusive_scenario("idle-nodes", |namespace| {
+        let settings = namespace.settings;
+        let spec = healing_spec(namespace, Volumes::NodeBound)?;
+        let Some(spec) = spec.filter(|_| settings.can_break_nodes("a lost node")) else {
+            return Ok(());
+        };
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        let nodes_of = |component| -> anyhow::Result<BTreeSet<String>> {
+            let pods = cluster.pods(component)?;
+            let running = pods.values().filter(|pod| pod["status"]["phase"] == "Running");
+            Ok(running.map(|pod| node_of(pod).to_owned()).collect())
+        };
+        let wait_held = |expected: &BTreeSet<String>| {
+            wait::until(&format!("the placeholders are on {expected:?}"), SETTLE_TIMEOUT, || {
+                let held = nodes_of("placeholder")?;
+                ensure!(held == *expected, "{held:?}");
+                Ok(())
+            })
+        };
+        let used = nodes_of("node")?;
+        cluster.patch_spec(&json!({ "hibernated": true }))?;
+        cluster.wait_condition("Hibernated", "True", SETTLE_TIMEOUT)?;
+        wait_held(&used)?;
+
+        let operator = operator::wait_ready(settings)?;
+        let node = used.iter().find(|node| *node != node_of(&operator)).context("too few nodes")?;
+        let drain = ["drain", node, "--dry-run=server", "--ignore-daemonsets", "--timeout=3s"];
+        let refusal = cluster.kubectl.run(&drain).err().context("the node was drained")?;
+        ensure!(format!("{refusal:#}").contains("disruption budget"), "{refusal:#}");
+
+        let _lost = nodes::lose(node)?;
+        cluster.wait("the loss is reported", SETTLE_TIMEOUT, |it| {
+            has_reason(it, "Degraded", "VolumeUnreachable")
+        })?;
+        cluster.patch_spec(&json!({ "hibernated": null }))?;
+        cluster.wait_settled(3)?;
+        wait_held(&BTreeSet::new())
     })
 }
 
