@@ -17,12 +17,23 @@ impl Cluster {
     /// Writes a quarter of a mebibyte to each of the keys `<prefix><number>`. It uses the Service's
     /// address, which only the test cluster makes reachable, because port forwarding is slow.
     pub(crate) fn fill(&self, prefix: &str, numbers: Range<u32>) -> anyhow::Result<()> {
+        self.fill_database(0, prefix, numbers)
+    }
+
+    /// Like [`Self::fill`], in any database.
+    pub(crate) fn fill_database(
+        &self,
+        database: u8,
+        prefix: &str,
+        numbers: Range<u32>,
+    ) -> anyhow::Result<()> {
         let hasher = RandomState::new();
         let value: Vec<u8> =
             (0..VALUE_BYTES / 8).flat_map(|it| hasher.hash_one(it).to_le_bytes()).collect();
         let address = self.router_address()?;
         scenario(async {
             let mut client = Client::connect(&address).await?;
+            client.require(&format!("SELECT {database}"), "OK").await?;
             for key in numbers.map(|number| format!("{prefix}{number}")) {
                 let reply = client.call(&[b"SET", key.as_bytes(), &value]).await?.text();
                 ensure!(reply == "OK", "SET {key}: {reply}");

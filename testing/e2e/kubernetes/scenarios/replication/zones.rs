@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::node_failures::{FAILOVER_GOAL, wait_replica_down};
 use super::pvcs::Audit;
 use super::{Fixture, LOW_RATE, Volumes, healing_spec, node_of, spec};
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
 use crate::harness::namespace::exclusive_scenario;
 use crate::harness::undo::Undo;
 use crate::harness::{nodes, wait};
@@ -19,6 +19,8 @@ use crate::harness::{nodes, wait};
 const USED_SHARE: f64 = 0.6;
 /// The number of values that are written between two measurements of the volumes.
 const FILL_STEP: u32 = 16;
+/// 2 GiB, so that each of six pods receives as much as its volume holds.
+const CACHED_VALUES: u32 = 8_192;
 
 #[test]
 fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Result<()> {
@@ -94,12 +96,54 @@ fn six_pods_halve_the_data_of_three_and_no_later_step_fills_a_volume() -> anyhow
             fixture.require_recovery("the zone returns", Duration::MAX)?;
         }
 
+        let node = zones.keys().find(|node| zones[*node] != *spared).context("too few zones")?;
+        let lost = nodes::lose(node)?;
+        fixture.require_recovery("a node is lost", Duration::MAX)?;
+        cluster.fill(node, 0..FILL_STEP)?;
+        drop(lost);
+        nodes::wait_all_ready(namespace.settings)?;
+        wait_even(&fixture)?;
+        fixture.require_recovery("the node is replaced", Duration::MAX)?;
+
+        let pvcs = cluster.pvcs()?;
         cluster.patch_spec(&json!({ "storage": { "class": "sized" } }))?;
-        for (pvc, uid) in cluster.pvcs()? {
+        for (pvc, uid) in pvcs {
             super::pvcs::wait_replaced(&cluster, &pvc, &uid)?;
         }
         wait_even(&fixture)?;
         fixture.require_no_errors("a change of class", Duration::MAX)?;
+        fixture.finish()
+    })
+}
+
+#[test]
+fn a_replicated_cache_fills_no_volume_and_a_stuck_expansion_is_reported() -> anyhow::Result<()> {
+    exclusive_scenario("cache", |namespace| {
+        let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
+        spec["replicas"] = json!(6);
+        spec["storage"] = json!({ "class": "zonal", "size": "1Gi" });
+        spec["eviction"] = json!({ "databases": [{ "database": 1, "policy": "allkeys-lru" }] });
+        let mut fixture = Fixture::with_rate(namespace, &spec, LOW_RATE)?;
+        let cluster = fixture.cluster.clone();
+        wait_even(&fixture)?;
+        cluster.fill_database(1, "cached:", 0..CACHED_VALUES)?;
+        fixture.require_no_errors("the cache overflows", Duration::MAX)?;
+        cluster.wait_condition("Degraded", "False", SETTLE_TIMEOUT)?;
+
+        let set_conditions = |conditions: Value| {
+            let patch = format!("--patch={}", json!({ "status": { "conditions": conditions } }));
+            cluster.kubectl.run(&["patch", "pvc/data-demo-1", "--subresource=status", &patch])
+        };
+        set_conditions(json!([{
+            "type": "FileSystemResizePending",
+            "status": "True",
+            "lastTransitionTime": "2020-01-01T00:00:00Z",
+        }]))?;
+        cluster.patch_spec(&json!({ "storage": { "size": "2Gi" } }))?;
+        let is_reported = |it: &Value| has_reason(it, "Degraded", "VolumesCannotGrow");
+        cluster.wait("the expansion is reported", SETTLE_TIMEOUT, is_reported)?;
+        set_conditions(Value::Null)?;
+        cluster.wait_condition("Degraded", "False", SETTLE_TIMEOUT)?;
         fixture.finish()
     })
 }
