@@ -16,6 +16,7 @@ use crate::eviction::{RecentRooms, limit_bytes};
 use crate::executor::{ControlRequest, ControlSender, EvictionRequest};
 use crate::maintenance::{prune, sleep_unless_draining};
 use crate::metrics::Metrics;
+use crate::replication::RETAINED_WAL_FILES;
 
 /// Interval between updates of the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +41,8 @@ impl CacheSpace {
     pub(crate) async fn update_limit(mut self, drain: DrainToken) -> Option<()> {
         let explicit = self.config.eviction_bytes;
         let mut published = None;
-        let mut rooms = RecentRooms::default();
+        let n_logs = if self.config.replication.is_some() { RETAINED_WAL_FILES } else { 0 };
+        let mut rooms = RecentRooms::new(n_logs * self.config.store.memtable_bytes);
         loop {
             let room = rooms.observe(&self.config.name, &self.volumes.borrow_and_update());
             let limit = match room {

@@ -73,7 +73,8 @@ fn scaling_keeps_the_ring_even_and_a_balance_says_that_it_does_not() -> anyhow::
             write(&mut client, "key:", KEYS).await?;
         }
         let plan = ringkv(&cluster, "plan 5").await?;
-        ensure!(imbalance(&plan["shards"], "bytes_after") <= 1.25, "{plan}");
+        // One colocated database and an even share of database 0 come to about 1.2.
+        ensure!(imbalance(&plan["shards"], "bytes_after") <= 1.3, "{plan}");
         ringkv(&cluster, "scale 5").await?;
         let status = ringkv(&cluster, "status").await?;
         ensure!(imbalance(&status["servers"], "arc_share") <= 1.15, "{status}");

@@ -48,8 +48,8 @@ fn the_expiry_index_of_a_cache_does_not_fill_its_volume() -> anyhow::Result<()> 
 fn the_replicas_of_a_cache_share_their_volumes() -> anyhow::Result<()> {
     overrun(&Cache {
         replicas: 3,
-        volume_mib: 640,
-        written_mib: 400,
+        volume_mib: 1_024,
+        written_mib: 700,
         value_bytes: &[256 << 10; 4],
         expiry: &[],
     })

@@ -17,18 +17,26 @@ const FLOOR_DIVISOR: u64 = 16;
 const SMOOTHED_MEASUREMENTS: usize = 10;
 
 /// Smooths a shard's room, so that the garbage and the compactions of other replicas evict nothing.
-/// Each measurement is kept with the number of stores on its volumes.
-#[derive(Debug, Default)]
-pub(crate) struct RecentRooms(VecDeque<(usize, u64)>);
+#[derive(Debug)]
+pub(crate) struct RecentRooms {
+    log_bytes: u64,
+    /// The number of stores on the shard's volumes, and its room.
+    measurements: VecDeque<(usize, u64)>,
+}
 
 impl RecentRooms {
+    /// `log_bytes` is the size of the log that each replica retains, which no eviction frees.
+    pub(crate) const fn new(log_bytes: u64) -> Self {
+        Self { log_bytes, measurements: VecDeque::new() }
+    }
+
     /// Returns the largest recent room, in bytes. A new replica takes its share at once.
     pub(crate) fn observe(&mut self, shard: &str, volumes: &Volumes) -> Option<u64> {
         let n_stores = volumes.values().map(|volume| volume.stores.len()).sum();
-        self.0.push_front((n_stores, room_bytes(shard, volumes)?));
-        self.0.truncate(SMOOTHED_MEASUREMENTS);
-        self.0.retain(|(n_earlier, _)| *n_earlier == n_stores);
-        self.0.iter().map(|(_, room)| *room).max()
+        self.measurements.push_front((n_stores, room_bytes(shard, volumes)?));
+        self.measurements.truncate(SMOOTHED_MEASUREMENTS);
+        self.measurements.retain(|(n_earlier, _)| *n_earlier == n_stores);
+        self.measurements.iter().map(|(_, room)| room.saturating_sub(self.log_bytes)).max()
     }
 }
 
@@ -69,7 +77,8 @@ mod tests {
             costs: costs(&StoreConfig::small(Durability::Always)),
             ..Volume::with_room(mib << 20)
         });
-        limit_bytes(None, room_bytes("0", &names().zip(volumes).collect()).unwrap(), 1.0) >> 20
+        let mut rooms = RecentRooms::new(if volume_mib.len() > 1 { 64 << 20 } else { 0 });
+        limit_bytes(None, rooms.observe("0", &names().zip(volumes).collect()).unwrap(), 1.0) >> 20
     }
 
     #[test]
@@ -79,14 +88,14 @@ mod tests {
 
     #[test]
     fn replicas_share_the_smallest_volume_that_eviction_can_help() {
-        assert_eq!(default_mib(&[10_240; 3]), 1_613);
-        assert_eq!(default_mib(&[4_096, 1_024, 4_096]), 94);
-        assert_eq!(default_mib(&[10_240, 0, 10_240]), 1_613);
+        assert_eq!(default_mib(&[10_240; 3]), 1_581);
+        assert_eq!(default_mib(&[4_096, 1_024, 4_096]), 62);
+        assert_eq!(default_mib(&[10_240, 0, 10_240]), 1_581);
     }
 
     #[test]
     fn a_new_neighbour_lowers_the_room_at_once_and_a_larger_one_only_if_it_lasts() {
-        let mut rooms = RecentRooms::default();
+        let mut rooms = RecentRooms::new(0);
         let mut observe = |sizes: &[u64]| {
             let stores = ('a'..).map(String::from).zip(sizes.iter().copied()).collect();
             rooms.observe(

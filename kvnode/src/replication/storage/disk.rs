@@ -38,7 +38,7 @@ use crate::ownership::raise_format;
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
 /// How many older WAL files are retained for lagging followers.
-const RETAINED_WAL_FILES: u64 = 4;
+pub(crate) const RETAINED_WAL_FILES: u64 = 4;
 /// How many WAL files may be retained for a snapshot's receiver. A store that is larger than that
 /// may retain up to its own size.
 const SNAPSHOT_WAL_FILES: u64 = 64;
