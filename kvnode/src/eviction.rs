@@ -409,7 +409,8 @@ impl Evictor {
     }
 
     /// Keys with a lower rank are evicted first. A key whose accesses are unknown, as after a
-    /// restart, counts as used once, when it was last written.
+    /// restart, counts as used once, when it was last written. That time is only a fallback,
+    /// because the versions of a new leader are ahead of its clock.
     fn rank(&self, Candidate { key, header, order }: &Candidate) -> f64 {
         let point = key.point();
         let written_ms = unix_ms_of(header.version) as f64;
@@ -419,7 +420,7 @@ impl Evictor {
             + match order {
                 Order::Recency | Order::Frequency => {
                     let used_ms = self.accesses.as_ref().and_then(|it| it.rank(point, *order));
-                    used_ms.map_or(written_ms, |used_ms| used_ms.max(written_ms))
+                    used_ms.unwrap_or(written_ms)
                 }
                 Order::Random => 0.0,
                 Order::Expiry => header.expiry_ms.unwrap_or(u64::MAX) as f64,

@@ -283,3 +283,17 @@ fn writes_without_a_ttl_do_not_wait_for_a_scan_that_finds_nothing_to_evict() {
     (0..CAPACITY).for_each(|number| shard.write(key(CACHE, number), None));
     assert!(!shard.evictor.delays_write(Some(CACHE)));
 }
+
+#[test]
+fn a_hot_key_outranks_keys_whose_versions_are_ahead_of_the_clock() {
+    let mut shard = Shard::new("allkeys-lru");
+    shard.set(key(CACHE, "hot"), None);
+    for number in 0..2 * CAPACITY {
+        shard.set(key(CACHE, number), None);
+        shard
+            .records
+            .entry(key(CACHE, number))
+            .and_modify(|it| it.version += 10_000 << VERSION_SHIFT);
+        assert!(shard.get(&key(CACHE, "hot")), "{number}");
+    }
+}
