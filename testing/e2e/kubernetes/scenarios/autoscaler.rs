@@ -104,7 +104,8 @@ fn a_scale_down_whose_data_does_not_fit_is_held_back() -> anyhow::Result<()> {
         let selector = cluster.get()?["status"]["selector"].clone();
         cluster.scale(1)?;
         cluster.wait("the autoscaler may take the change back", SETTLE_TIMEOUT, |it| {
-            let says_why = |found: &Value| found["message"].to_string().contains("free space");
+            let says_why =
+                |found: &Value| found["message"].to_string().contains("expand its volume");
             has_reason(it, "Degraded", "Blocked")
                 && condition(it, "Degraded").is_some_and(says_why)
                 && it["status"]["selector"] == selector
@@ -115,18 +116,19 @@ fn a_scale_down_whose_data_does_not_fit_is_held_back() -> anyhow::Result<()> {
     })
 }
 
-/// The CPU use of the only storage pod in nanocores, once the initial writes have no part in it.
+/// The median CPU use of the only storage pod, in nanocores. Single samples vary widely.
 fn steady_cpu(cluster: &Cluster) -> anyhow::Result<u64> {
     let pod = cluster.pod("demo-0")?;
     let mut samples = Vec::new();
-    wait::until("the kubelet has measured three times", SETTLE_TIMEOUT, || {
+    wait::until("the kubelet has measured seven times", SETTLE_TIMEOUT, || {
         samples.extend(metrics_api::cpu(cluster, &pod)?["usageNanoCores"].as_u64());
         samples.dedup();
-        ensure!(samples.len() >= 3, "{samples:?}");
+        ensure!(samples.len() >= 7, "{samples:?}");
         Ok(())
     })?;
     println!("    nanocores under the light load: {samples:?}");
-    samples.pop().context("no sample")
+    samples.sort_unstable();
+    samples.get(samples.len() / 2).copied().context("no sample")
 }
 
 /// Waits until the autoscaler has metrics, or until it has none.

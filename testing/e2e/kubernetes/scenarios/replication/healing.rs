@@ -1,7 +1,7 @@
 //! Shell. Checks which volumes are replaced and which are kept when nodes stay down, return late or
 //! are lost permanently.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -49,6 +49,8 @@ fn heal(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<()> {
         return fixture.finish();
     }
     let (spare, _added) = nodes::add_spare(settings)?;
+    let zone = format!("topology.kubernetes.io/zone={}", nodes::zones(settings)?[&node]);
+    Kubectl::cluster(settings).run(&["label", "node", &spare, &zone, "--overwrite"])?;
     pool.add(&spare)?;
     wait_replaced(&fixture.cluster, &pvc, &uid)?;
     require_healed(&mut fixture, "a spare node joins")?;
@@ -66,11 +68,10 @@ fn dedicated_nodes_lose_power_return_late_and_are_lost_permanently() -> anyhow::
             return Ok(());
         }
         let Some(mut spec) = healing_spec(namespace, Volumes::NodeBound)? else { return Ok(()) };
-        let (mut dedicated, operator) = (nodes::names(settings)?, operator::wait_ready(settings)?);
-        dedicated.retain(|node| node != node_of(&operator));
-        dedicated.truncate(2);
-        let (spare, _added) = nodes::add_spare(settings)?;
-        dedicated.push(spare);
+        let mut zones = nodes::zones(settings)?;
+        zones.remove(node_of(&operator::wait_ready(settings)?));
+        let by_zone = BTreeMap::from_iter(zones.into_iter().map(|(node, zone)| (zone, node)));
+        let dedicated = Vec::from_iter(by_zone.into_values());
         let pool = Pool::of(namespace, &dedicated)?;
         let requests = json!({ "memory": most_of_the_memory(namespace, &dedicated[0])? });
         spec["node"] =
