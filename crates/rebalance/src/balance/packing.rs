@@ -64,7 +64,7 @@ pub(super) fn pack(
     target: f64,
     strategy: Strategy,
 ) -> Vec<usize> {
-    shed_excess_shares(&mut items, &bins);
+    shed_excess_shares(&mut items, &bins, target);
     let items = &items[..];
     let unavoidable = unavoidable_weights(items, &bins);
     let mut packing = Packing { items, bins, places: vec![None; items.len()], target };
@@ -109,14 +109,38 @@ fn unavoidable_weights(items: &[Item], bins: &[Bin]) -> Vec<Weight> {
     bins.iter().map(|bin| add(bin.weight, [min_share * bytes / n_bins, load / n_bins])).collect()
 }
 
-/// Takes the lightest parts of the ring from the bins that have too much of it.
-fn shed_excess_shares(items: &mut [Item], bins: &[Bin]) {
-    let mut spare: Vec<f64> = bins.iter().map(|bin| bin.spare_share).collect();
-    let mut items: Vec<&mut Item> = items.iter_mut().collect();
-    items.sort_by(|one, other| (other.size() / other.share).total_cmp(&(one.size() / one.share)));
+/// Takes parts of the ring from the bins that have too much of it: the densest while they also have
+/// too much data, and then the lightest. Light parts alone would use up the other bins' shares, so
+/// that no data could follow.
+fn shed_excess_shares(items: &mut [Item], bins: &[Bin], target: f64) {
+    let mut by_home: Vec<Vec<&mut Item>> = bins.iter().map(|_| Vec::new()).collect();
     for item in items {
-        item.home.take_if(|home| spare[*home] < item.share);
-        item.home.into_iter().for_each(|home| spare[home] -= item.share);
+        if let Some(home) = item.home {
+            by_home[home].push(item);
+        }
+    }
+    for (bin, mut items) in bins.iter().zip(by_home) {
+        items.sort_by(|one, other| {
+            (other.size() / other.share).total_cmp(&(one.size() / one.share))
+        });
+        let is_small = |item: &Item| item.size() < MIN_LARGE_SIZE;
+        let small = items.iter().filter(|item| is_small(item)).map(|item| item.weight[BYTES]);
+        let mut excess_bytes = bin.weight[BYTES] + small.sum::<f64>() - target;
+        let mut excess_share = items.iter().map(|item| item.share).sum::<f64>() - bin.spare_share;
+        let min_density = items.last().map_or(0.0, |item| item.weight[BYTES] / item.share);
+        let mut spare_share = bin.spare_share;
+        for item in items {
+            let is_excess = excess_share > 0.0
+                && is_small(item)
+                && item.weight[BYTES] + min_density * excess_share <= excess_bytes;
+            if is_excess || spare_share < item.share {
+                item.home = None;
+                excess_bytes -= item.weight[BYTES];
+                excess_share -= item.share;
+            } else {
+                spare_share -= item.share;
+            }
+        }
     }
 }
 

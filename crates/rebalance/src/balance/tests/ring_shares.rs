@@ -69,3 +69,15 @@ fn a_lasting_load_is_remembered_for_a_day_and_a_burst_not_at_all() {
     });
     assert_eq!(remembered, [0.0, 0.0, 0.0, 9_000.0, 9_000.0, 0.0]);
 }
+
+#[test]
+fn joining_shards_get_their_share_of_large_keys_and_not_only_the_gaps_between_them() {
+    for (n_keys, n_shards) in [(200, 6), (660, 6), (660, 4), (660, 9)] {
+        let ranks = 100_000..100_000 + n_keys;
+        let mut cluster = Cluster::new(3, [0.0; 2], 1).with_zipf(ranks, [GB, 0.0]);
+        cluster.volumes = vec![10.0 * GB; n_shards];
+        cluster.scale(n_shards);
+        let sizes = cluster.weights(BYTES);
+        assert!(cluster.imbalance(BYTES) <= 1.1 && cluster.skew() <= MAX_SHARE, "{sizes:?}");
+    }
+}
