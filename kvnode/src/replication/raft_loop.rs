@@ -302,7 +302,7 @@ impl RaftLoop {
         let followers = self.replica.followers(since_boot());
         let lagging = followers.iter().filter(|it| it.in_sync_for.is_none()).map(|it| it.id);
         let disk = self.replica.log();
-        disk.compact(&lagging.collect::<Vec<_>>()).map_err(io::Error::other)?;
+        disk.compact(&lagging.collect::<Vec<_>>(), since_boot()).map_err(io::Error::other)?;
         self.is_format_raised = self.is_format_raised || disk.raise_format();
         let (free_bytes, health_issue) = disk.maintain().map_err(io::Error::other)?;
         let health_issue =

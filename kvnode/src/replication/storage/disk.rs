@@ -39,6 +39,10 @@ use crate::ownership::raise_format;
 const MEMBERS_KEY: &[u8] = b"members";
 /// How many older WAL files are retained for lagging followers.
 pub(crate) const RETAINED_WAL_FILES: u64 = 4;
+/// Once the newest file covers this much time, and no follower lags, a store retains at most its
+/// size divided by [`QUIET_LOG_DIVISOR`]. The log would otherwise outweigh a small store for good.
+const QUIET_LOG_AGE: Duration = Duration::from_secs(60);
+const QUIET_LOG_DIVISOR: u64 = 8;
 /// How many WAL files may be retained for a snapshot's receiver. A store that is larger than that
 /// may retain up to its own size.
 const SNAPSHOT_WAL_FILES: u64 = 64;
@@ -60,6 +64,8 @@ pub(crate) struct ReplicaStorage {
     applied: (Position, ConfState),
     /// The snapshot index of each replica that is catching up. Later entries are retained for it.
     snapshot_holds: RefCell<BTreeMap<ReplicaId, u64>>,
+    /// The number of the newest WAL file, and the monotonic time at which it was first seen.
+    newest_wal: Option<(u64, Duration)>,
     /// How many more bytes raft-rs may take from the log to send them. The last message may exceed
     /// it. raft-rs itself limits only the number of messages, whatever their size.
     pub(crate) sendable_bytes: Cell<u64>,
@@ -165,6 +171,7 @@ impl ReplicaStorage {
             in_tables,
             membership_changes,
             snapshot_holds: RefCell::default(),
+            newest_wal: None,
             sendable_bytes: Cell::new(0),
             staged: None,
             digest: None,
@@ -327,14 +334,24 @@ impl ReplicaStorage {
 
     /// Discards the WAL files that are no longer needed. Entries after a snapshot are retained for
     /// as long as its receiver is among the lagging replicas.
-    pub(crate) fn compact(&mut self, lagging: &[ReplicaId]) -> Result<(), StoreError> {
+    pub(crate) fn compact(
+        &mut self,
+        lagging: &[ReplicaId],
+        now: Duration,
+    ) -> Result<(), StoreError> {
         let in_tables =
             self.engine.flushed_position().map_err(|it| StoreError::Corrupt(it.to_string()))?;
         let wal_file_of =
             |index| self.entries.location(index).map(|(_, location)| location.wal_number);
         let Some(newest) = wal_file_of(self.entries.last_index()) else { return Ok(()) };
         let mut first = wal_file_of(in_tables.index + 1).unwrap_or(newest);
-        first = first.min(newest.saturating_sub(RETAINED_WAL_FILES));
+        self.newest_wal.take_if(|(number, _)| *number != newest);
+        let (_, since) = *self.newest_wal.get_or_insert((newest, now));
+        let n_retained = match lagging.is_empty() && now >= since + QUIET_LOG_AGE {
+            true => self.engine.n_bytes() / QUIET_LOG_DIVISOR / self.config.memtable_bytes,
+            false => RETAINED_WAL_FILES,
+        };
+        first = first.min(newest.saturating_sub(n_retained.clamp(1, RETAINED_WAL_FILES)));
         let held = self.snapshot_holds.get_mut();
         held.retain(|replica, _| lagging.contains(replica));
         if let Some(held) = held.values().filter_map(|index| wal_file_of(*index + 1)).min() {

@@ -168,13 +168,29 @@ fn committed_entries_survive_restarts() {
         for _ in 0..150 {
             group.commit(&put(u32::try_from(n_records).unwrap()));
             n_records += 1;
-            group.replica.log().compact(&[]).unwrap();
+            group.replica.log().compact(&[], Duration::ZERO).unwrap();
         }
         assert_eq!(content(group.replica.log()).len(), n_records);
         assert!(group.replica.log().first_index().unwrap() >= first_index);
         first_index = group.replica.log().first_index().unwrap();
     }
     assert!(first_index > 300, "the log should have been compacted: {first_index}");
+}
+
+#[test]
+fn a_small_store_shortens_its_log_once_it_is_quiet_and_no_follower_lags() {
+    let dir = tempfile::tempdir().unwrap();
+    create_group(dir.path());
+    let mut group = Group::start(dir.path());
+    for number in 0..1_500 {
+        group.commit(&put(1 + number % 150));
+    }
+    drop(group.replica.log().files().checkpoint().unwrap());
+    let [busy, lagging, quiet] = [(&[][..], 0), (&[2], 60), (&[], 60)].map(|(lagging, seconds)| {
+        group.replica.log().compact(lagging, Duration::from_secs(seconds)).unwrap();
+        group.replica.log().first_index().unwrap()
+    });
+    assert!(busy == lagging && busy < quiet, "{busy}, {lagging}, {quiet}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn the_log_survives_power_losses_between_flushes_and_compactions() {
                     possible = vec![terms.clone()];
                 }
                 2 => drop(disk.files().checkpoint().unwrap()),
-                3..6 => disk.compact(&[]).unwrap(),
+                3..6 => disk.compact(&[], Duration::from_secs(random.below(200))).unwrap(),
                 6..10 => {
                     let next = committed + 1;
                     committed += random.below(last - committed + 1);
