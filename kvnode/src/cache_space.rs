@@ -10,13 +10,12 @@ use store::{Store, Sweeper};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::config::Config;
+use crate::config::{Config, RETAINED_WAL_FILES};
 use crate::counting::SizeRequest;
 use crate::eviction::{RecentRooms, limit_bytes};
 use crate::executor::{ControlRequest, ControlSender, EvictionRequest};
 use crate::maintenance::{prune, sleep_unless_draining};
 use crate::metrics::Metrics;
-use crate::replication::RETAINED_WAL_FILES;
 
 /// Interval between updates of the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(1);

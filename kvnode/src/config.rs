@@ -24,6 +24,9 @@ const MIB: usize = 1024 * 1024;
 /// The memory that a command may need for each argument: a parsed key, a write, and a reply.
 const ARGUMENT_BYTES: usize = 256;
 
+/// How many older WAL files are retained for lagging followers.
+pub(crate) const RETAINED_WAL_FILES: u64 = 4;
+
 /// The configuration of a host, a replica or an unreplicated shard.
 #[derive(Clone, Debug)]
 pub struct Config {

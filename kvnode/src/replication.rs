@@ -38,7 +38,6 @@ pub use lifecycle::Exit;
 use lifecycle::{Handle, Replica};
 pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
-pub(crate) use storage::RETAINED_WAL_FILES;
 pub(crate) use survey::{Condition, Survey};
 #[cfg(feature = "testing")]
 pub(crate) use wire::fuzz as fuzz_frame;

@@ -18,6 +18,6 @@ mod tests;
 
 pub(crate) use audit::Digest;
 pub(crate) use directory::{DirectoryKind, discard as discard_replica, inspect};
-pub(crate) use disk::{RETAINED_WAL_FILES, ReplicaStorage};
+pub(crate) use disk::ReplicaStorage;
 pub(crate) use files::SnapshotFiles;
 pub(crate) use leader::{Proposal, ReplicatedEngine};

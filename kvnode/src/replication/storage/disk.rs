@@ -32,13 +32,11 @@ use super::fsync_meter::FsyncMeter;
 use super::leader::{Proposal, ReplicatedEngine};
 use super::metadata::{Content, ReplicaMetadata};
 use super::power_loss;
-use crate::config::ReplicaAssignment;
+use crate::config::{RETAINED_WAL_FILES, ReplicaAssignment};
 use crate::ownership::raise_format;
 
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
-/// How many older WAL files are retained for lagging followers.
-pub(crate) const RETAINED_WAL_FILES: u64 = 4;
 /// Once the newest file covers this much time, and no follower lags, a store retains at most its
 /// size divided by [`QUIET_LOG_DIVISOR`]. The log would otherwise outweigh a small store for good.
 const QUIET_LOG_AGE: Duration = Duration::from_secs(60);
