@@ -11,6 +11,8 @@ use crate::view::Observed;
 
 const REPLICATION_FACTOR: usize = 3;
 const MIB: u64 = 1 << 20;
+/// The log that even a small, quiet replica retains besides its keys.
+const QUIET_LOG_BYTES: u64 = 16 * MIB;
 
 /// Bytes on disk, by shard.
 type Sizes = BTreeMap<String, u64>;
@@ -107,8 +109,13 @@ impl Space {
     }
 
     /// Compares each volume now, and once the members have these sizes.
-    pub(crate) fn compare(&self, observed: &Observed, sizes: Sizes) -> Vec<PreviewVolume> {
+    pub(crate) fn compare(&self, observed: &Observed, mut sizes: Sizes) -> Vec<PreviewVolume> {
         let before = reported_volumes(observed);
+        if observed.states.values().any(|state| state.is_replicated) {
+            sizes
+                .values_mut()
+                .for_each(|size| *size = size.saturating_add(QUIET_LOG_BYTES.min(*size)));
+        }
         let after = self.forecast(sizes);
         let known = before.iter().filter(|_| self.is_measured).chain(after.volumes());
         let volumes = BTreeMap::from_iter(known).into_iter().map(|(host, volume)| {
