@@ -9,7 +9,7 @@ use ring::{PageRange, Point, RangeSet};
 use shell::backoff::Backoff;
 use shell::drain::DrainToken;
 use store::{Flushes, HybridClock, OWNER_PAGE, ReadMode, RecordHeader, RecordKey, Slice};
-use store::{Store, StoreError};
+use store::{Scope, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::eviction::{Candidate, Found, Policies, ScanScope, record_bytes};
@@ -17,7 +17,8 @@ use crate::executor::{
     ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
 };
 
-/// A step ends after this many records. The data thread judges them all between two commands.
+/// A step ends after this many records, including removed ones that await compaction. The data
+/// thread judges them all between two commands.
 const MAX_STEP_RECORDS: usize = 512;
 /// Pause after a step that has met keys that cannot be evicted now, or records that cannot be read.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
@@ -102,7 +103,8 @@ impl EvictionScan {
         let now_ms = self.clock.expiry_now();
         let start = after.clone();
         let ranges = self.ranges(step, start.as_ref());
-        let entries = ranges.iter().flat_map(|it| self.store.scan_headers(it, start.as_ref()));
+        let entries =
+            ranges.iter().flat_map(|it| self.store.scan_scope(Scope::All, it, start.as_ref()));
         // The pages that are being scanned, and whether a live key in the scope has them.
         let mut collection: Option<(PageRange, bool)> = None;
         for (n_records, entry) in (1..).zip(entries) {

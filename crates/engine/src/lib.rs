@@ -204,7 +204,8 @@ pub trait Engine: Send + Sync {
         Ok(self.read(cf, key, mode)?.map(Summary::from))
     }
 
-    /// Like [`Engine::scan`], but reads only the large values that the caller loads.
+    /// Like [`Engine::scan`], but reads only the large values that the caller loads, and may
+    /// include removed keys.
     fn scan_lazy(
         &self,
         cf: ColumnFamily,

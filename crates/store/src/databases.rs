@@ -178,7 +178,7 @@ impl Store {
 
     /// Like [`Store::scan_headers`], but reads the index of `scope` if there is one, and includes
     /// [removed](RecordHeader::REMOVED) keys.
-    pub(super) fn scan_scope(
+    pub fn scan_scope(
         &self,
         scope: Scope,
         range: RingRange,

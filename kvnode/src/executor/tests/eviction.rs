@@ -15,8 +15,11 @@ struct Cache {
 
 impl Cache {
     fn new(policy: &str) -> Self {
+        Self::on(Fixture::new(), policy)
+    }
+
+    fn on(mut shard: Fixture, policy: &str) -> Self {
         let policies = Policies::try_from(vec![format!("0={policy}")]).unwrap();
-        let mut shard = Fixture::new();
         shard.executor = shard.executor.with_memory(ShardMemory::new(20 << 20, usize::MAX));
         shard.executor = shard.executor.with_eviction(policies);
         let clock = shard.executor.data.clock.clone();
@@ -229,4 +232,18 @@ fn the_scan_of_a_small_cache_does_not_grow_with_the_other_databases() {
         cache.n_scanned
     });
     assert!(few < 2_000 && many < 2 * few, "{few} and {many}");
+}
+
+#[test]
+fn a_step_passes_a_bounded_number_of_removed_keys() {
+    let dir = TempDir::new().unwrap();
+    let store = Store::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
+    let key = |number: u32| RecordKey::of(ring::KeyHash::default(), &number.to_be_bytes());
+    store.commit(&Vec::from_iter((0..1_000).map(key).map(store::Op::Remove))).unwrap();
+    let mut cache = Cache::on(Fixture::with_store(store, Arc::default(), START_MS), "allkeys-lru");
+    for ends_lap in [false, true] {
+        let scanned = cache.scan().unwrap();
+        assert_eq!((scanned.found.len(), scanned.ends_lap), (0, ends_lap));
+        cache.evict(scanned);
+    }
 }

@@ -60,8 +60,8 @@ fn exhausted_eviction(shards: &[ShardStatus]) -> Option<Problem> {
     });
     let shards = named("shard", exhausted.map(|shard| shard.name.as_str()))?;
     let summary = format!("Keys that cannot be evicted exceed the eviction limit of {shards}.");
-    let remedy = "The cache is at its minimum, writes to it are slow, and eviction cannot keep \
-        the disk from filling. Add disk space or shards, or raise an explicit limit.";
+    let remedy = "The cache is at its minimum, and eviction cannot keep the disk from filling. \
+        Add disk space or shards, or raise an explicit limit.";
     Some(Problem::new(Kind::EvictionExhausted, summary, remedy))
 }
 
