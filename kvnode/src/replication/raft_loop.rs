@@ -301,8 +301,12 @@ impl RaftLoop {
     fn maintain_storage(&mut self) -> io::Result<()> {
         let followers = self.replica.followers(since_boot());
         let lagging = followers.iter().filter(|it| it.in_sync_for.is_none()).map(|it| it.id);
+        // A follower may have to bring these up to date as the next leader.
+        let is_down = |id: &_| *id != self.replica.id() && self.peers.get(*id).is_none();
+        let down = self.replica.voters().into_iter().filter(is_down);
+        let lagging = Vec::from_iter(lagging.chain(down));
         let disk = self.replica.log();
-        disk.compact(&lagging.collect::<Vec<_>>(), since_boot()).map_err(io::Error::other)?;
+        disk.compact(&lagging, since_boot()).map_err(io::Error::other)?;
         self.is_format_raised = self.is_format_raised || disk.raise_format();
         let (free_bytes, health_issue) = disk.maintain().map_err(io::Error::other)?;
         let health_issue =

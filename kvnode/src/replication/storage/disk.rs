@@ -38,7 +38,8 @@ use crate::ownership::raise_format;
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
 /// Once the newest file covers this much time, and no follower lags, a store retains at most its
-/// size divided by [`QUIET_LOG_DIVISOR`]. The log would otherwise outweigh a small store for good.
+/// size divided by [`QUIET_LOG_DIVISOR`], but at least one older file. The log would otherwise
+/// outweigh a small store for good.
 const QUIET_LOG_AGE: Duration = Duration::from_secs(60);
 const QUIET_LOG_DIVISOR: u64 = 8;
 /// How many WAL files may be retained for a snapshot's receiver. A store that is larger than that
