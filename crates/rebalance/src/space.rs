@@ -25,6 +25,7 @@ pub(crate) struct Space {
     /// Whether every shard has reported its volumes. An older release reports only the free space
     /// of its leader, which says what fits now, but allows no forecast.
     pub(crate) is_measured: bool,
+    pub(crate) is_replicated: bool,
 }
 
 impl Space {
@@ -44,7 +45,7 @@ impl Space {
             }
         }
         let is_measured = observed.states.values().all(|state| !state.volumes.is_empty());
-        Self { account: Account::new(volumes), layout, is_measured }
+        Self { account: Account::new(volumes), layout, is_measured, is_replicated }
     }
 
     /// The bytes that a shard can receive, even if all others on its volumes receive as many.
@@ -66,8 +67,11 @@ impl Space {
         limits
     }
 
-    /// The volumes once the members have these sizes. There are none if that is unknown.
-    pub(crate) fn forecast(&self, sizes: Sizes) -> Account {
+    /// The volumes once the members' keys have these sizes. There are none if that is unknown.
+    pub(crate) fn forecast(&self, mut sizes: Sizes) -> Account {
+        for size in sizes.values_mut().filter(|_| self.is_replicated) {
+            *size = size.saturating_add(QUIET_LOG_BYTES.min(*size));
+        }
         if self.is_measured {
             self.account.forecast(&self.layout, sizes)
         } else {
@@ -109,13 +113,8 @@ impl Space {
     }
 
     /// Compares each volume now, and once the members have these sizes.
-    pub(crate) fn compare(&self, observed: &Observed, mut sizes: Sizes) -> Vec<PreviewVolume> {
+    pub(crate) fn compare(&self, observed: &Observed, sizes: Sizes) -> Vec<PreviewVolume> {
         let before = reported_volumes(observed);
-        if observed.states.values().any(|state| state.is_replicated) {
-            sizes
-                .values_mut()
-                .for_each(|size| *size = size.saturating_add(QUIET_LOG_BYTES.min(*size)));
-        }
         let after = self.forecast(sizes);
         let known = before.iter().filter(|_| self.is_measured).chain(after.volumes());
         let volumes = BTreeMap::from_iter(known).into_iter().map(|(host, volume)| {

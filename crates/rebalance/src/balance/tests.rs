@@ -128,7 +128,12 @@ impl Cluster {
                 (name, Volume { stores, ..Volume::with_room(*bytes as u64) })
             });
         let layout = Layout::new(&names(n_shards), &Sites::new(), 1, 1);
-        Space { account: Account::new(volumes.collect()), layout, is_measured: true }
+        Space {
+            account: Account::new(volumes.collect()),
+            layout,
+            is_measured: true,
+            is_replicated: false,
+        }
     }
 
     /// The largest share of the ring, as a multiple of an even one.

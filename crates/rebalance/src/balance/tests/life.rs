@@ -83,7 +83,12 @@ impl Life {
     }
 
     fn space(&self) -> Space {
-        Space { account: self.account(&[].into()), layout: self.layout.clone(), is_measured: true }
+        Space {
+            account: self.account(&[].into()),
+            layout: self.layout.clone(),
+            is_measured: true,
+            is_replicated: false,
+        }
     }
 
     fn fill(&self) -> f64 {
