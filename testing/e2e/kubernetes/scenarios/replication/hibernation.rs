@@ -83,6 +83,7 @@ fn the_nodes_of_local_volumes_cannot_be_drained_and_their_loss_is_reported() -> 
         };
         let used = nodes_of("node")?;
         cluster.patch_spec(&json!({ "hibernated": true }))?;
+        operator::kill(settings)?;
         cluster.wait_condition("Hibernated", "True", SETTLE_TIMEOUT)?;
         wait_held(&used)?;
 
@@ -97,6 +98,7 @@ fn the_nodes_of_local_volumes_cannot_be_drained_and_their_loss_is_reported() -> 
             has_reason(it, "Degraded", "VolumeUnreachable")
         })?;
         cluster.patch_spec(&json!({ "hibernated": null }))?;
+        operator::kill(settings)?;
         cluster.wait_settled(3)?;
         wait_held(&BTreeSet::new())
     })
