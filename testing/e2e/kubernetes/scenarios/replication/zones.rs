@@ -11,7 +11,7 @@ use super::node_failures::{FAILOVER_GOAL, wait_replica_down};
 use super::pvcs::Audit;
 use super::{Fixture, LOW_RATE, Volumes, healing_spec, node_of, spec};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, has_reason};
-use crate::harness::namespace::exclusive_scenario;
+use crate::harness::namespace::{exclusive_scenario, exclusive_scenario_within};
 use crate::harness::undo::Undo;
 use crate::harness::{nodes, wait};
 
@@ -21,6 +21,8 @@ const USED_SHARE: f64 = 0.6;
 const FILL_STEP: u32 = 16;
 /// 2 GiB, so that each of six pods receives as much as its volume holds.
 const CACHED_VALUES: u32 = 8_192;
+/// Time to replace the volumes of a zone, one after the other.
+const ZONE_TIMEOUT: Duration = Duration::from_secs(360);
 
 #[test]
 fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Result<()> {
@@ -71,8 +73,10 @@ fn a_volume_stays_in_its_zone_and_the_cluster_survives_the_zone() -> anyhow::Res
 
 #[test]
 fn six_pods_halve_the_data_of_three_and_no_later_step_fills_a_volume() -> anyhow::Result<()> {
-    exclusive_scenario("room", |namespace| {
+    exclusive_scenario_within("room", Duration::from_secs(1_800), |namespace| {
         let Some(mut spec) = healing_spec(namespace, Volumes::Networked)? else { return Ok(()) };
+        // Six replicas must be able to start at once within this time.
+        spec["replaceAfterSeconds"] = json!(20);
         spec["storage"] = json!({ "class": "zonal", "size": "1Gi" });
         let mut fixture = Fixture::with_rate(namespace, &spec, LOW_RATE)?;
         let cluster = fixture.cluster.clone();
@@ -89,19 +93,25 @@ fn six_pods_halve_the_data_of_three_and_no_later_step_fills_a_volume() -> anyhow
             let dead = in_zone.map(|node| nodes::power_off(namespace.settings, node));
             let dead = dead.collect::<anyhow::Result<Vec<Undo>>>()?;
             fixture.require_recovery("a zone fails", Duration::MAX)?;
+            wait_replica_down(&fixture)?;
+            wait_repaired(&cluster)?;
             cluster.wait_condition("Spread", "False", SETTLE_TIMEOUT)?;
             cluster.fill(zone, 0..FILL_STEP)?;
             drop(dead);
+            cluster.wait_condition("Spread", "True", ZONE_TIMEOUT)?;
             wait_even(&fixture)?;
             fixture.require_recovery("the zone returns", Duration::MAX)?;
         }
 
-        let node = zones.keys().find(|node| zones[*node] != *spared).context("too few zones")?;
-        let lost = nodes::lose(node)?;
+        let pods = cluster.pods("node")?;
+        let pod = pods.values().find(|pod| zones[node_of(pod)] != *spared);
+        let pod = pod.context("all pods are in the zone of the clients")?;
+        let lost = nodes::lose(node_of(pod))?;
         fixture.require_recovery("a node is lost", Duration::MAX)?;
-        cluster.fill(node, 0..FILL_STEP)?;
+        cluster.fill("lost:", 0..FILL_STEP)?;
+        cluster.wait_replaced(pod)?;
         drop(lost);
-        nodes::wait_all_ready(namespace.settings)?;
+        nodes::wait_ready(namespace.settings, node_of(pod), true)?;
         wait_even(&fixture)?;
         fixture.require_recovery("the node is replaced", Duration::MAX)?;
 
@@ -183,6 +193,17 @@ fn wait_even(fixture: &Fixture) -> anyhow::Result<Value> {
     fixture.cluster.wait_response("/status", "the replicas are even", is_even)
 }
 
+/// Waits until every shard has three replicas in sync, wherever they are.
+fn wait_repaired(cluster: &Cluster) -> anyhow::Result<()> {
+    wait::until("every shard has three replicas again", ZONE_TIMEOUT, || {
+        let status = cluster.wait_response("/status", "a status", |it| it["servers"].is_array())?;
+        let shards = status["servers"].as_array().into_iter().flatten();
+        let in_sync = Vec::from_iter(shards.map(|shard| shard["copies"]["complete"].as_u64()));
+        ensure!(in_sync.iter().all(|count| *count >= Some(3)), "{in_sync:?}");
+        Ok(())
+    })
+}
+
 /// One figure of each volume in a status or a plan.
 fn figures(document: &Value, pointer: &str) -> Vec<f64> {
     let volumes = document["volumes"].as_array().into_iter().flatten();
@@ -192,10 +213,12 @@ fn figures(document: &Value, pointer: &str) -> Vec<f64> {
 fn fill(cluster: &Cluster, prefix: &str) -> anyhow::Result<()> {
     let mut written = 0;
     wait::until("the volumes are filled", SETTLE_TIMEOUT, || {
-        cluster.fill(prefix, written..written + FILL_STEP)?;
+        if let Err(refusal) = cluster.fill(prefix, written..written + FILL_STEP) {
+            return Ok(Err(refusal));
+        }
         written += FILL_STEP;
         let used = cluster.disk_used_share()?;
         ensure!(used >= USED_SHARE, "{used:.2} is used");
-        Ok(())
-    })
+        Ok(Ok(()))
+    })?
 }
