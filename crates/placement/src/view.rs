@@ -80,15 +80,21 @@ impl View<'_> {
         self.ring.rebalance.is_some() || n_listed != self.desired.shards.len()
     }
 
-    /// The space on the reachable hosts. One that does not report it is assumed to have plenty.
+    /// The space on the reachable hosts. One that has just started, or runs an older release, does
+    /// not report it, and is assumed to have a volume like the largest.
     pub(crate) fn account(&self, hosts: &Hosts) -> Account {
         let reachable = hosts.0.iter().filter(|(_, host)| host.is_reachable);
+        let measured = hosts.0.values().filter_map(|host| host.volume.as_ref());
+        let assumed = match measured.max_by_key(|volume| volume.usable_bytes) {
+            Some(largest) => Volume { stores: [].into(), ..*largest },
+            None => Volume::with_room(u64::MAX),
+        };
         let volumes = reachable.map(|(name, host)| {
-            let volume = host.volume.clone().unwrap_or_else(|| Volume::with_room(u64::MAX));
+            let volume = host.volume.as_ref().unwrap_or(&assumed);
             // The list of replicas is newer than the measurement.
             let store =
                 |shard: &String| (shard.clone(), volume.stores.get(shard).copied().unwrap_or(0));
-            (name.clone(), Volume { stores: host.replicas.keys().map(store).collect(), ..volume })
+            (name.clone(), Volume { stores: host.replicas.keys().map(store).collect(), ..*volume })
         });
         let account = Account::new(volumes.collect());
         if self.is_rebalancing() { account.rebalancing_to(&self.desired.shards) } else { account }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use capacity::with_margin;
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 use shell::durable_file::{if_exists, replace};
@@ -138,7 +139,7 @@ impl Volume {
         let volume = measure(data_dir, store, own).map_err(io_error_at(data_dir))?;
         let free = volume.left_bytes() >> 20;
         let remedy = if self.0.replica_logs.is_some() { "add space" } else { "raise storage.size" };
-        match (2 * (volume.data_bytes() + volume.costs.reserve_bytes)) >> 20 {
+        match (2 * (with_margin(volume.data_bytes()) + volume.costs.reserve_bytes)) >> 20 {
             needed if needed <= free => Ok(()),
             needed => Err(RunError::Refused(anyhow::anyhow!(
                 "two more replicas need about {needed} MiB, but only {free} MiB are free; {remedy}"

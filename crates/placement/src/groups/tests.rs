@@ -333,3 +333,15 @@ fn a_replica_is_rebuilt_only_once_its_volume_has_room() {
     world.host(2).volume = Some(capacity::Volume::with_room(100));
     assert_eq!(world.commands(0), ["2 Join(5)"]);
 }
+
+#[test]
+fn a_volume_that_is_not_measured_yet_is_no_larger_than_the_others() {
+    for (room, expected) in [(99, vec![]), (100, vec!["2 Join(5)"])] {
+        let mut world = replicated();
+        let stores = [(shard(0), 100)].into();
+        world.host(0).volume =
+            Some(capacity::Volume { stores, ..capacity::Volume::with_room(room) });
+        world.host(2).replicas.remove("demo-0");
+        assert_eq!(world.commands(0), expected);
+    }
+}
