@@ -1,7 +1,7 @@
 //! Shell. `ringkv balance`: evens out the shards' sizes and loads, and follows the rebalance.
 
 use clap::Args;
-use rebalance::{CANCEL_BALANCE, Status, skew_warning};
+use rebalance::{CANCEL_BALANCE, ClusterState, Status, skew_warning};
 use serde_json::json;
 
 use crate::cluster_api::BalanceResponse;
@@ -59,7 +59,8 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         false => ("/balance", "requested a balance\n"),
     };
     let response: BalanceResponse = client.post(path, &json!({})).await?;
-    if args.no_wait {
+    // A blocked cluster moves nothing, and would not settle.
+    if args.no_wait || args.cancel && before.state == ClusterState::Blocked {
         Terminal::print_document(args.json, &response, |_| accepted.to_owned());
         return Ok(());
     }

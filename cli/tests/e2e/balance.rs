@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use anyhow::{Context as _, ensure};
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, binary};
+use e2e::disk::Disk;
 use e2e::random::Random;
 use e2e::resp::Client;
 use e2e::wait::until;
@@ -146,6 +147,48 @@ fn a_balance_can_be_cancelled() -> anyhow::Result<()> {
         client.require("DBSIZE", "800").await?;
         cluster.stop().await
     })
+}
+
+#[test]
+fn a_scale_in_that_lacks_space_can_be_withdrawn_after_a_restart() -> anyhow::Result<()> {
+    scenario(async {
+        let directory = tempfile::tempdir()?;
+        let host = directory.path().join("kv-0");
+        std::fs::create_dir(&host)?;
+        let Some(_disk) = Disk::mount(&host, "200m") else {
+            stages::skips::record("mounting a disk requires root");
+            return Ok(());
+        };
+        let mut cluster = LocalCluster::prepare(Options::shards(3))?;
+        cluster.data = directory.path().to_owned();
+        cluster.launch()?;
+        cluster.wait_ready().await?;
+        std::fs::write(host.join("filler"), vec![0; 100 << 20])?;
+        wait_for(&cluster, "/volumes/0/usage/disk_full", true.into()).await?;
+        ringkv(&cluster, "scale 1 --no-wait").await?;
+        cluster.stop().await?;
+        cluster.options.shards = 1;
+        cluster.launch()?;
+        wait_for(&cluster, "/state", "blocked".into()).await?;
+        ringkv(&cluster, "balance --cancel").await?;
+
+        ringkv(&cluster, "scale 3").await?;
+        std::fs::remove_file(host.join("filler"))?;
+        ringkv(&cluster, "scale 2").await?;
+        let document = cluster.membership().await?.document;
+        ensure!(document.lists("kv-1") && !document.lists("kv-2"), "{document:?}");
+        cluster.stop().await
+    })
+}
+
+/// Waits until the status has this value at a JSON pointer.
+async fn wait_for(cluster: &LocalCluster, pointer: &str, expected: Value) -> anyhow::Result<()> {
+    until(pointer, SETTLE_TIMEOUT, async || {
+        let status = ringkv(cluster, "status").await?;
+        ensure!(status.pointer(pointer) == Some(&expected), "{status}");
+        Ok(())
+    })
+    .await
 }
 
 #[test]

@@ -123,7 +123,8 @@ pub(crate) fn with_members(
         let joiners = joiners.iter().map(|(name, incarnation)| (&***name, &**incarnation));
         next = next.with_members_added(joiners)?;
     }
-    let leavers = next.members.iter().filter(|one| !members.contains(&one.name));
+    // The last to leave is the first to rejoin, so the newest shards leave first.
+    let leavers = next.members.iter().rev().filter(|one| !members.contains(&one.name));
     for leaver in leavers.map(|one| one.name.clone()).collect::<Vec<_>>() {
         next = next.with_member_removed(&leaver)?;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use net::{Sharing, TcpListener};
-use rebalance::{ChangeError, ClusterState, Coordinator, CoordinatorConfig, FileRingStore, Status};
+use rebalance::{ClusterState, Coordinator, CoordinatorConfig, FileRingStore, Status};
 use ring::ClusterVersion;
 use shell::clock::{Clock, SystemClock};
 use shell::signal::Shutdown;
@@ -112,7 +112,8 @@ pub(super) async fn run(
     let coordinator = Coordinator::start(config, store, directory)
         .await
         .map_err(|error| Failure::storage(error.into()))?;
-    resume_change(&coordinator, &fleet.cluster().desired)?;
+    // Resume a change that cluster.json records but the ring document does not yet reflect.
+    coordinator.set_members(&fleet.cluster().desired).map_err(Failure::other)?;
     // Use one signal listener until the end. A signal could be lost between two listeners.
     let mut signals = Shutdown::listen(false).context("cannot listen for signals")?;
 
@@ -173,22 +174,6 @@ fn coordinator_config(cluster: &ClusterFile, options: &RunOptions) -> Coordinato
         tls: options.certificates.internal.clone(),
         ..CoordinatorConfig::new(cluster.cluster_id, cluster.desired.clone())
     }
-}
-
-/// Resumes a change that cluster.json records but the ring document does not yet reflect.
-fn resume_change(coordinator: &Coordinator, desired: &[String]) -> Result<(), Failure> {
-    let ignore_if_applied = |result: Result<_, ChangeError>| match result {
-        Ok(_) | Err(ChangeError::AlreadyMember(_) | ChangeError::UnknownShard { .. }) => Ok(()),
-        Err(error) => Err(Failure::other(error)),
-    };
-    for name in desired {
-        ignore_if_applied(coordinator.add_shard(Some(name)))?;
-    }
-    let planned = coordinator.watch_desired_shards().borrow().clone();
-    for name in planned.iter().filter(|name| !desired.contains(name)) {
-        ignore_if_applied(coordinator.remove_shard(Some(name)))?;
-    }
-    Ok(())
 }
 
 fn router_arguments(
