@@ -30,7 +30,7 @@ jobs:
           - stages: simulation
           - stages: instructions
           - stages: model
-          - stages: mutations
+          - stages: mutations,sim-mutations
     steps:
       - uses: actions/checkout@v4
         with:

@@ -20,7 +20,7 @@ use trial::{Outcome, Trials};
 const FEATURE: [&str; 2] = ["--features", "planted/planted"];
 
 /// Enable one planted bug at a time and check that the tests catch it
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// Check only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = names())]
@@ -45,9 +45,19 @@ fn names() -> PossibleValuesParser {
     Bug::ALL.iter().map(|bug| bug.name()).into()
 }
 
-/// Checks every planted bug as part of the test suite.
+/// Runs the checks by unit tests as part of the test suite. They must not be starved, because a
+/// missed deadline would count as a catch.
 pub(crate) fn stage(report: &mut Report, _: Options) -> anyhow::Result<()> {
-    report.call("every planted bug is caught", || run(&Arguments::default()))
+    run_tiers(report, vec![Tier::Unit])
+}
+
+/// Runs the other checks, which are deterministic.
+pub(crate) fn simulated_stage(report: &mut Report, _: Options) -> anyhow::Result<()> {
+    run_tiers(report, vec![Tier::Model, Tier::Simulation, Tier::Replicated])
+}
+
+fn run_tiers(report: &mut Report, tiers: Vec<Tier>) -> anyhow::Result<()> {
+    report.call("every planted bug is caught", || run(&Arguments { bugs: Vec::new(), tiers }))
 }
 
 /// Runs the task. Fails if a check misses a bug that it must catch, after running all others.

@@ -111,7 +111,11 @@ pub(super) const STAGES: &[Stage] = &[
         .covers(&[Model, DataPath])
         .in_background(),
     Stage::new("mutations", FULL, mutations::stage)
-        .about("the tests catch every planted bug")
-        .covers(&[DataPath, Deployment, Model, Simulation])
+        .about("the unit tests catch their planted bugs")
+        .covers(&[DataPath, Deployment])
         .needs(&[TESTS]),
+    Stage::new("sim-mutations", FULL, mutations::simulated_stage)
+        .about("the simulation and the model checker catch their planted bugs")
+        .covers(&[DataPath, Model, Simulation])
+        .in_background(),
 ];

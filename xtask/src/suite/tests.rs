@@ -43,7 +43,7 @@ fn flags_select_stages_together_with_their_builds() {
     assert_eq!(names("--quick"), "format clippy build-tests unit");
     assert_eq!(names("--skip unit,end-to-end"), "format");
     assert_eq!(names("--only crash"), "build-optimized build-tests build-suites crash");
-    assert_eq!(names("--full --from model"), "build-tests model mutations");
+    assert_eq!(names("--full --from model"), "build-tests model mutations sim-mutations");
     assert_eq!(names("--ci"), names("--all"));
     assert_eq!(select("--full").len(), STAGES.len());
 }
