@@ -160,14 +160,20 @@ impl<'a> Shards<'a> {
     /// On Kubernetes, the operator reports this instead, because it also sees pods and volumes.
     fn blocked(&self) -> Option<Problem> {
         let Status { state, reasons, shards, .. } = self.status;
-        let is_stuck = matches!(state, ClusterState::Blocked | ClusterState::Starting);
-        if !is_stuck || reasons.is_empty() || self.facts.kubernetes.is_some() {
+        let mut groups = shards.iter().filter_map(|shard| shard.replication.as_ref());
+        let lacks_replicas = groups.any(|group| group.hosts.len() < group.desired);
+        let summary = match state {
+            ClusterState::Blocked | ClusterState::Starting => "Scaling is blocked.",
+            _ if lacks_replicas => "Replication is blocked.",
+            _ => return None,
+        };
+        if reasons.is_empty() || self.facts.kubernetes.is_some() {
             return None;
         }
         let is_joining =
             shards.iter().any(|shard| !shard.ready && shard.role != ShardRole::Retired);
         let remedy: Vec<_> = reasons.iter().map(|reason| sentence(reason)).collect();
-        let problem = Problem::new(Kind::ChangeBlocked, "Scaling is blocked.", remedy.join(" "));
+        let problem = Problem::new(Kind::ChangeBlocked, summary, remedy.join(" "));
         Some(problem.with_grace(if is_joining { JOIN_GRACE } else { TRANSITION_GRACE }))
     }
 

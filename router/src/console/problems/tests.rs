@@ -180,6 +180,16 @@ fn an_outage_during_a_change_is_reported_once_it_lasts() {
 }
 
 #[test]
+fn replicas_that_cannot_be_created_are_a_problem() {
+    let mut case = Case::new(true);
+    case.status().state = ClusterState::Moving;
+    case.group(0).hosts.retain(|host, _| host == "kv-0");
+    assert_eq!(case.problems(), []);
+    case.status().reasons.push("no space".into());
+    assert_eq!(case.problems()[0].summary, "Replication is blocked.");
+}
+
+#[test]
 fn a_shard_that_is_down_or_lost_is_not_also_blocked_scaling() {
     let mut case = Case::new(false);
     (case.status().state, case.status().reasons) = (ClusterState::Blocked, vec!["no space".into()]);
