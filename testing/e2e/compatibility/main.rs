@@ -47,8 +47,16 @@ impl Target {
 
     /// Starts a cluster, and runs a test against the target's address.
     fn run(self, test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        self.run_with(self.options(), test)
+    }
+
+    fn run_with(
+        self,
+        options: Options,
+        test: impl AsyncFnOnce(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         scenario(async {
-            let mut cluster = LocalCluster::start(self.options()).await?;
+            let mut cluster = LocalCluster::start(options).await?;
             let address = match self {
                 Self::Sharded | Self::Colocated => cluster.resp.clone(),
                 Self::Shard => cluster.first_shard().await?,

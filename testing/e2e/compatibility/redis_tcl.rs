@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use e2e::cluster::Options;
 
 use crate::expected::{Results, check};
 use crate::{Target, directory_or_skip};
@@ -91,7 +92,9 @@ fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
 
 fn run(target: Target, units: &[&str]) -> anyhow::Result<()> {
     let Some(sources) = directory_or_skip(SOURCES) else { return Ok(()) };
-    target.run(async |address| suite(&sources, target, address, units))
+    // Many tests assume that concurrent commands of two connections run in the order of sending.
+    let options = Options { router_threads: 1, ..target.options() };
+    target.run_with(options, async |address| suite(&sources, target, address, units))
 }
 
 fn suite(sources: &Path, target: Target, address: &str, units: &[&str]) -> anyhow::Result<()> {
