@@ -87,7 +87,7 @@ pub(crate) fn unit(report: &mut Report, options: Options) -> anyhow::Result<()> 
 pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = end_to_end_tests(options.build, options);
     overlap_waits(&mut tests, options);
-    tests.args(["--skip", LOAD_TESTS]);
+    tests.args(["--skip", LOAD_TESTS]).envs(options.full.then_some(("RINGKV_LONG", "1")));
     if options.build >= Build::Complete {
         return report.run("end-to-end tests", &mut tests);
     }

@@ -11,6 +11,8 @@ use e2e::resp::{Client, frame};
 use e2e::scenario;
 use e2e::wait::until;
 
+/// Set by `cargo xtask test --full`.
+const LONG_VARIABLE: &str = "RINGKV_LONG";
 const KEY_BYTES: usize = 400;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -59,6 +61,7 @@ fn the_replicas_of_a_cache_share_their_volumes() -> anyhow::Result<()> {
 struct Cache {
     replicas: u16,
     volume_mib: usize,
+    /// With [`LONG_VARIABLE`], five times the volume is written instead.
     written_mib: usize,
     /// The values of one round.
     value_bytes: &'static [usize],
@@ -69,6 +72,8 @@ struct Cache {
 fn overrun(
     &Cache { replicas, volume_mib, written_mib, value_bytes, expiry }: &Cache,
 ) -> anyhow::Result<()> {
+    let is_long = std::env::var(LONG_VARIABLE).is_ok_and(|value| value == "1");
+    let written_mib = if is_long { 5 * volume_mib } else { written_mib };
     scenario(async {
         let directory = tempfile::tempdir()?;
         let mut disks = Vec::new();
