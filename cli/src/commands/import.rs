@@ -71,12 +71,13 @@ pub(crate) struct ImportArgs {
     /// Cut over: wait until the following importer has copied everything, and end it
     #[arg(long, conflicts_with_all = [
         "source", "check", "follow", "skip_unsupported", "source_password_file", "max_value_bytes",
-        "db",
+        "db", "replace_libraries",
     ])]
     finish: bool,
     /// End an unfinished import whose importer has stopped, and keep the cluster's keys as they are
     #[arg(long, conflicts_with_all = [
         "source", "check", "follow", "finish", "db", "overwrite", "allow_differences",
+        "replace_libraries",
     ])]
     abandon: bool,
     /// How long --finish waits [default: 60]
@@ -110,6 +111,8 @@ enum Source<'a> {
 struct Timed<T> {
     #[serde(flatten)]
     result: T,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     seconds: f64,
 }
 
@@ -140,7 +143,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         None => block_on(finish(args, &cluster, &progress))?,
     };
     let elapsed = started.elapsed();
-    let document = Timed { result: &result, seconds: elapsed.as_secs_f64() };
+    let warnings = progress.reading().warnings;
+    let document = Timed { result: &result, warnings, seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &document, |_| describe(args, &result, elapsed));
     warn_of_evictions(result.evicted);
     if let Some(difference) = &result.difference {
@@ -221,6 +225,7 @@ fn options(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Options, Fa
         follow: args.follow,
         databases: args.databases.map()?,
         overwrite: args.overwrite,
+        replace_libraries: args.databases.replace_libraries,
         allow_differences: args.allow_differences,
         ..Options::default()
     };
@@ -255,7 +260,7 @@ fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<Clie
 fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Result<(), Failure> {
     warn_of_evictions(checked.evicted);
     let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
-    let document = Timed { result: checked, seconds: elapsed.as_secs_f64() };
+    let document = Timed { result: checked, warnings: Vec::new(), seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
         0 => format!("everything fits ({})\n", plural(result.keys, "key")),
         _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
@@ -277,7 +282,7 @@ fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Resul
 
 fn describe(args: &ImportArgs, summary: &Summary, elapsed: Duration) -> String {
     if summary.already_finished {
-        return "the import had already finished; nothing was written\n".to_owned();
+        return "the import had already finished; no key was written\n".to_owned();
     }
     let (keys, time) = (plural(summary.keys, "key"), duration(elapsed));
     let mut text = if args.follow || args.finish {

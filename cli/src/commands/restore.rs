@@ -76,6 +76,7 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         key: args.key.read()?,
         only: args.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
         overwrite: args.overwrite,
+        replace_libraries: args.databases.replace_libraries,
         databases: args.databases.map()?,
         require_colocation: args.require_colocation
             || std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_some_and(|it| it == "true"),
@@ -105,7 +106,7 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
              --id {id} with --only or --overwrite\n"
         )
     } else if keys == 0 && !args.only.is_empty() {
-        format!("no key in backup {id} matches --only; nothing was restored\n")
+        format!("no key in backup {id} matches --only, so none was restored\n")
     } else {
         let [written, existing, expired] = [written, existing, expired].map(humanize::count);
         format!(

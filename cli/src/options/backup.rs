@@ -134,13 +134,15 @@ impl JobArgs {
     }
 }
 
-/// Encodes a result within [`MAX_RESULT_BYTES`]. Only an error message and the list of pruned
-/// backups can be long, so their ends are dropped.
+/// Encodes a result within [`MAX_RESULT_BYTES`]. Only an error message and the lists of pruned
+/// backups and of warnings can be long, so their ends are dropped.
 fn shorten(mut result: serde_json::Value) -> String {
     use serde_json::Value::{Array, String};
     loop {
         let json = result.to_string();
-        let field = if result.get("error").is_some() { "error" } else { "pruned" };
+        let length = |field: &&str| result.get(*field).map(|it| it.to_string().len());
+        let field =
+            ["error", "pruned", "warnings"].into_iter().max_by_key(length).unwrap_or_default();
         match result.get_mut(field).filter(|_| json.len() > MAX_RESULT_BYTES) {
             Some(String(text)) if !text.is_empty() => {
                 *text = text.chars().take(text.chars().count() * 3 / 4).collect();
@@ -188,6 +190,7 @@ mod tests {
         assert_eq!(shorten(small.clone()), small.to_string());
         for long in [
             json!({"id": "new", "pruned": vec!["old"; 9_000]}),
+            json!({"id": "new", "pruned": [], "warnings": vec!["old"; 9_000]}),
             json!({"error": "é\n".repeat(9_000)}),
         ] {
             let text = shorten(long.clone());

@@ -1,4 +1,4 @@
-//! Pure. The option with which `ringkv restore` and `ringkv import` select databases.
+//! Pure. The options with which `ringkv restore` and `ringkv import` select databases.
 
 use bulk::{DatabaseMap, DatabaseMapping};
 use clap::Args;
@@ -11,6 +11,9 @@ pub(crate) struct DatabaseArgs {
     /// Copy only database SOURCE, into database TARGET if that is given; can be repeated
     #[arg(long, value_name = "SOURCE[:TARGET]", value_delimiter = ',')]
     db: Vec<DatabaseMapping>,
+    /// Replace function libraries of the same names even with --db; all databases share them
+    #[arg(long)]
+    pub(crate) replace_libraries: bool,
 }
 
 impl DatabaseArgs {

@@ -47,12 +47,13 @@ fn libraries_are_durable_and_are_backed_up_exported_and_imported() -> Result<()>
         let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
         load(&mut server.client().await?, 3).await?;
         let import = Ringkv::new(["import", &format!("redis://{}", server.address)]);
-        import
-            .arg("--source-password-file")
-            .arg(server.password_file())
-            .url(&cluster)
-            .json()
-            .await?;
+        let import = import.arg("--source-password-file").arg(server.password_file()).url(&cluster);
+        let result = import.clone().arg("--db=0:5").json().await?;
+        let warnings = result["warnings"].to_string();
+        ensure!(warnings.contains("left out") && warnings.contains("no keys in database 0"));
+        client.require("FCALL f 0", "2").await?;
+        client.require("FLUSHALL", "OK").await?;
+        import.json().await?;
         client.require("FCALL f 0", "3").await
     })
 }

@@ -10,7 +10,7 @@ use testkit::{LocalCluster, until};
 
 use crate::{LIGHT_STORAGE, PROGRAM, command, exchange, http, isolated, shard_port};
 
-const PASSWORD: &str = "open-sesame";
+pub(crate) const PASSWORD: &str = "open-sesame";
 const RING: &str = "data/ring.json";
 
 /// A cluster that runs from a hard link to the binary, so that a test can replace the file.

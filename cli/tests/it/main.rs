@@ -22,6 +22,7 @@ mod released;
 mod repository;
 mod restore;
 mod roles;
+mod side_effects;
 mod signals;
 mod tls_options;
 mod usage;

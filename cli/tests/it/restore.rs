@@ -35,6 +35,7 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
         key: None,
         only: Vec::new(),
         overwrite: false,
+        replace_libraries: false,
         databases: bulk::DatabaseMap::default(),
         require_colocation: false,
     };

@@ -6,7 +6,10 @@ mod target;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use bulk::{Cluster, DatabaseMap, Digest, Marker, MarkerState, Progress, Snapshot, Write, Written};
+use bulk::{
+    Cluster, DatabaseMap, Digest, HashExpiries, Libraries, LibraryPolicy, Marker, MarkerState,
+    Progress, Snapshot, Write, Written,
+};
 use bytes::Bytes;
 use rdb::{Entry, Item, Part, Reader};
 use resp::redis::Glob;
@@ -43,6 +46,8 @@ pub struct RestoreOptions {
     pub only: Vec<Vec<u8>>,
     /// Whether the backup's keys replace existing ones.
     pub overwrite: bool,
+    /// Whether the backup's function libraries replace existing ones, whatever else is selected.
+    pub replace_libraries: bool,
     /// The databases to restore, and their numbers in the cluster.
     pub databases: DatabaseMap,
     /// Whether to fail rather than warn if a colocated database would be spread out.
@@ -88,6 +93,8 @@ pub async fn restore(
         progress,
         requests: Budget::new(),
         written: Cell::default(),
+        libraries: RefCell::default(),
+        hash_expiries: RefCell::default(),
         has_left_out_keys: Cell::new(false),
         nonce: OsRng.next_u64(),
     };
@@ -149,6 +156,9 @@ struct Run<'a> {
     /// The memory for requests, which are copies of parts of the chunks.
     requests: Budget,
     written: Cell<Written>,
+    /// The selected libraries, which are loaded after the keys.
+    libraries: RefCell<Libraries>,
+    hash_expiries: RefCell<HashExpiries>,
     /// Whether a key in a selected database has matched no pattern.
     has_left_out_keys: Cell<bool>,
     /// Separates the parts of this run from those that other runs have staged.
@@ -166,6 +176,7 @@ impl Run<'_> {
         let write = async |batch: &[Write]| self.write(batch, None).await;
         let read = async |rdb, _| self.for_each_batch(rdb, &write).await;
         self.backup.for_each_chunk("restoring", self.progress, None, read).await?;
+        self.load_libraries().await?;
         self.check_presence().await?;
         // This also completes a restore that clients have disturbed. Its comparison can never
         // succeed, so the cluster could otherwise not be backed up again without FLUSHALL.
@@ -234,7 +245,16 @@ impl Run<'_> {
             self.for_each_batch(rdb, &write).await
         };
         self.backup.for_each_chunk("restoring", self.progress, Some(&empty), read).await?;
+        self.load_libraries().await?;
         self.check_equality(&expected.into_inner(), start_ms, max_pause).await
+    }
+
+    async fn load_libraries(&self) -> Result<(), Error> {
+        let is_partial = !self.options.databases.is_all();
+        let replaces = self.options.replace_libraries || self.options.overwrite && !is_partial;
+        let policy = LibraryPolicy { replaces, is_partial, fails_on_conflict: false };
+        self.libraries.take().load(self.cluster, policy, self.progress).await?;
+        Ok(())
     }
 
     /// Records where the cluster's data comes from, and ends the claim. Returns whether it had one.
@@ -268,7 +288,8 @@ impl Run<'_> {
         };
         let (mut batch, mut batch_start) = (Vec::new(), 0);
         while let Some(item) = reader.next() {
-            let item = item.map_err(|error| Error::Internal(error.to_string()))?;
+            let mut item = item.map_err(|error| Error::Internal(error.to_string()))?;
+            self.hash_expiries.borrow_mut().mark_if_expired(&mut item, now_ms);
             batch.extend(match renumber(item, &self.options.databases) {
                 None => None,
                 Some(Item::Entry(entry) | Item::Part(Part { entry, .. }))
@@ -284,8 +305,10 @@ impl Run<'_> {
                 }
                 Some(Item::Script(source)) => patterns.is_empty().then_some(Write::Script(source)),
                 Some(Item::Library(source)) => {
-                    let replaces = self.options.overwrite;
-                    patterns.is_empty().then_some(Write::Library { source, replaces })
+                    if patterns.is_empty() || self.options.replace_libraries {
+                        self.libraries.borrow_mut().add(&source)?;
+                    }
+                    None
                 }
                 Some(Item::Skipped(skipped)) => return Err(Error::Internal(skipped.to_string())),
             });

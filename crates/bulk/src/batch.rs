@@ -52,16 +52,9 @@ pub enum Write {
     },
     /// Stores a Lua script for EVALSHA.
     Script(Bytes),
-    /// Loads a library of functions.
-    Library {
-        /// Its source.
-        source: Bytes,
-        /// Whether an existing library with its name is replaced, rather than kept.
-        replaces: bool,
-    },
 }
 
-/// What became of the keys of some writes. Scripts and libraries are not counted.
+/// What became of the keys of some writes. Scripts are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
     /// Keys that were inserted, replaced or deleted.
@@ -86,7 +79,7 @@ impl Write {
         match self {
             Self::Insert(entry) | Self::Replace(entry) => Some(entry),
             Self::Part { part, .. } => Some(&part.entry),
-            Self::Delete { .. } | Self::Script(_) | Self::Library { .. } => None,
+            Self::Delete { .. } | Self::Script(_) => None,
         }
     }
 
@@ -97,12 +90,12 @@ impl Write {
         }
     }
 
-    /// The key, or the source of a script or a library.
+    /// The key, or the source of a script.
     const fn key(&self) -> &Bytes {
         match self {
             Self::Insert(entry) | Self::Replace(entry) => &entry.key,
             Self::Part { part, .. } => &part.entry.key,
-            Self::Delete { key, .. } | Self::Script(key) | Self::Library { source: key, .. } => key,
+            Self::Delete { key, .. } | Self::Script(key) => key,
         }
     }
 
@@ -126,9 +119,6 @@ impl Write {
     pub(crate) fn refused(&self, reason: &str) -> Error {
         let key = match self {
             Self::Script(text) => script_sha(text).into(),
-            Self::Library { source, .. } => {
-                source.slice_ref(source.split(|byte| *byte == b'\n').next().unwrap_or_default())
-            }
             _ => self.key().clone(),
         };
         let reason = reason.strip_prefix("ERR ").unwrap_or(reason).to_owned();
@@ -138,9 +128,7 @@ impl Write {
     /// Fails if the key lies outside the clients' databases. This cannot be left to the router,
     /// which lets a pipeline select the reserved ones.
     pub(crate) fn check_database(&self) -> Result<(), Error> {
-        if matches!(self, Self::Script(_) | Self::Library { .. })
-            || self.database() < DATABASES.into()
-        {
+        if matches!(self, Self::Script(_)) || self.database() < DATABASES.into() {
             return Ok(());
         }
         Err(self.refused("ringkv has databases 0 to 15; MOVE the key to one of them"))
@@ -168,7 +156,6 @@ enum Step {
     /// The deletion of a key whose replacement has expired.
     Expire,
     Script,
-    Library,
 }
 
 /// The request for a prefix of some writes.
@@ -246,9 +233,6 @@ impl Batch {
                 {
                     written.skipped_existing += 1;
                 }
-                (Step::Library, Reply::Bulk(_)) => {}
-                (Step::Library, Reply::Error(text))
-                    if ErrorKind::of(text) == ErrorKind::KeyExists => {}
                 (_, Reply::Error(text)) => {
                     let is_group_error = matches!(step, Step::Group(_));
                     return Ok(Outcome { error: Some(text.clone()), is_group_error, ..outcome });
@@ -304,12 +288,6 @@ fn encode_write(out: &mut BytesMut, write: &Write, now_ms: u64) -> Step {
         Write::Script(text) => {
             out.extend_from_slice(store_script_command(text).raw());
             return Step::Script;
-        }
-        Write::Library { source, replaces } => {
-            let words = [&b"FUNCTION"[..], b"LOAD"].into_iter();
-            let words = words.chain(replaces.then_some(&b"REPLACE"[..])).chain([&source[..]]);
-            encode::command(out, &words.collect::<Vec<_>>());
-            return Step::Library;
         }
     };
     let is_last = place.is_none_or(|(part, _)| part.is_last);

@@ -17,6 +17,20 @@ pub enum Error {
     /// The snapshot has ended, for the given reason. Start over with a new one.
     #[error("the snapshot ended before it was read completely: {0}")]
     SnapshotGone(String),
+    /// The function libraries of a source do not fit into a cluster.
+    #[error(
+        "the function libraries are over the limit of {} bytes; delete some at the source",
+        resp::redis::MAX_CATALOG_BYTES
+    )]
+    LibrariesTooLarge,
+    /// The cluster rejects a function library.
+    #[error("cannot load the function library {header}: {reason}")]
+    LibraryRefused {
+        /// The first line of its source, quoted.
+        header: String,
+        /// The cluster's error reply.
+        reason: String,
+    },
     /// The password is missing or wrong.
     #[error(
         "{url}: password missing or wrong; pass the cluster's password with --password-file, or a \

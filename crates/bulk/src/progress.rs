@@ -55,9 +55,13 @@ impl Progress {
         reading.bytes = reading.bytes.saturating_add(bytes);
     }
 
-    /// Adds a warning.
+    /// Adds a warning, unless it has been given before.
     pub fn warn(&self, warning: impl Into<String>) {
-        self.lock().warnings.push(warning.into());
+        let warning = warning.into();
+        let warnings = &mut self.lock().warnings;
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
     }
 
     /// Sets the additional text for the display.

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bulk::{Cluster, DatabaseMap, Progress, Write, Written};
+use bulk::{Cluster, DatabaseMap, HashExpiries, Libraries, Progress, Write, Written};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rdb::{Item, Limits, Part, Reader};
 use shell::rng::{OsRng, Rng as _};
@@ -55,10 +55,17 @@ pub async fn import_file(
     let mut input = Input::open(path, options, progress)?;
     input.start_ms = cluster.now_ms().await?;
     let list = if options.skip_file.is_some() { SkipList::default() } else { SkipList::strict() };
-    let Pass { identity, keys, list, contents } = input.pass("checking", list, None).await?;
+    let Pass { identity, keys, list, contents, libraries } =
+        input.pass("checking", list, None).await?;
+    let has_keys =
+        |source| contents.databases().any(|it| options.databases.source(it) == Some(source));
+    options.warn_of_empty_databases(has_keys, progress);
     let summary = Summary { keys, skipped: list.count, ..Summary::default() };
     let Some(claim) = Claim::acquire(cluster, &identity, Kind::File, options, progress).await?
     else {
+        if options.replace_libraries {
+            libraries.load(cluster, options.library_policy(), progress).await?;
+        }
         let comparison = contents.compare(cluster, progress).await?;
         return match comparison.emptied {
             Some(database) if !options.allow_differences => Err(Error::KeysGone(database)),
@@ -87,6 +94,7 @@ pub async fn import_file(
             let cause = "it changed during the import; import a copy of it into a new cluster";
             return Err(file_error(path, cause));
         }
+        libraries.load(cluster, options.library_policy(), progress).await?;
         let summary = compared(&summary, &contents.compare(cluster, progress).await?);
         let summary = Summary { written, existing: skipped_existing, expired, ..summary };
         if let Some(mismatch) = summary.mismatch().filter(|_| !options.allow_differences) {
@@ -139,6 +147,7 @@ struct Pass {
     keys: u64,
     list: SkipList,
     contents: Contents,
+    libraries: Libraries,
 }
 
 impl Input {
@@ -189,6 +198,8 @@ impl Input {
         let mut reader = Reader::new(&mut metered, self.limits);
         let (mut batch, mut batch_bytes, mut position, mut keys) = (Vec::new(), 0, 0, 0);
         let mut contents = Contents::new(self.start_ms);
+        let mut libraries = Libraries::default();
+        let mut hash_expiries = HashExpiries::default();
         let nonce = OsRng.next_u64();
         let send = |batch: Vec<Write>| {
             let is_whole =
@@ -201,7 +212,8 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
-            let Some(item) = self.select(item) else { continue };
+            let Some(mut item) = self.select(item) else { continue };
+            hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {
                 Item::Entry(entry) if has_database(entry.database) => {
                     keys += 1;
@@ -222,7 +234,7 @@ impl Input {
                     list.report(Unsupported { database, key: entry.key, reason })?;
                 }
                 Item::Script(script) => batch.push(Write::Script(script)),
-                Item::Library(source) => batch.push(Write::Library { source, replaces: true }),
+                Item::Library(source) => libraries.add(&source)?,
                 Item::Skipped(skipped) => {
                     let item = Unsupported::from(skipped);
                     keys += u64::from(item.database.is_some());
@@ -240,7 +252,7 @@ impl Input {
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
         let identity = format!("a file of {length} bytes with CRC-32 {crc:08x}");
-        Ok(Pass { identity, keys, list, contents })
+        Ok(Pass { identity, keys, list, contents, libraries })
     }
 
     /// Drops a key of a database that is not selected, and renumbers one that is to be written.

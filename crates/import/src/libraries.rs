@@ -1,10 +1,10 @@
 //! Shell. Copies the function libraries of a running server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bulk::Cluster;
+use bulk::{Cluster, LibraryPolicy, Progress};
 use bytes::Bytes;
-use rdb::functions::{MAX_LIBRARY_BYTES, encode};
+use rdb::functions::MAX_LIBRARY_BYTES;
 use resp::Command;
 
 use crate::error::Error;
@@ -43,23 +43,47 @@ impl Libraries {
     }
 }
 
-/// The libraries that this run has copied.
+/// What this run has done with the libraries of the source.
 #[derive(Debug, Default)]
-pub(crate) struct CopiedLibraries(BTreeMap<Bytes, Bytes>);
+pub(crate) struct CopiedLibraries {
+    /// The source's libraries at the last update.
+    seen: BTreeMap<Bytes, Bytes>,
+    /// The names of those that this run has loaded, and may therefore replace and delete.
+    owned: BTreeSet<Bytes>,
+}
 
 impl CopiedLibraries {
     /// Makes the copies equal to `current`. The cluster's other libraries stay.
-    pub(crate) async fn update(&mut self, current: Libraries, to: &Cluster) -> Result<(), Error> {
-        for name in self.0.keys().filter(|name| !current.sources.contains_key(*name)) {
+    pub(crate) async fn update(
+        &mut self,
+        current: Libraries,
+        to: &Cluster,
+        policy: LibraryPolicy,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        if current.sources == self.seen {
+            return Ok(());
+        }
+        for name in self.owned.iter().filter(|name| !current.sources.contains_key(*name)) {
             // Its error is ignored, because a repeated deletion finds no library.
             to.pipeline(0, &[Command::new(&[&b"FUNCTION"[..], b"DELETE", name])]).await?;
         }
-        if !current.sources.is_empty() && current.sources != self.0 {
-            // All are replaced at once, because a function may have moved between them.
-            let payload = encode(current.sources.values());
-            to.call(0, Command::new(&[&b"FUNCTION"[..], b"RESTORE", &payload, b"REPLACE"])).await?;
+        let may_replace = |name: &Bytes| policy.replaces || self.owned.contains(name);
+        let mut loaded = BTreeSet::new();
+        for replaces in [true, false] {
+            let mut libraries = bulk::Libraries::default();
+            let mut group =
+                current.sources.iter().filter(|(name, _)| may_replace(name) == replaces);
+            group.try_for_each(|(_, source)| libraries.add(source))?;
+            loaded
+                .extend(libraries.load(to, LibraryPolicy { replaces, ..policy }, progress).await?);
         }
-        self.0 = current.sources;
+        let owned = current
+            .sources
+            .iter()
+            .filter(|(name, it)| self.owned.contains(*name) || loaded.contains(*it));
+        self.owned = owned.map(|(name, _)| name.clone()).collect();
+        self.seen = current.sources;
         Ok(())
     }
 }

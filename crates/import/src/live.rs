@@ -136,7 +136,8 @@ impl<'a> Importer<'a> {
 
     async fn copy_libraries(&mut self) -> Result<(), Error> {
         let libraries = self.copier.source.function_libraries().await?;
-        self.libraries.update(libraries, self.claim.cluster).await
+        let policy = self.options.library_policy();
+        self.libraries.update(libraries, self.claim.cluster, policy, self.progress).await
     }
 
     /// Returns the summary once the import has finished.

@@ -20,6 +20,28 @@ pub struct Options {
     pub databases: bulk::DatabaseMap,
     /// Whether a repeated import of a server may replace and delete what clients may have written.
     pub overwrite: bool,
+    /// Whether function libraries replace existing ones even if only some databases are copied.
+    pub replace_libraries: bool,
     /// Whether an import that does not follow its source finishes even if the two sides differ.
     pub allow_differences: bool,
+}
+
+impl Options {
+    pub(crate) fn library_policy(&self) -> bulk::LibraryPolicy {
+        let is_partial = !self.databases.is_all();
+        let replaces = self.replace_libraries || !is_partial;
+        // The user who cuts over does not see the warnings of the importer.
+        bulk::LibraryPolicy { replaces, is_partial, fails_on_conflict: self.follow && replaces }
+    }
+
+    /// Warns of each database that was selected by its number, and for which `has_keys` is false.
+    pub(crate) fn warn_of_empty_databases(
+        &self,
+        has_keys: impl Fn(u32) -> bool,
+        progress: &bulk::Progress,
+    ) {
+        for (source, _) in self.databases.pairs().filter(|(source, _)| !has_keys(*source)) {
+            progress.warn(format!("the source reports no keys in database {source}; check --db"));
+        }
+    }
 }

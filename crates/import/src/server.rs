@@ -81,6 +81,8 @@ pub async fn import_server(
     progress: &Progress,
 ) -> Result<Summary, Error> {
     let source = connect(url, options).await?;
+    let has_keys = |database| source.status.sum(|info| info.keys.get(&database).copied()) > 0;
+    options.warn_of_empty_databases(has_keys, progress);
     let kind = Kind::Server { overwrite: options.overwrite };
     let claim = Claim::acquire(cluster, &url.address, kind, options, progress).await?;
     let claim = claim.ok_or_else(|| Error::AlreadyFinished(url.address.clone()))?;

@@ -33,7 +33,7 @@ pub struct Summary {
     pub source_had_writes: bool,
     /// The lines of the skip file.
     pub skipped: u64,
-    /// Whether an earlier run had finished this import, so that nothing was written.
+    /// Whether an earlier run had finished this import, so that no key was written.
     pub already_finished: bool,
 }
 

@@ -32,9 +32,7 @@ pub enum UrlError {
     )]
     Password,
     /// The URL selects a database or has options.
-    #[error(
-        "the URL must not have a database, path or query; an import always copies all databases"
-    )]
+    #[error("the URL must not have a database, path or query; to import one database, pass --db")]
     Path,
     /// Anything else.
     #[error("the source must be an RDB file or redis[s]://[USER@]HOST[:PORT]")]

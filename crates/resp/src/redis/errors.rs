@@ -3,6 +3,8 @@
 //! RESP has no error types, so the first words of these replies are part of the protocol. Clients
 //! and other releases match on them.
 
+use super::functions::NO_SUCH_FUNCTION;
+
 /// The error for an argument that is not a valid integer.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 /// The error for an invalid combination of arguments.
@@ -46,7 +48,7 @@ pub enum ErrorKind {
     InvalidArgument,
     /// The key holds another type of value.
     WrongType,
-    /// The key or the library that the command would create exists already.
+    /// The key, library or function that the command would create exists already.
     KeyExists,
     /// The key or the consumer group does not exist.
     NotFound,
@@ -83,6 +85,8 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("WRONGTYPE", ErrorKind::WrongType),
     ("BUSYKEY", ErrorKind::KeyExists),
     ("ERR Library '", ErrorKind::KeyExists),
+    (NO_SUCH_FUNCTION, ErrorKind::Other),
+    ("ERR Function ", ErrorKind::KeyExists),
     (NO_SUCH_KEY, ErrorKind::NotFound),
     ("NOGROUP", ErrorKind::NotFound),
 ];

@@ -1,0 +1,144 @@
+//! Shell. Loads function libraries into a cluster that may have libraries of its own.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use resp::Command;
+use resp::redis::{ErrorKind, MAX_CATALOG_BYTES};
+
+use crate::cluster::{Cluster, error_text};
+use crate::{Error, Progress, escape_key};
+
+/// The sources of some function libraries.
+#[derive(Debug, Default)]
+pub struct Libraries {
+    sources: BTreeSet<Bytes>,
+    n_bytes: usize,
+}
+
+/// How a restore or an import treats the libraries of the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct LibraryPolicy {
+    /// Whether a library replaces one with the same name.
+    pub replaces: bool,
+    /// Whether only some databases are copied, so that the user may not expect a new library.
+    pub is_partial: bool,
+    /// Whether a conflict is an error, rather than a warning.
+    pub fails_on_conflict: bool,
+}
+
+impl Libraries {
+    /// Adds a library.
+    ///
+    /// # Errors
+    /// The libraries have become larger than any cluster allows.
+    pub fn add(&mut self, source: &[u8]) -> Result<(), Error> {
+        if self.sources.insert(Bytes::copy_from_slice(source)) {
+            self.n_bytes += source.len();
+        }
+        (self.n_bytes <= MAX_CATALOG_BYTES).then_some(()).ok_or(Error::LibrariesTooLarge)
+    }
+
+    /// Loads the libraries that the cluster lacks, and returns their sources. One that conflicts
+    /// with a library of the cluster is left out with a warning, so that the keys are still copied.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or rejects a library that may not be left out.
+    pub async fn load(
+        &self,
+        cluster: &Cluster,
+        policy: LibraryPolicy,
+        progress: &Progress,
+    ) -> Result<BTreeSet<Bytes>, Error> {
+        if self.sources.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let before = stored(cluster).await?;
+        let missing = &self.sources - &before;
+        if !(policy.replaces && replace_all(cluster, &missing).await?) {
+            let conflict = load_each(cluster, missing.iter().collect(), policy.replaces).await?;
+            conflict.filter(|_| policy.fails_on_conflict).map_or(Ok(()), Err)?;
+        }
+        // The reply to a repeated request does not show whether the first attempt took effect.
+        let after = stored(cluster).await?;
+        let loaded = &missing & &after;
+        for header in before.difference(&after).map(|it| header(it)) {
+            progress.warn(format!("replaced the cluster's function library {header}"));
+        }
+        for header in loaded.iter().filter(|_| policy.is_partial).map(|it| header(it)) {
+            progress.warn(format!("loaded the function library {header}, for all databases"));
+        }
+        for header in missing.difference(&after).map(|it| header(it)) {
+            progress.warn(format!(
+                "left out the function library {header}, because the cluster uses its name or \
+                 that of one of its functions; --replace-libraries replaces a library of the same \
+                 name, and FUNCTION DELETE removes another"
+            ));
+        }
+        Ok(loaded)
+    }
+}
+
+async fn stored(cluster: &Cluster) -> Result<BTreeSet<Bytes>, Error> {
+    let reply = cluster.call(0, Command::new(&["FUNCTION", "DUMP"])).await?;
+    let payload = reply.as_bytes().ok_or_else(|| Error::invalid("FUNCTION DUMP has no payload"))?;
+    let sources = rdb::functions::decode(payload, MAX_CATALOG_BYTES).map_err(Error::invalid)?;
+    Ok(sources.into_iter().collect())
+}
+
+/// Replaces libraries in one step, because a function may have moved between them. Returns whether
+/// the cluster has accepted that.
+async fn replace_all(cluster: &Cluster, sources: &BTreeSet<Bytes>) -> Result<bool, Error> {
+    let payload = rdb::functions::encode(sources);
+    let restore = Command::new(&[&b"FUNCTION"[..], b"RESTORE", &payload, b"REPLACE"]);
+    Ok(cluster.pipeline(0, &[restore]).await?.iter().find_map(error_text).is_none())
+}
+
+/// Loads libraries one at a time, and returns one of the conflicts that remain, if any. Replacing
+/// a library can free the function names that another needs, so refused ones are tried again.
+async fn load_each(
+    cluster: &Cluster,
+    mut pending: Vec<&Bytes>,
+    replaces: bool,
+) -> Result<Option<Error>, Error> {
+    loop {
+        let n_tried = pending.len();
+        let mut conflict = None;
+        for source in std::mem::take(&mut pending) {
+            let mut words = vec![&b"FUNCTION"[..], b"LOAD"];
+            words.extend(replaces.then_some(&b"REPLACE"[..]));
+            words.push(source);
+            let replies = cluster.pipeline(0, &[Command::new(&words)]).await?;
+            let Some(text) = replies.iter().find_map(error_text) else { continue };
+            let reason = String::from_utf8_lossy(text).into_owned();
+            let error = Error::LibraryRefused { header: header(source), reason };
+            if ErrorKind::of(text) != ErrorKind::KeyExists {
+                return Err(error);
+            }
+            conflict = Some(error);
+            pending.push(source);
+        }
+        if pending.len() == n_tried {
+            return Ok(conflict);
+        }
+    }
+}
+
+/// Quotes the first line of a library, which has its name.
+fn header(source: &[u8]) -> String {
+    let line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    escape_key(line.trim_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn libraries_count_once_towards_the_size_of_a_catalog() {
+        let mut libraries = Libraries::default();
+        let largest = vec![b' '; MAX_CATALOG_BYTES];
+        assert!(libraries.add(&largest).is_ok() && libraries.add(&largest).is_ok());
+        assert!(matches!(libraries.add(b" "), Err(Error::LibrariesTooLarge)));
+    }
+}
