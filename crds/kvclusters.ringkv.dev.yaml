@@ -191,7 +191,7 @@ spec:
                   holdDays:
                     description: |-
                       Number of days for which to keep the last backup before the cluster lost more than half of
-                      its keys, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
+                      its data, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
                     format: int32
                     minimum: 1.0
                     nullable: true

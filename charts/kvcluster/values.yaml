@@ -215,7 +215,7 @@ backup:
   # A backup is deleted once neither value keeps it. If both are null, all backups are kept.
   keepLast: null
   keepDays: null
-  # How long to keep the last backup before more than half of the keys disappeared. Defaults to 14.
+  # How long to keep the last backup before more than half of the data disappeared. Defaults to 14.
   holdDays: null
   # How long the cluster may go without a backup before it is overdue. Defaults to 26 hours.
   maxAgeSeconds: null

@@ -20,6 +20,9 @@ use crate::output::transfer_progress::with_progress;
 
 /// How long to keep trying to record a successful backup in the cluster.
 const MAX_RECORD_TIME: Duration = Duration::from_secs(5);
+/// Guesses at a subcommand, which would otherwise be taken for a directory to create.
+const GUESSED_COMMANDS: [&str; 9] =
+    ["check", "create", "delete", "info", "ls", "restore", "rm", "show", "status"];
 
 /// Back up a running cluster to a directory or to object storage
 #[derive(Debug, Args)]
@@ -129,7 +132,7 @@ struct RetentionArgs {
     /// Keep the cluster's backups for this many days
     #[arg(long, value_name = "N")]
     keep_days: Option<u32>,
-    /// If more than half of the keys vanish between two backups, keep both for this many days
+    /// If most keys or bytes vanish between two backups, keep both for this many days
     #[arg(long, value_name = "N", default_value_t = backup::DEFAULT_HOLD_DAYS)]
     hold_days: u32,
 }
@@ -161,7 +164,16 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
 
 async fn create(args: &BackupArgs) -> Result<Report, Failure> {
     let started = Instant::now();
-    let storage = args.storage.open(&args.location.clone().unwrap_or_default())?;
+    let location = args.location.clone().unwrap_or_default();
+    if let Some(word) = location.to_str().filter(|word| GUESSED_COMMANDS.contains(word))
+        && !location.exists()
+    {
+        return Err(Failure::usage(format!(
+            "the subcommands are list, verify and prune; to back up to a new directory, write \
+             ./{word}"
+        )));
+    }
+    let storage = args.storage.open(&location)?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     let options = CreationOptions {
         key: args.key.read()?,

@@ -113,3 +113,24 @@ async fn the_last_backup_is_remembered_without_counting_as_data() {
     assert_eq!(count_keys(&cluster), 1);
     cluster.stop();
 }
+
+#[test]
+fn retention_discounts_caches_and_locks_but_not_one_large_key() {
+    let cluster = Cluster::start("--shards 1 --eviction 1=allkeys-lru --max-value-bytes 4MiB");
+    let mut commands = "SET a 1\r\nSET b 1\r\nSETRANGE large 2000000 x".to_owned();
+    for (database, ttl) in [(1, ""), (2, "EX 200")] {
+        commands.extend((0..20).map(|n| format!("\r\nSELECT {database}\r\nSET {n} 1 {ttl}")));
+    }
+    let back_up_after = |commands: &str| {
+        cluster.send_commands(commands);
+        cluster.run("backup backups --keep-last 1")
+    };
+    back_up_after(&commands);
+    assert!(back_up_after("SELECT 1\r\nFLUSHDB\r\nSELECT 2\r\nFLUSHDB").contains("pruned"));
+    assert!(!back_up_after("DEL large").contains("pruned"));
+
+    let mistake = cluster.command("backup ls").output().unwrap();
+    assert!(String::from_utf8_lossy(&mistake.stderr).contains("./ls"), "{mistake:?}");
+    assert!(!cluster.dir.path().join("ls").exists());
+    cluster.stop();
+}

@@ -2,9 +2,11 @@
 
 mod draft;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bulk::{Cluster, Progress, Snapshot};
+use bulk::{Cluster, Eviction, Progress, Snapshot};
+use resp::redis::DATABASES;
 
 pub(crate) use self::draft::Draft;
 use crate::catalog;
@@ -89,7 +91,9 @@ impl<'a> Creation<'a> {
                 result => break result?,
             }
         };
-        self.complete(&mut backup).await?;
+        let counted = (0..DATABASES).filter(|_| self.options.verify).collect();
+        let evictions = cluster.evictions(counted).await;
+        self.complete(&mut backup, &evictions).await?;
         let (summary, path) = (backup.manifest.summary(), backup.manifest.path);
         if summary.during_import {
             self.progress.warn(Snapshot::IMPORT_WARNING);
@@ -128,9 +132,15 @@ impl<'a> Creation<'a> {
     }
 
     /// Checks the stored chunks, and writes the manifest.
-    pub(crate) async fn complete(&mut self, backup: &mut Backup<'_>) -> Result<(), Error> {
+    pub(crate) async fn complete(
+        &mut self,
+        backup: &mut Backup<'_>,
+        evictions: &BTreeMap<u32, Eviction>,
+    ) -> Result<(), Error> {
         if self.options.verify {
-            backup.manifest.database_keys = backup.check_contents(self.progress).await?.into();
+            let census = backup.check_contents(self.progress).await?;
+            backup.manifest.database_keys = census.database_keys();
+            backup.manifest.cohorts = Some(census.cohorts(evictions));
         }
         catalog::check_files(self.storage, &backup.manifest).await?;
         let (path, manifest) =

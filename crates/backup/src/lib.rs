@@ -6,6 +6,7 @@
 
 mod budget;
 mod catalog;
+mod census;
 mod chunk;
 mod create;
 mod crypto;
@@ -20,6 +21,7 @@ mod restore;
 mod storage;
 
 pub use catalog::{Selector, list, prune};
+pub use census::Cohort;
 pub use create::{Created, Creation, CreationOptions};
 pub use crypto::Key;
 pub use error::{Defect, Error, StorageProblem};

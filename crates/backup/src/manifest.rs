@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use ring::{DatabaseSet, Point, RingRange};
 use serde::{Deserialize, Serialize};
 
+use crate::census::{Cohort, MAX_COHORTS};
 use crate::crypto::{Cipher, Hex256, Key};
 use crate::error::{Defect, Error};
 use crate::layout::{BackupPath, chunk_name, is_cluster_id};
@@ -39,6 +40,8 @@ pub(crate) struct Manifest {
     pub(crate) during_import: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) database_keys: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cohorts: Option<Vec<Cohort>>,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) shards: Vec<Shard>,
 }
@@ -89,6 +92,8 @@ pub struct Summary {
     pub keys: u64,
     /// The number of keys in each database. Empty unless they were counted while verifying.
     pub database_keys: Vec<u64>,
+    /// The keys by database and TTL, if they were counted that way while verifying.
+    pub cohorts: Option<Vec<Cohort>>,
     /// The stored size of all chunks.
     pub bytes: u64,
     /// The number of chunks.
@@ -244,6 +249,7 @@ impl Manifest {
                 .copied()
                 .take(DatabaseSet::CAPACITY.into())
                 .collect(),
+            cohorts: self.cohorts.clone().filter(|cohorts| cohorts.len() <= MAX_COHORTS),
             keys: chunks().map(|chunk| chunk.keys).sum(),
             bytes: chunks().map(|chunk| chunk.bytes).sum(),
             chunks: chunks().count() as u64,

@@ -5,18 +5,25 @@ mod retention;
 
 use std::fmt;
 
+use resp::redis::DATABASES;
+
 pub(crate) use self::latest::latest;
 pub use self::retention::{Pruning, Retention};
+use crate::census::{Amount, Cohort};
 use crate::error::Defect;
 use crate::layout::BackupPath;
 use crate::manifest::Summary;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// For how many days a sharp drop in the number of keys is treated as a possible accident.
+/// For how many days a sharp drop in keys or bytes is treated as a possible accident.
 pub const DEFAULT_HOLD_DAYS: u32 = 14;
 /// A database counts as emptied once it shrinks by this factor. That is stricter than a sharp drop,
 /// because single databases, such as queues, vary more than their sum.
 const EMPTIED_FACTOR: u64 = 10;
+/// Below this, sizes vary too much to indicate a loss.
+const MIN_LOST_BYTES: u64 = 1 << 20;
+/// Keys that expire sooner after a backup, such as locks, are gone before anyone restores them.
+const MIN_REMAINING_TTL_MS: u64 = 5 * 60 * 1000;
 /// A backup that is dated further in the future was taken with a wrong clock, or is judged by one.
 const MAX_CLOCK_SKEW_MS: u64 = 60 * 60 * 1000;
 
@@ -86,18 +93,20 @@ struct Loss<'a> {
     before: Complete<'a>,
     after: Complete<'a>,
     /// The database, if the loss does not show in the total.
-    database: Option<usize>,
-    /// The number of keys before and after.
-    keys: (u64, u64),
+    database: Option<u32>,
+    /// `keys` or `bytes`.
+    unit: &'static str,
+    /// Their number before and after.
+    counts: (u64, u64),
 }
 
 impl fmt::Display for Loss<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { before, after, database, keys: (from, to) } = self;
+        let Self { before, after, database, unit, counts: (from, to) } = self;
         let place = database.map(|number| format!(" in database {number}")).unwrap_or_default();
         write!(
             f,
-            "the number of keys{place} fell from {from} in backup {} to {to} in backup {}",
+            "the number of {unit}{place} fell from {from} in backup {} to {to} in backup {}",
             before.path.id, after.path.id
         )
     }
@@ -106,20 +115,72 @@ impl fmt::Display for Loss<'_> {
 impl<'a> Loss<'a> {
     /// Looks for a sharp drop, any drop to an unfinished import, or an emptied database.
     fn between(before: Complete<'a>, after: Complete<'a>) -> Option<Self> {
+        let loss = |database, unit, counts| Self { before, after, database, unit, counts };
         let old = before.summary;
         let new = after.summary;
-        let is_refilling = new.during_import && !old.during_import && new.keys < old.keys;
-        if is_refilling || is_sharp_drop(old.keys, new.keys) {
-            return Some(Self { before, after, database: None, keys: (old.keys, new.keys) });
+        if new.during_import && !old.during_import && new.keys < old.keys {
+            return Some(loss(None, "keys", (old.keys, new.keys)));
         }
-        let counts = old.database_keys.iter().copied().zip(new.database_keys.iter().copied());
-        let (database, keys) =
-            counts.enumerate().find(|(_, (from, to))| from / EMPTIED_FACTOR >= (*to).max(1))?;
-        Some(Self { before, after, database: Some(database), keys })
+        [None].into_iter().chain((0..u32::from(DATABASES)).map(Some)).find_map(|database| {
+            let Comparison { all, lasting } = Comparison::new(before, after, database)?;
+            // Whoever backs up a cluster that has nothing but a cache cares about that cache.
+            let lasting = if database.is_none() && lasting[0].keys == 0 { all } else { lasting };
+            let is_drop = if database.is_some() { is_emptied } else { is_sharp_drop };
+            let loses_keys = |[old, new]: [Amount; 2]| is_drop(old.keys, new.keys);
+            let loses_bytes = |[old, new]: [Amount; 2]| {
+                is_drop(old.bytes, new.bytes) && old.bytes - new.bytes >= MIN_LOST_BYTES
+            };
+            let [old, new] = all;
+            if loses_keys(all) && loses_keys(lasting) {
+                return Some(loss(database, "keys", (old.keys, new.keys)));
+            }
+            (loses_bytes(all) && loses_bytes(lasting))
+                .then(|| loss(database, "bytes", (old.bytes, new.bytes)))
+        })
     }
 }
 
-/// Whether more than half of the keys are gone.
+/// The amounts in an earlier and a later backup. A loss shows in both pairs: the first also drops
+/// when keys expire, and the second when they are given a TTL or an eviction policy.
+struct Comparison {
+    all: [Amount; 2],
+    /// Without the keys that may be evicted, or expire within the time between the backups.
+    lasting: [Amount; 2],
+}
+
+impl Comparison {
+    /// Compares one database or all. Returns `None` if a backup has not counted that database.
+    fn new(before: Complete<'_>, after: Complete<'_>, database: Option<u32>) -> Option<Self> {
+        let (Some(old), Some(new)) = (&before.summary.cohorts, &after.summary.cohorts) else {
+            let amount = |it: &Summary| match database {
+                Some(number) => {
+                    Some(Amount { keys: *it.database_keys.get(number as usize)?, bytes: 0 })
+                }
+                None => Some(Amount { keys: it.keys, bytes: it.bytes }),
+            };
+            let all = [amount(before.summary)?, amount(after.summary)?];
+            return Some(Self { all, lasting: all });
+        };
+        let horizon_ms = after.unix_ms().saturating_sub(before.unix_ms()) + MIN_REMAINING_TTL_MS;
+        let is_selected = |it: &&Cohort| database.is_none_or(|number| it.database == number);
+        let cohorts = [old, new].map(|cohorts| cohorts.iter().filter(is_selected));
+        let may_last = |it: &&Cohort| it.may_last(horizon_ms);
+        Some(Self {
+            all: cohorts.clone().map(|cohorts| cohorts.map(|it| it.amount).sum()),
+            lasting: cohorts.map(|cohorts| cohorts.filter(may_last).map(|it| it.amount).sum()),
+        })
+    }
+
+    fn is_sharp_drop_in_keys(&self) -> bool {
+        [self.all, self.lasting].iter().all(|[old, new]| is_sharp_drop(old.keys, new.keys))
+    }
+}
+
+fn is_emptied(before: u64, after: u64) -> bool {
+    before / EMPTIED_FACTOR >= after.max(1)
+}
+
+/// Whether more than half is gone.
 pub(crate) const fn is_sharp_drop(before: u64, after: u64) -> bool {
     after.saturating_mul(2) < before
 }

@@ -1,25 +1,22 @@
 //! Shell. Reads and checks the chunks of a backup.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use bulk::{DatabaseMap, Digest, Progress, Snapshot};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use rdb::{Item, Part};
-use resp::redis::DATABASES;
 
 use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT};
 use crate::catalog::{self, Selector};
+use crate::census::Census;
 use crate::chunk;
 use crate::crypto::{Cipher, Key};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, MANIFEST};
 use crate::manifest::{Manifest, Summary};
 use crate::storage::Storage;
-
-/// The number of keys in each database.
-type KeyCounts = [u64; DATABASES as usize];
 
 /// Reads a backup completely, and checks its checksums, its encryption and every record.
 ///
@@ -60,7 +57,7 @@ impl<'a> Backup<'a> {
         Ok(Self { storage, manifest, cipher: cipher.map(Arc::new) })
     }
 
-    pub(crate) async fn check_contents(&self, progress: &Progress) -> Result<KeyCounts, Error> {
+    pub(crate) async fn check_contents(&self, progress: &Progress) -> Result<Census, Error> {
         self.for_each_chunk("verifying", progress, None, async |_, _| Ok(())).await
     }
 
@@ -73,11 +70,12 @@ impl<'a> Backup<'a> {
         progress: &Progress,
         empty_digest: Option<&(Digest, DatabaseMap)>,
         consume: impl AsyncFn(Bytes, Option<Digest>) -> Result<(), Error>,
-    ) -> Result<KeyCounts, Error> {
+    ) -> Result<Census, Error> {
         let total = self.manifest.chunks().map(|(_, chunk)| chunk.rdb_bytes).sum();
         progress.set_phase(phase, Some(total));
         let (budget, consume) = (&Budget::new(), &consume);
-        let totals = &KeyCounts::default().map(Cell::new);
+        let totals = &RefCell::new(Census::default());
+        let taken_ms = self.manifest.path.id.unix_ms();
         let sequences = stream::iter(self.manifest.sequences().map(Ok));
         let read_all =
             sequences.try_for_each_concurrent(MAX_CHUNKS_IN_FLIGHT, |chunks| async move {
@@ -87,9 +85,9 @@ impl<'a> Backup<'a> {
                     let file = self.storage.get(&path, chunk.bytes).await?;
                     let (cipher, mut digest) = (self.cipher.clone(), empty_digest.cloned());
                     let decoded = shell::blocking::run(move || {
-                        let mut counts = KeyCounts::default();
+                        let mut counts = Census::default();
                         let add = |item: Item| {
-                            count(&item, &mut counts);
+                            counts.count(&item, taken_ms);
                             let Some((digest, databases)) = &mut digest else { return };
                             match renumber(item, databases) {
                                 Some(Item::Entry(entry)) => digest.add(&entry),
@@ -102,7 +100,7 @@ impl<'a> Backup<'a> {
                     });
                     let (rdb, counts, digest) =
                         decoded.await?.map_err(|defect| self.storage.unusable(&path, defect))?;
-                    totals.iter().zip(counts).for_each(|(total, n)| total.set(total.get() + n));
+                    totals.borrow_mut().merge(counts);
                     budget::shrink(&mut reservation, rdb.len());
                     consume(rdb, digest).await?;
                     progress.advance(chunk.rdb_bytes);
@@ -110,15 +108,7 @@ impl<'a> Backup<'a> {
                 }
                 Ok(())
             });
-        read_all.await.map(|()| totals.each_ref().map(Cell::get))
-    }
-}
-
-fn count(item: &Item, counts: &mut KeyCounts) {
-    if let Item::Entry(entry) | Item::Part(Part { entry, is_last: true, .. }) = item
-        && let Some(count) = counts.get_mut(entry.database as usize)
-    {
-        *count += 1;
+        read_all.await.map(|()| totals.take())
     }
 }
 

@@ -60,7 +60,7 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
 async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
     let retention = Retention::default();
     let options = CreationOptions { key: None, retention, verify, max_pause: Duration::ZERO };
-    Creation::new(backup.storage, &options, &Progress::new()).complete(backup).await
+    Creation::new(backup.storage, &options, &Progress::new()).complete(backup, &[].into()).await
 }
 
 async fn create(storage: &Storage, day: u64, key: Option<&Key>) -> BackupPath {

@@ -1,5 +1,6 @@
 //! Shell. The connection to a router: requests, retries, and the cluster's clock.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,6 +26,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The cluster's clock is read again after this time.
 const MAX_CLOCK_AGE: Duration = Duration::from_secs(5);
+
+/// Which keys a database may evict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Eviction {
+    /// Any key.
+    AllKeys,
+    /// Only keys with a TTL.
+    KeysWithTtl,
+}
 
 /// A client for one cluster. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -176,19 +186,30 @@ impl Cluster {
     /// A remark for a failed comparison, in parentheses after a space, if one of these databases
     /// evicts keys. It is empty otherwise, or if the cluster does not say.
     pub async fn eviction_remark(&self, databases: DatabaseSet) -> String {
+        let evictions = self.evictions(databases).await;
+        let Some(database) = evictions.keys().next() else { return String::new() };
+        format!(
+            " (database {database} evicts keys; if they do not fit, raise the cluster's \
+             --eviction-bytes or eviction.maxBytes, or leave the database out with --db)"
+        )
+    }
+
+    /// Those of the databases that are known to evict keys.
+    pub async fn evictions(&self, databases: DatabaseSet) -> BTreeMap<u32, Eviction> {
+        let mut evictions = BTreeMap::new();
         for database in databases.iter() {
             let info = self.call(database, Command::new(&["INFO", "memory"])).await;
             let Ok(Value::Bulk(Some(info)) | Value::Verbatim(_, info)) = info else { break };
             let info = String::from_utf8_lossy(&info);
             let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
-            if policy.is_some_and(|policy| policy != "noeviction") {
-                return format!(
-                    " (database {database} evicts keys; if they do not fit, raise the cluster's \
-                     --eviction-bytes or eviction.maxBytes, or leave the database out with --db)"
-                );
-            }
+            let eviction = match policy.and_then(|policy| policy.split_once('-')) {
+                Some(("allkeys", _)) => Eviction::AllKeys,
+                Some(("volatile", _)) => Eviction::KeysWithTtl,
+                _ => continue,
+            };
+            evictions.insert(database.into(), eviction);
         }
-        String::new()
+        evictions
     }
 
     /// The time on the router's clock, in Unix milliseconds. It lags by the network's latency.

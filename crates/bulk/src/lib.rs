@@ -20,7 +20,7 @@ mod snapshot;
 mod write;
 
 pub use batch::{Write, Written};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, Eviction};
 pub use databases::{DatabaseMap, DatabaseMapping, InvalidMapping};
 pub use digest::{Checksum, Digest};
 pub use error::{Error, escape_key, tls_remedy};

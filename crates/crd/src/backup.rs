@@ -36,7 +36,7 @@ pub struct Backup {
     #[schemars(range(min = 1))]
     pub keep_days: Option<i32>,
     /// Number of days for which to keep the last backup before the cluster lost more than half of
-    /// its keys, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
+    /// its data, whatever `keepLast` and `keepDays` say. If unset, it is kept for 14 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub hold_days: Option<i32>,

@@ -71,6 +71,7 @@ impl<'a> Draft<'a> {
             colocated_databases: snapshot.colocated_databases.unwrap_or_default(),
             during_import,
             database_keys: Vec::new(),
+            cohorts: None,
             encryption: key.map(|key| Encryption { key_fingerprint: key.fingerprint(), salt }),
             shards: shards.collect(),
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Complete, DEFAULT_HOLD_DAYS, Listed, State, is_sharp_drop, losses};
+use super::{Comparison, Complete, DEFAULT_HOLD_DAYS, Listed, State, losses};
 use crate::layout::{BackupId, BackupPath};
 
 /// Keeps the message within the 4 KiB of a termination log.
@@ -126,7 +126,10 @@ fn check_losses<'a>(
     let mut warning = None;
     for loss in losses(history).into_iter().rev() {
         let is_recent = loss.after.is_younger_than(DEFAULT_HOLD_DAYS, newest.unix_ms());
-        let persists = is_sharp_drop(loss.before.summary.keys, newest.summary.keys);
+        // Bytes alone cause no doubt: a drained queue must not block an unattended restore.
+        let persists = newest.summary.keys == 0
+            || Comparison::new(loss.before, newest, None)
+                .is_some_and(|it| it.is_sharp_drop_in_keys());
         if persists && (is_recent || newest.summary.keys == 0) {
             return Err(Doubt::SharpDrop(choices([newest, loss.before])));
         }

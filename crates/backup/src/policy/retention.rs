@@ -7,14 +7,14 @@ use super::{Complete, DAY_MS, DEFAULT_HOLD_DAYS, Listed, State, losses};
 /// A younger backup without a manifest may still be running.
 const MAX_UNFINISHED_AGE_MS: u64 = 7 * DAY_MS;
 
-/// Which complete backups to keep. All stay unless `keep_last` or `keep_days` is set.
+/// Which complete backups to keep. All stay unless `keep_last` or `keep_days` is above 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// Keeps this many of the newest backups.
     pub keep_last: Option<u32>,
     /// Keeps the backups that are younger than this many days.
     pub keep_days: Option<u32>,
-    /// Keeps the backups on both sides of a sharp drop in keys for this many days after it. The
+    /// Keeps the backups on both sides of a sharp drop for this many days after it. The
     /// later one is the evidence of the drop, even once clients have written new keys.
     pub hold_days: u32,
 }
@@ -47,6 +47,11 @@ impl Retention {
         }
         let mut expired = BTreeSet::new();
         let mut warnings = Vec::new();
+        if self.keep_last.max(self.keep_days) == Some(0) {
+            let warning =
+                "a limit of 0 prunes nothing; to keep only the newest, pass --keep-last 1";
+            warnings.push(warning.to_owned());
+        }
         for history in lineages.values() {
             expired.extend(self.expired(history, now_ms).map(|backup| backup.path));
             if let Some(last_with_keys) = history.iter().rfind(|it| it.summary.keys > 0) {
@@ -80,6 +85,8 @@ impl Retention {
         let own: Vec<_> = backups.iter().filter(|it| !is_foreign(it)).cloned().collect();
         let mut pruning = self.apply(&own, now_ms);
         let previous = backups.iter().rev().skip(1).find(|it| it.summary().is_some());
+        let is_encrypted =
+            |it: Option<&Listed>| it.and_then(Listed::summary).is_some_and(|it| it.encrypted);
         if lineage.is_none() {
             pruning
                 .warnings
@@ -91,6 +98,11 @@ impl Retention {
                  backups; if both are running, give each its own location",
                 previous.path.id
             ));
+        } else if is_encrypted(previous) && !is_encrypted(backups.last()) {
+            let warning = "this backup is not encrypted, but the previous one is, so nothing was \
+                           pruned this time; if that is a mistake, delete it and pass --key-file";
+            pruning.warnings.push(warning.to_owned());
+            return Pruning { pruned: Vec::new(), kept: own, ..pruning };
         }
         pruning
     }
@@ -102,7 +114,7 @@ impl Retention {
         now_ms: u64,
     ) -> impl Iterator<Item = Complete<'a>> {
         let n_kept = match (self.keep_last, self.keep_days) {
-            (None, None) => history.len(),
+            (None | Some(0), None | Some(0)) => history.len(),
             (keep_last, _) => keep_last.unwrap_or(0).max(1) as usize,
         };
         let older = history.iter().copied().rev().skip(n_kept);

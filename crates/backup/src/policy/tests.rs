@@ -50,9 +50,9 @@ fn retention_deletes_only_what_no_rule_keeps() {
         (None, None, &[2]),
         (Some(3), None, &[2]),
         (Some(2), None, &[2, 10]),
-        (Some(0), None, &[2, 10, 20]),
+        (Some(0), None, &[2]),
         (None, Some(11), &[2, 10]),
-        (None, Some(0), &[2, 10, 20]),
+        (None, Some(0), &[2]),
         (Some(1), Some(11), &[2, 10]),
         (Some(2), Some(1), &[2, 10]),
     ];
@@ -138,5 +138,57 @@ fn an_emptied_database_is_noticed_next_to_a_larger_one() {
         assert_eq!(retention.apply(&backups, 2 * DAY_MS).pruned.is_empty(), is_loss);
         let warnings = super::latest(&backups, 2 * DAY_MS).unwrap().warnings;
         assert_eq!(warnings.concat().contains("in database 1 fell"), is_loss);
+    }
+}
+
+fn cohort(database: u32, keys: u64, bytes: u64) -> Cohort {
+    Cohort { database, amount: Amount { keys, bytes }, ..Cohort::default() }
+}
+
+#[test]
+fn lost_bytes_count_but_expiry_and_eviction_do_not() {
+    let base = cohort(0, 100, 100);
+    let large = cohort(0, 100, 1 << 30);
+    let cache = Cohort { evictable: true, ..cohort(1, 9_000, 1 << 30) };
+    let expiring = |ttl_ms| Cohort { min_ttl_ms: Some(ttl_ms), ..cohort(1, 9_000, 1 << 30) };
+    let due_ms = u64::midpoint(DAY_MS, MIN_REMAINING_TTL_MS);
+    let sessions = |keys| Cohort { min_ttl_ms: Some(1), ..cohort(0, keys, keys) };
+    for (before, after, is_held, is_in_doubt) in [
+        (vec![cohort(0, 101, MIN_LOST_BYTES + 100)], vec![base], true, false),
+        (vec![cohort(0, 101, MIN_LOST_BYTES + 99)], vec![base], false, false),
+        (vec![large, cohort(1, 1, MIN_LOST_BYTES)], vec![large], true, false),
+        (vec![base, cache], vec![base], false, false),
+        (vec![base, cache], vec![cohort(0, 40, 40), cache], false, false),
+        (vec![base, sessions(9_000)], vec![sessions(600)], true, true),
+        (vec![sessions(9_000)], vec![sessions(1)], true, false),
+        (vec![base, Cohort { evictable: false, ..cache }], vec![base, cache], false, false),
+        (vec![base, expiring(due_ms)], vec![base], false, false),
+        (vec![base, expiring(due_ms + 1)], vec![base], true, true),
+        (vec![base], vec![cohort(1, 100, 100)], true, false),
+        (vec![cache], vec![], true, true),
+    ] {
+        let backups = [(1, before), (2, after)].map(|(day, cohorts)| {
+            let keys = cohorts.iter().map(|it| it.amount.keys).sum();
+            let summary = Summary { keys, cohorts: Some(cohorts), ..Summary::default() };
+            backup(day, "a", State::Complete(summary))
+        });
+        let retention = Retention { keep_last: Some(1), ..Retention::default() };
+        assert_eq!(retention.apply(&backups, 2 * DAY_MS).pruned.is_empty(), is_held, "{backups:?}");
+        assert_eq!(latest(&backups).is_err(), is_in_doubt, "{backups:?}");
+    }
+}
+
+#[test]
+fn an_unverified_backup_that_is_much_smaller_or_no_longer_encrypted_displaces_none() {
+    let small = Summary { keys: 1, ..Summary::default() };
+    for (before, warning) in [
+        (Summary { bytes: MIN_LOST_BYTES, ..small.clone() }, "bytes fell"),
+        (Summary { encrypted: true, ..small.clone() }, "--key-file"),
+    ] {
+        let backups = [(1, before), (2, small.clone())]
+            .map(|(day, summary)| backup(day, "a", State::Complete(summary)));
+        let retention = Retention { keep_last: Some(1), ..Retention::default() };
+        let pruning = retention.apply_to_newest(&backups, 2 * DAY_MS);
+        assert!(pruning.pruned.is_empty() && pruning.warnings[0].contains(warning), "{pruning:?}");
     }
 }
