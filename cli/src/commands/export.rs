@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use bulk::{Cluster, Exported, Progress};
+use bulk::{Cluster, Dialect, Exported, Progress};
 use clap::Args;
 use serde::Serialize;
 
@@ -25,6 +25,9 @@ pub(crate) struct ExportArgs {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
+    /// Use the format of Valkey 9, which it needs for hash fields with TTLs; Redis cannot load it
+    #[arg(long)]
+    valkey: bool,
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print the result as JSON
@@ -90,7 +93,8 @@ async fn export(
     // The temporary file has mode 0600, and is deleted when it is dropped.
     let temporary = tempfile::Builder::new().prefix(".ringkv-export-").tempfile_in(directory);
     let temporary = temporary.map_err(failed)?;
-    let exported = bulk::export(cluster, temporary.as_file(), progress).await?;
+    let dialect = if args.valkey { Dialect::Valkey } else { Dialect::Redis };
+    let exported = bulk::export(cluster, temporary.as_file(), dialect, progress).await?;
     temporary.as_file().sync_all().map_err(failed)?;
     let renamed = if args.force {
         temporary.persist(&args.file)

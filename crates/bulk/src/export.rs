@@ -5,7 +5,7 @@ use std::io::Seek as _;
 use std::time::Duration;
 
 use futures_util::{TryStreamExt as _, stream};
-use rdb::{Fragment, Item, Writer};
+use rdb::{Dialect, Fragment, Item, Part, Value, Writer};
 use shard_api::DEFAULT_PAUSE_MS;
 use tokio::sync::Mutex;
 
@@ -14,6 +14,8 @@ use crate::{Cluster, Error, Page, Progress, Snapshot};
 
 /// How often an export starts over because its snapshot is gone.
 const MAX_RESTARTS: usize = 3;
+const FIELD_TTL_WARNING: &str = "hash fields have TTLs, so the file needs Redis 7.4 or later; for \
+    Valkey 9 or later, export with --valkey";
 
 /// The size of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,13 +31,14 @@ pub struct Exported {
 pub async fn export(
     cluster: &Cluster,
     file: &File,
+    dialect: Dialect,
     progress: &Progress,
 ) -> Result<Exported, Error> {
     let mut n_restarts = 0;
     loop {
         progress.set_phase("taking a snapshot", None);
         let snapshot = cluster.snapshot(Duration::from_millis(DEFAULT_PAUSE_MS)).await?;
-        let result = write_file(&snapshot, file, progress).await;
+        let result = write_file(&snapshot, file, dialect, progress).await;
         if result.is_ok() && snapshot.is_during_import() {
             progress.warn(Snapshot::IMPORT_WARNING);
         }
@@ -50,17 +53,18 @@ pub async fn export(
 async fn write_file(
     snapshot: &Snapshot,
     mut file: &File,
+    dialect: Dialect,
     progress: &Progress,
 ) -> Result<Exported, Error> {
     file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Output)?;
-    let output = Mutex::new((Writer::new(file).map_err(Error::Output)?, 0));
+    let output = Mutex::new((Writer::with_dialect(file, dialect).map_err(Error::Output)?, 0));
     let sections = stream::iter(snapshot.sections("exporting", progress).into_iter().map(Ok));
     let written = sections.try_for_each_concurrent(MAX_CONCURRENT_PAGES, async |mut pages| {
         while let Some(mut page) = pages.try_next().await? {
             // A key is contiguous in the file, so the other sections wait until it is complete.
             let (writer, keys) = &mut *output.lock().await;
             loop {
-                write_page(writer, &page)?;
+                write_page(writer, &page, dialect, progress)?;
                 *keys += page.n_keys;
                 if page.next.is_none_or(|next| next.offset == 0) {
                     break;
@@ -78,14 +82,25 @@ async fn write_file(
 }
 
 /// Appends a page, and joins its parts into the keys that Redis loads.
-fn write_page(writer: &mut Writer<&File>, page: &Page) -> Result<(), Error> {
+fn write_page(
+    writer: &mut Writer<&File>,
+    page: &Page,
+    dialect: Dialect,
+    progress: &Progress,
+) -> Result<(), Error> {
     if !page.has_collections {
         return writer.write_fragment(&page.fragment).map_err(Error::Output);
     }
     let mut whole = Fragment::new();
     for item in page.items() {
-        match item? {
-            Item::Entry(entry) => whole.put_entry(&entry).map_err(Error::invalid)?,
+        let item = item?;
+        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &item
+            && let (Value::ExpiringHash(_), Dialect::Redis) = (&entry.value, dialect)
+        {
+            progress.warn(FIELD_TTL_WARNING);
+        }
+        match item {
+            Item::Entry(entry) => whole.put_entry_as(&entry, dialect).map_err(Error::invalid)?,
             Item::Script(source) => whole.put_script(&source),
             Item::Library(source) => whole.put_library(&source),
             Item::Part(part) => {

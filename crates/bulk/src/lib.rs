@@ -29,4 +29,5 @@ pub use export::{Exported, export};
 pub use libraries::{Libraries, LibraryPolicy};
 pub use marker::{Marker, MarkerState, Operation};
 pub use progress::{Progress, Reading};
+pub use rdb::Dialect;
 pub use snapshot::{Page, Position, Snapshot, wait_for_snapshots_to_end};

@@ -83,3 +83,12 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value) {
         Value::Stream(items) => items.iter().for_each(|item| put_item(out, item)),
     }
 }
+
+/// Appends the fields of a hash with their TTLs, as Valkey 9 does.
+pub(crate) fn put_valkey_fields(out: &mut Vec<u8>, fields: &[HashField]) {
+    for HashField { name, value, expiry_ms } in fields {
+        put_string(out, name);
+        put_string(out, value);
+        out.put_i64_le(expiry_ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)));
+    }
+}

@@ -25,6 +25,7 @@ pub(crate) const SORTED_SET: u8 = 5;
 pub(crate) const STREAM: u8 = 19;
 /// The encoding of Redis 7.4 for a hash with field TTLs.
 pub(crate) const EXPIRING_HASH: u8 = 24;
+pub(crate) const VALKEY_EXPIRING_HASH: u8 = 22;
 
 /// `KEY_METADATA` in Redis, but an unfinished slot import in Valkey.
 pub(crate) const KEY_METADATA: u8 = 243;
@@ -47,8 +48,10 @@ pub(crate) const PART_FIELD: &[u8] = b"ringkv-part";
 
 /// Whose numbering applies. Redis and Valkey agree only on the types up to 21.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub enum Dialect {
+    /// Redis, and Valkey before 9.0.
     Redis,
+    /// Valkey 9.0 and later.
     Valkey,
 }
 
@@ -147,7 +150,9 @@ impl Encoding {
             STREAM => stream(2),
             20 => (Shape::Set, Packed(Listpack)),
             21 => stream(3),
-            22 if dialect == Dialect::Valkey => (Shape::Hash(FieldTtl::Valkey), Table),
+            VALKEY_EXPIRING_HASH if dialect == Dialect::Valkey => {
+                (Shape::Hash(FieldTtl::Valkey), Table)
+            }
             _ if dialect == Dialect::Valkey => return None,
             EXPIRING_HASH => (Shape::Hash(FieldTtl::Redis), Table),
             25 => (Shape::Hash(FieldTtl::Redis), Packed(Listpack)),

@@ -26,6 +26,7 @@ mod value;
 mod writer;
 
 pub use error::{Error, ErrorKind};
+pub use format::Dialect;
 pub use item::{Entry, Item, Limits, Part, SkipReason, Skipped};
 pub use reader::Reader;
 pub use split::{MAX_PART_ELEMENTS, Splitter};

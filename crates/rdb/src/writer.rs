@@ -1,6 +1,6 @@
 //! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
 //! file with a stream or a library of functions needs Redis 7.0 or later, and one with field TTLs
-//! needs Redis 7.4 or later.
+//! needs Redis 7.4 or later, or the dialect of Valkey 9.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -9,7 +9,7 @@ use crc_fast::Digest;
 
 use crate::encode::{self, type_number};
 use crate::error::ErrorKind;
-use crate::format::{self, CRC};
+use crate::format::{self, CRC, Dialect};
 use crate::item::{Entry, Part};
 use crate::output::{put_length, put_string};
 use crate::part;
@@ -17,6 +17,7 @@ use crate::stream::{Count, StreamEncoder};
 use crate::value::Value;
 
 const HEADER: &[u8] = b"REDIS0009";
+const VALKEY_HEADER: &[u8] = b"VALKEY080";
 
 /// A part of a file's body. It selects a database before its first key, so fragments can be
 /// concatenated in any order.
@@ -72,6 +73,17 @@ impl Fragment {
         encode::put_value(&mut self.bytes, &entry.value)
     }
 
+    /// Like [`Self::put_entry`], for a file of the given dialect.
+    pub fn put_entry_as(&mut self, entry: &Entry, dialect: Dialect) -> Result<(), ErrorKind> {
+        let (Value::ExpiringHash(fields), Dialect::Valkey) = (&entry.value, dialect) else {
+            return self.put_entry(entry);
+        };
+        self.put_key(entry.database, &entry.key, entry.expiry_ms, format::VALKEY_EXPIRING_HASH);
+        put_length(&mut self.bytes, fields.len() as u64);
+        encode::put_valkey_fields(&mut self.bytes, fields);
+        Ok(())
+    }
+
     /// Appends a part of a collection as an aux field, which only ringkv reads.
     pub fn put_part(&mut self, part: &Part) {
         self.put_aux(format::PART_FIELD, &part::encode_with_key(part));
@@ -125,6 +137,7 @@ impl Fragment {
 /// Writes a file from fragments and parts. After any error, the file must be discarded.
 pub struct Writer<W> {
     output: W,
+    dialect: Dialect,
     position: u64,
     digest: Digest,
     /// The counts that were filled in after the digest had seen zeros in their place.
@@ -148,9 +161,14 @@ enum Encoder {
 impl<W: Write> Writer<W> {
     /// Writes the header.
     pub fn new(output: W) -> io::Result<Self> {
+        Self::with_dialect(output, Dialect::Redis)
+    }
+
+    /// Writes the header of a dialect. The fragments must have been encoded for that dialect.
+    pub fn with_dialect(output: W, dialect: Dialect) -> io::Result<Self> {
         let (digest, filled_in) = (Digest::new(CRC), Vec::new());
-        let mut writer = Self { output, position: 0, digest, filled_in, collection: None };
-        writer.write_fragment(HEADER)?;
+        let mut writer = Self { output, dialect, position: 0, digest, filled_in, collection: None };
+        writer.write_fragment(if dialect == Dialect::Valkey { VALKEY_HEADER } else { HEADER })?;
         Ok(writer)
     }
 
@@ -191,10 +209,17 @@ impl<W: Write + Seek> Writer<W> {
     /// with nothing between them.
     pub fn write_part(&mut self, Part { entry, offset, is_last }: &Part) -> io::Result<()> {
         let (mut fragment, base, value) = (Fragment::new(), self.position, &entry.value);
-        let identity = (entry.database, entry.key.clone(), type_number(value));
+        let valkey_fields = match (value, self.dialect) {
+            (Value::ExpiringHash(fields), Dialect::Valkey) => Some(fields),
+            _ => None,
+        };
+        let number = valkey_fields.map_or(type_number(value), |_| format::VALKEY_EXPIRING_HASH);
+        let identity = (entry.database, entry.key.clone(), number);
         let mut collection = self.collection.take().unwrap_or_else(|| {
             fragment.put_key(entry.database, &entry.key, entry.expiry_ms, identity.2);
-            encode::put_prefix(&mut fragment.bytes, value);
+            if valkey_fields.is_none() {
+                encode::put_prefix(&mut fragment.bytes, value);
+            }
             let encoder = match value {
                 Value::Stream(_) => {
                     Encoder::Stream(StreamEncoder::start(&mut fragment.bytes, base))
@@ -216,7 +241,10 @@ impl<W: Write + Seek> Writer<W> {
             }
             (Encoder::Stream(_), _) | (_, Value::String(_)) => return Err(invalid("invalid part")),
             (Encoder::Table(count), _) => {
-                encode::put_elements(out, value);
+                match valkey_fields {
+                    Some(fields) => encode::put_valkey_fields(out, fields),
+                    None => encode::put_elements(out, value),
+                }
                 Vec::from_iter(is_last.then_some(Count { value: collection.n_elements, ..*count }))
             }
         };

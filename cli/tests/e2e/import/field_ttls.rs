@@ -105,8 +105,12 @@ fn field_ttls_survive_renames_a_backup_and_an_export() -> Result<()> {
         require_hashes(&mut client, 0).await?;
 
         let file = directory.path().join("dump.rdb");
-        Ringkv::new(["export"]).arg(&file).url(&cluster).json().await?;
         let arguments = ["--dir", directory.path().to_str().context("not UTF-8")?];
+        Ringkv::new(["export", "--valkey"]).arg(&file).url(&cluster).json().await?;
+        if let Some(server) = RedisServer::start(Flavor::Valkey, &arguments).await? {
+            require_hashes(&mut server.client().await?, 0).await?;
+        }
+        Ringkv::new(["export", "--force"]).arg(&file).url(&cluster).json().await?;
         let Some(server) = RedisServer::start(Flavor::Redis8, &arguments).await? else {
             return Ok(());
         };
