@@ -28,6 +28,7 @@ use commands::{
 #[cfg(feature = "kubernetes")]
 use commands::{crd, operator};
 use failure::Failure;
+use output::logging::LogOptions;
 use output::terminal::Terminal;
 use tracing::Level;
 use variables::{CommandLine, Variables};
@@ -137,6 +138,15 @@ fn parse_arguments<T: Parser>(words: impl Iterator<Item = OsString>) -> Result<T
 }
 
 fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
+    let log = match &command {
+        Command::Local(args) => args.log,
+        Command::Node(args) => args.log,
+        Command::Router(args) => args.log,
+        #[cfg(feature = "kubernetes")]
+        Command::Operator(args) => args.log,
+        _ => LogOptions::default(),
+    };
+    line.warnings().for_each(|warning| log.warn(&warning));
     if matches!(command, Command::Local(_) | Command::Node(_) | Command::Router(_)) {
         allocator::adapt_to_memory_limit()?;
     }
@@ -185,6 +195,10 @@ mod tests {
             ("local --colocate-db 1 --colocate-db 2", "local --colocate-db 1,2"),
             ("local --cache-bytes 1048576", "local --cache-bytes 1MiB"),
             ("local --max-bytes-per-second 2048", "local --max-bytes-per-second 2kb/s"),
+            ("local --durability everysec", "local --durability EverySec"),
+            ("local --replace-after 600", "local --replace-after 10m"),
+            ("local --balance-threshold 125", "local --balance-threshold 125%"),
+            ("backup d --keep-days 7", "backup d --keep-days 7d"),
             ("local --separate-processes", "local --apart"),
             (
                 "router --coordinator http://localhost:1 --shard-timeout-ms 7",

@@ -19,6 +19,7 @@ pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod databases;
 pub(crate) mod discovery;
+pub(crate) mod number;
 pub(crate) mod size;
 pub(crate) mod tls;
 
@@ -55,7 +56,7 @@ impl From<Durability> for kvnode::Durability {
 
 /// Parses a token placement strategy.
 pub(crate) fn placement(text: &str) -> Result<Placement, String> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "balanced" => Ok(Placement::Balanced),
         "classic" => Ok(Placement::Classic),
         _ => Err("must be balanced or classic".to_owned()),

@@ -3,8 +3,10 @@
 //! clap can read variables itself, but it would report a conflict where the command line should
 //! win, as with `--no-password`, and it would fail on the values that are ignored here.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 
 use clap::{Arg, Command};
 
@@ -20,6 +22,15 @@ const CLIENT_OPTIONS: [&str; 7] = [
     "client-key-file",
     "server-name",
 ];
+/// The variables that are read where they are needed, rather than turned into options.
+const OTHER_VARIABLES: [&str; 4] = [
+    "RINGKV_INTERNAL_TLS_DIR",
+    "RINGKV_METRICS_ADDRESS",
+    "RINGKV_REQUIRE_COLOCATION",
+    invariant::VARIABLE,
+];
+/// Parts of the names that Kubernetes and Docker define for a service such as `ringkv-http`.
+const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"];
 /// Values that are meant for other programs. Kubernetes sets `RINGKV_HTTP_PORT=tcp://…` if there is
 /// a Service called `ringkv-http`, and an application may keep its Redis URL in `RINGKV_URL`.
 const FOREIGN_SCHEMES: [&str; 7] = ["tcp", "udp", "sctp", "redis", "rediss", "valkey", "valkeys"];
@@ -33,9 +44,19 @@ pub(crate) struct CommandLine {
     pub(crate) words: Vec<OsString>,
     /// The variables that were used.
     pub(crate) variables: Vec<String>,
+    /// The variables that no subcommand reads, each with the most similar one that is read.
+    pub(crate) unknown: BTreeMap<String, String>,
 }
 
 impl CommandLine {
+    /// A warning for each unknown variable. The values are left out, because they may be secrets.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.unknown.iter().map(|(name, nearest)| {
+            let name = name.escape_debug();
+            format!("ignoring the unknown variable {name}; the nearest known one is {nearest}")
+        })
+    }
+
     /// Tells the user which variables were used.
     pub(crate) fn note(&self) -> String {
         format!("note: using options from {}", self.variables.join(", "))
@@ -54,7 +75,7 @@ impl Variables {
         let mut all: BTreeMap<String, OsString> = ours.collect();
         // This leads a container's health check to the server that runs next to it.
         if let Some(port) = all.get("RINGKV_HTTP_PORT") {
-            let address = format!("localhost:{}", port.display());
+            let address = format!("localhost:{}", port.to_string_lossy().trim());
             all.entry(URL.to_owned()).or_insert_with(|| address.into());
         }
         Self(all)
@@ -75,7 +96,7 @@ impl Variables {
         mut words: Vec<OsString>,
     ) -> Result<CommandLine, &'static str> {
         if self.0.is_empty() {
-            return Ok(CommandLine { words, variables: Vec::new() });
+            return Ok(CommandLine { words, variables: Vec::new(), unknown: BTreeMap::new() });
         }
         program.build();
         let mut command = &program;
@@ -100,12 +121,31 @@ impl Variables {
             let found = names.into_iter().find_map(|it| self.0.get_key_value(&variable_of(it)));
             if let Some((name, value)) = found {
                 let mut word = OsString::from(format!("--{long}="));
-                word.push(value);
+                word.push(trimmed(value, option));
                 words.insert(position, word);
                 variables.push(name.clone());
             }
         }
-        Ok(CommandLine { words, variables })
+        Ok(CommandLine { words, variables, unknown: self.unknown(&program) })
+    }
+
+    fn unknown(&self, program: &Command) -> BTreeMap<String, String> {
+        let options = program.get_subcommands().flat_map(|command| {
+            command.get_arguments().filter(move |option| has_variable(command, option))
+        });
+        let longs = options.filter_map(Arg::get_long_and_visible_aliases).flatten();
+        let known: Vec<_> =
+            longs.map(variable_of).chain(OTHER_VARIABLES.map(String::from)).collect();
+        let is_unknown = |name: &&String| {
+            !known.contains(name) && !SERVICE_LINKS.iter().any(|part| name.contains(part))
+        };
+        let with_nearest = |name: &String| {
+            let upper = name.to_ascii_uppercase();
+            let similarity = |other: &str| strsim::sorensen_dice(&upper, other);
+            let nearest = known.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
+            Some((name.clone(), nearest.clone()))
+        };
+        self.names().filter(is_unknown).filter_map(with_nearest).collect()
     }
 
     fn check_server_password(&self) -> Result<(), &'static str> {
@@ -136,6 +176,19 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
 /// Whether the command connects to a cluster's HTTP API.
 fn is_client(command: &Command) -> bool {
     command.get_arguments().any(|option| option.get_long() == Some("url"))
+}
+
+/// Removes the spaces around a value and around the items of a list, which environment files keep.
+/// A path stays as it is, because data may already be stored under it.
+fn trimmed(value: &OsStr, option: &Arg) -> OsString {
+    let is_path = option.get_value_parser().type_id() == TypeId::of::<PathBuf>();
+    match value.to_str().filter(|_| !is_path) {
+        Some(text) if option.get_value_delimiter() == Some(',') => {
+            text.split(',').map(str::trim).collect::<Vec<_>>().join(",").into()
+        }
+        Some(text) => text.trim().into(),
+        None => value.to_owned(),
+    }
 }
 
 fn variable_of(long: &str) -> String {
@@ -174,6 +227,9 @@ mod tests {
     fn a_variable_sets_its_option() {
         for (variables, line, expected) in [
             ("PASSWORD_FILE=p", "local", "local --password-file=p"),
+            ("SHARDS=3\r", "local", "local --shards=3"),
+            ("SENTINEL_NAMES=a,\tb", "local", "local --sentinel-names=a,b"),
+            ("DATA=d\t", "local", "local --data=d\t"),
             ("COPIES=3", "local --apart", "local --replication-factor=3 --apart"),
             ("SEPARATE_PROCESSES=1", "local", "local --separate-processes=1"),
             ("URL=kv:1 SHARDS=9", "scale 5", "scale --url=kv:1 5"),
@@ -204,6 +260,24 @@ mod tests {
             ("MAX_CLIENTS=1", "router --coordinator c"),
         ] {
             assert_eq!(apply(variables, line).as_deref(), Ok(line));
+        }
+    }
+
+    #[test]
+    fn an_unknown_variable_is_reported_with_the_nearest_name() {
+        for (name, nearest) in [
+            ("USER_FILE", Some("USERS_FILE")),
+            ("TLS", Some("TLS_DIR")),
+            ("DATA_DIR", Some("DATA")),
+            ("PASSWORD", Some("PASSWORD_FILE")),
+            ("SHARDS", None),
+            ("METRICS_ADDRESS", None),
+            ("SERVICE_HOST", None),
+            ("HTTP_PORT_5000_TCP_PORT", None),
+        ] {
+            let variables = Variables::new([(variable_of(name).into(), "1".into())]);
+            let line = variables.apply(Cli::command(), vec!["ringkv".into(), "status".into()]);
+            assert_eq!(line.unwrap().unknown.into_values().next(), nearest.map(variable_of));
         }
     }
 

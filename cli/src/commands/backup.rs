@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use backup::{Created, Creation, CreationOptions, Listed, Retention, Selector, State, Summary};
 use bulk::Progress;
-use clap::{Args, Subcommand, value_parser};
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use shard_api::{DEFAULT_PAUSE_MS, MAX_PAUSE_MS};
 use shell::clock::{Clock, SystemClock};
@@ -14,6 +14,7 @@ use crate::cluster_client::ClusterClient;
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
 use crate::options::backup::{JobArgs, KeyArgs, LOCATION_HELP, StorageArgs, run_to_end};
+use crate::options::number::Unit;
 use crate::output::humanize;
 use crate::output::terminal::Terminal;
 use crate::output::transfer_progress::with_progress;
@@ -42,7 +43,7 @@ pub(crate) struct BackupArgs {
     no_verify: bool,
     /// Longest pause for clients; if the snapshot needs longer, it is tried again
     #[arg(long, value_name = "N", default_value_t = DEFAULT_PAUSE_MS)]
-    #[arg(value_parser = value_parser!(u64).range(1..=MAX_PAUSE_MS))]
+    #[arg(value_parser = Unit::Milliseconds.within::<u64>(1..=MAX_PAUSE_MS))]
     max_pause_ms: u64,
     #[command(flatten)]
     cluster: ClusterOptions,
@@ -131,9 +132,11 @@ struct RetentionArgs {
     keep_last: Option<u32>,
     /// Keep the cluster's backups for this many days
     #[arg(long, value_name = "N")]
+    #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     keep_days: Option<u32>,
     /// If most keys or bytes vanish between two backups, keep both for this many days
     #[arg(long, value_name = "N", default_value_t = backup::DEFAULT_HOLD_DAYS)]
+    #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     hold_days: u32,
 }
 

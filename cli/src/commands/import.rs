@@ -13,6 +13,7 @@ use shard_api::Secret;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::options::databases::DatabaseArgs;
+use crate::options::number::Unit;
 use crate::options::tls::TlsOptions;
 use crate::options::{ClusterOptions, size};
 use crate::output::humanize::{count, duration, plural};
@@ -82,6 +83,7 @@ pub(crate) struct ImportArgs {
     abandon: bool,
     /// How long --finish waits [default: 60]
     #[arg(long, value_name = "N", conflicts_with = "source")]
+    #[arg(value_parser = Unit::Seconds.at_least::<u64>(0))]
     timeout_seconds: Option<u64>,
     #[command(flatten)]
     cluster: ClusterOptions,

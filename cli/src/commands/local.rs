@@ -52,6 +52,7 @@ use self::upgrade_file::Pin;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
+use crate::options::number::Unit;
 use crate::options::{Durability, address, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
@@ -106,7 +107,7 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     token_file: Option<PathBuf>,
     /// When to fsync writes: always (before replying) or everysec [default: always; saved]
-    #[arg(long, value_enum, hide_possible_values = true)]
+    #[arg(long, value_enum, ignore_case = true, hide_possible_values = true)]
     durability: Option<Durability>,
     /// Token placement in a new cluster: balanced (even shares) or classic (plain MD5) [default:
     /// balanced]
@@ -117,10 +118,10 @@ pub(crate) struct LocalArgs {
     virtual_nodes: Option<u16>,
     /// Keep all keys of database N on one shard, which speeds up commands and scripts that combine
     /// them; takes a list; in an existing cluster, the database must be empty [saved]
-    #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
+    #[arg(long, value_name = "N", value_parser = database, value_delimiter = ',')]
     colocate_db: Vec<u8>,
     /// Spread the keys of database N over all shards again, once it is empty; takes a list
-    #[arg(long, value_name = "N", value_parser = database(), value_delimiter = ',')]
+    #[arg(long, value_name = "N", value_parser = database, value_delimiter = ',')]
     no_colocate_db: Vec<u8>,
     /// Let database N evict keys, by a policy of Redis such as allkeys-lru or volatile-ttl, or stop
     /// it with noeviction; takes a list [default: no database evicts; saved]
@@ -145,7 +146,7 @@ pub(crate) struct LocalArgs {
     replication_factor: Option<u16>,
     /// How long a replica may be missing before it is replaced on another host [default: 600;
     /// saved]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(3..))]
+    #[arg(long, value_name = "SECONDS", value_parser = Unit::Seconds.at_least::<u32>(3))]
     replace_after: Option<u32>,
     /// Use leader leases; set to false if the clock can stop while the machine is paused, and every
     /// command waits for a quorum instead [default: true; saved]
@@ -159,7 +160,7 @@ pub(crate) struct LocalArgs {
     #[command(flatten)]
     limits: Limits,
     #[command(flatten)]
-    log: LogOptions,
+    pub(crate) log: LogOptions,
     /// Create the cluster without hash tags, to test compatibility with older clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
@@ -227,8 +228,9 @@ pub(crate) fn replication_factor(text: &str) -> Result<u16, String> {
     }
 }
 
-fn database() -> clap::builder::RangedI64ValueParser<u8> {
-    clap::value_parser!(u8).range(0..i64::from(DatabaseSet::CAPACITY))
+fn database(text: &str) -> Result<u8, &'static str> {
+    let number = text.trim().parse().ok().filter(|number| *number < DatabaseSet::CAPACITY);
+    number.ok_or("expected a database from 0 to 15")
 }
 
 fn local_shard_count() -> clap::builder::RangedI64ValueParser<u16> {
@@ -251,6 +253,10 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes.into_iter().chain(cluster.limits.notes()) {
         terminal.eprintln(&format!("note: {note}"));
+    }
+    if !cluster.eviction.is_empty() {
+        terminal
+            .eprintln(&format!("eviction policies: {}", Vec::from(cluster.eviction).join(", ")));
     }
     let public_tls = open_tls(args, &data, &cluster)?;
     check_open_access(args, &cluster, public_tls.as_ref(), &terminal)?;
@@ -375,7 +381,7 @@ fn check_open_access(
     if cluster.password_file.is_some() || cluster.users_file.is_some() {
         return Ok(());
     }
-    if environment::is_set("RINGKV_PASSWORD") && !args.no_password {
+    if environment::is_set(environment::PASSWORD_VARIABLE) && !args.no_password {
         return Err(Failure::usage(
             "RINGKV_PASSWORD does not set a password; put it in a file and set \
              RINGKV_PASSWORD_FILE, or pass --no-password",

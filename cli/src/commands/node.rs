@@ -119,7 +119,7 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     process: ProcessOptions,
     #[command(flatten)]
-    log: LogOptions,
+    pub(crate) log: LogOptions,
 }
 
 /// Stands in for `--metrics` in pods, because older images would reject the flag.

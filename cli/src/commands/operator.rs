@@ -30,7 +30,7 @@ pub(crate) struct OperatorArgs {
     #[arg(long, value_name = "NAME")]
     own_namespace: Option<String>,
     #[command(flatten)]
-    log: LogOptions,
+    pub(crate) log: LogOptions,
 }
 
 const EXAMPLES: &str = "\

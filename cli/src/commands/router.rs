@@ -86,7 +86,7 @@ pub(crate) struct RouterArgs {
     #[command(flatten)]
     process: ProcessOptions,
     #[command(flatten)]
-    log: LogOptions,
+    pub(crate) log: LogOptions,
 }
 
 const EXAMPLES: &str = "\

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use backup::{Environment, Error, Key, Location, Storage, StorageOptions, StorageProblem};
-use clap::{Args, value_parser};
+use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use shell::exit;
 
 use crate::failure::Failure;
+use crate::options::number::Unit;
 use crate::output::terminal::Terminal;
 
 /// Applies to key files and CA files. A bundle of all public CAs has about 200 KiB.
@@ -81,7 +82,7 @@ fn read(option: &str, path: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {
 #[derive(Debug, Args)]
 pub(crate) struct JobArgs {
     /// Fail if the command has not finished after this time
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = Unit::Seconds.at_least::<u32>(1))]
     timeout_seconds: Option<u32>,
     /// Also write the result or the error to this file, as JSON of at most 4 KiB
     #[arg(long, value_name = "FILE")]

@@ -20,12 +20,22 @@ use crate::output::terminal::Terminal;
 pub(crate) const FILTER: &str = "info,lsm_tree=warn,lsm_tree::table::block=off,hyper=warn";
 
 /// The logging options of servers.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct LogOptions {
     /// Format of the log: text, or json for one object on each line [env: RINGKV_LOG_FORMAT]
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     #[arg(ignore_case = true, hide_possible_values = true)]
     log_format: Format,
+}
+
+impl LogOptions {
+    /// Prints a warning in this format, before the logger has started.
+    pub(crate) fn warn(self, warning: &str) {
+        match self.log_format {
+            Format::Text => Terminal::new().eprintln(&format!("warning: {warning}")),
+            Format::Json => json_log::write_message(tracing::Level::WARN, warning),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]

@@ -72,12 +72,15 @@ fn variables_set_what_sentinel_clients_are_told() {
 fn mistakes_in_variables_are_named() {
     let dir = tempfile::tempdir().unwrap();
     for (name, value, expected) in [
-        ("RINGKV_PASSWORD", "sesame", "RINGKV_PASSWORD_FILE"),
+        ("RINGKV_PASSWORD", "sesame", "does not set a password"),
+        ("RINGKV_USER_FILE", "sesame", "RINGKV_USERS_FILE"),
         ("RINGKV_SHARDS", "many", "RINGKV_SHARDS"),
         ("RINGKV_BIND", "0.0.0.0", "without a password"),
     ] {
         // With equal ports, the start fails before anything listens.
         let mut local = command("local --resp-port 1 --http-port 1");
+        // This variable makes the process replace itself.
+        local.env("RINGKV_LOG_FORMAT", "text");
         let output = local.current_dir(&dir).env(name, value).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(stderr.contains(expected) && !stderr.contains("sesame"), "{stderr}");

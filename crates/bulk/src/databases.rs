@@ -35,7 +35,7 @@ impl FromStr for DatabaseMapping {
     type Err = InvalidMapping;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let number = |text: &str| text.parse::<u32>().map_err(|_| InvalidMapping::Syntax);
+        let number = |text: &str| text.trim().parse::<u32>().map_err(|_| InvalidMapping::Syntax);
         let (source, target) = text.split_once(':').unwrap_or((text, text));
         let source = number(source)?;
         let target = number(target)?;

@@ -90,6 +90,14 @@ pub struct DatabasePolicy {
     policy: Policy,
 }
 
+impl DatabasePolicy {
+    /// The number of the database.
+    #[must_use]
+    pub const fn database(self) -> u8 {
+        self.database
+    }
+}
+
 /// Why a [`DatabasePolicy`] could not be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPolicy {
@@ -106,8 +114,8 @@ impl FromStr for DatabasePolicy {
 
     fn from_str(text: &str) -> Result<Self, InvalidPolicy> {
         let (database, name) = text.split_once('=').ok_or(InvalidPolicy::Database)?;
-        let database = database.parse().ok().filter(|database| *database < DATABASES);
-        let policy = Policy::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name));
+        let database = database.trim().parse().ok().filter(|database| *database < DATABASES);
+        let policy = Policy::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name.trim()));
         Ok(Self {
             database: database.ok_or(InvalidPolicy::Database)?,
             policy: policy.ok_or(InvalidPolicy::Name)?,

@@ -7,6 +7,8 @@ use clap::builder::BoolishValueParser;
 use rebalance::AutoBalance;
 use serde::{Deserialize, Serialize};
 
+use crate::options::number::Unit;
+
 /// An option is `None` if it has never been given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct Balancing {
@@ -18,11 +20,11 @@ pub(super) struct Balancing {
     auto_balance: Option<bool>,
     /// Size or load of a shard, in percent of the mean, above which --auto-balance acts [default:
     /// 125; saved]
-    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u16).range(110..=1_000))]
+    #[arg(long, value_name = "PERCENT", value_parser = Unit::Percent.within::<u16>(110..=1_000))]
     #[serde(skip_serializing_if = "Option::is_none")]
     balance_threshold: Option<u16>,
     /// How long --auto-balance waits after a rebalance or a start [default: 600; saved]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(10..))]
+    #[arg(long, value_name = "SECONDS", value_parser = Unit::Seconds.at_least::<u32>(10))]
     #[serde(skip_serializing_if = "Option::is_none")]
     balance_cooldown: Option<u32>,
 }

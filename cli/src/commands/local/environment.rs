@@ -8,6 +8,8 @@ use anyhow::Context as _;
 use crate::output::terminal::Terminal;
 use crate::variables::CommandLine;
 
+/// It sets no password, but shows that the user expects one.
+pub(super) const PASSWORD_VARIABLE: &str = "RINGKV_PASSWORD";
 /// The variables of hosts and routers for which `ringkv local` has no option.
 const POD_VARIABLES: [&str; 2] = ["RINGKV_INTERNAL_TLS_DIR", "RINGKV_METRICS_ADDRESS"];
 /// Their other variables.
@@ -38,7 +40,9 @@ pub(super) fn drop_component_variables(
     }
     let mut command = shell::program::command().context("cannot locate ringkv")?;
     command.args(line.words.iter().skip(1));
-    for name in variables.map(str::to_owned).chain(line.variables.clone()) {
+    let unknown = line.unknown.keys().filter(|name| *name != PASSWORD_VARIABLE);
+    let reported = line.variables.iter().chain(unknown);
+    for name in variables.map(str::to_owned).chain(reported.cloned()) {
         command.env_remove(name);
     }
     Err(command.exec()).context("cannot restart without the RINGKV variables; unset them")

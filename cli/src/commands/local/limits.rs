@@ -7,6 +7,7 @@ use clap::{Args, value_parser};
 use kvnode::{Config, LeaseDuration};
 use serde::{Deserialize, Serialize};
 
+use crate::options::number::Unit;
 use crate::options::size;
 
 /// The upper bound of `--max-value-bytes`. A value must fit into a reply, which is at most 256 MiB.
@@ -46,7 +47,8 @@ pub(super) struct Limits {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,
     /// CPU time after which a script or transaction is aborted [default: 5000; saved]
-    #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(Config::SCRIPT_MS))]
+    #[arg(long, value_name = "MS")]
+    #[arg(value_parser = Unit::Milliseconds.within::<u64>(Config::SCRIPT_MS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_script_ms: Option<u64>,
     /// Split MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards, which is faster but not
@@ -58,7 +60,8 @@ pub(super) struct Limits {
     split_multi_key: Option<bool>,
     /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
     /// replaced [default: 400; saved]
-    #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(LeaseDuration::MILLIS))]
+    #[arg(long, value_name = "MS")]
+    #[arg(value_parser = Unit::Milliseconds.within::<u64>(LeaseDuration::MILLIS))]
     #[serde(skip_serializing_if = "Option::is_none")]
     lease_ms: Option<u64>,
 }

@@ -12,7 +12,7 @@ pub(super) const DEFAULT_RESP_PORT: u16 = 6379;
 pub(super) const DEFAULT_HTTP_PORT: u16 = 5000;
 pub(super) const DEFAULT_VIRTUAL_NODES: u16 = 100;
 
-/// The cluster to run, and notes for the user about options that were ignored.
+/// The cluster to run, and notes for the user about options that were ignored or merged.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) cluster: ClusterFile,
@@ -80,6 +80,15 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
             format!("{:?}", stored.placement).to_lowercase(),
             stored.virtual_nodes
         ));
+    }
+    for saved in stored.eviction.iter().filter(|_| !args.eviction.is_empty()) {
+        let database = saved.database();
+        if args.eviction.iter().all(|given| given.database() != database) {
+            notes.push(format!(
+                "database {database} still evicts keys, by the saved policy {saved}; to stop that, \
+                 pass --eviction {database}=noeviction"
+            ));
+        }
     }
     let password_file = args.password_file.clone().or_else(|| stored.password_file.clone());
     let users_file = args.users_file.clone().or_else(|| stored.users_file.clone());
@@ -212,7 +221,9 @@ mod tests {
         let first = "--eviction 1=allkeys-lru,2=volatile-ttl --eviction-bytes 1MiB";
         let json = serde_json::to_vec(&check(first, None).cluster).expect("JSON");
         let second = "--eviction 1=noeviction --eviction 3=allkeys-lfu";
-        let cluster = check(second, ClusterFile::from_json(&json).ok()).cluster;
+        let Settings { cluster, notes, .. } = check(second, ClusterFile::from_json(&json).ok());
+        assert!(matches!(&notes[..], [note] if note.ends_with("--eviction 2=noeviction")));
+        assert_eq!(check("", Some(cluster.clone())).notes, [""; 0]);
         assert_eq!(Vec::from(cluster.eviction), ["2=volatile-ttl", "3=allkeys-lfu"]);
         assert!(cluster.limits.host_options().eq(["--eviction-bytes=1048576"]));
         assert!(Line::try_parse_from(["local", "--eviction-bytes", "512"]).is_err());
