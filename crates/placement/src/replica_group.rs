@@ -16,6 +16,8 @@ use shard_api::{Membership, ReplicaState, SyncState};
 /// How long a host is avoided after its replica was given up. When the host is tried again, the
 /// substitute stays until the new replica is in sync.
 const AVOID_DURATION: Duration = Duration::from_secs(3_600);
+/// How long replicas may take to report for the first time, before accepting their loss is advised.
+const STARTUP_GRACE: Duration = Duration::from_secs(120);
 
 /// The placement inputs that all shards share.
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +55,19 @@ pub struct ReplicaGroup {
     /// A host that would get a replica if it had room.
     lacks_room: Option<String>,
     version: u64,
+    startup: Startup,
     /// Whether a running host withholds its report. Any such host may have a replica.
     pub(crate) may_have_hidden_replicas: bool,
+}
+
+/// Whether unreachable replicas may simply not have started yet.
+#[derive(Clone, Copy, Debug)]
+enum Startup {
+    /// Nothing has been planned yet.
+    Unknown,
+    /// The group has had neither a leader nor a report from all replicas since this time.
+    Since(Duration),
+    Over,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +91,7 @@ impl ReplicaGroup {
             overfull_hosts: Vec::new(),
             lacks_room: None,
             version: 0,
+            startup: Startup::Unknown,
             may_have_hidden_replicas: false,
         }
     }
@@ -154,6 +168,7 @@ impl ReplicaGroup {
         placer: &mut Placer<'_>,
         now: Duration,
     ) -> Option<PlacementStep> {
+        self.track_startup(now);
         self.track_missing(policy.replace_after, now);
         self.choose_hosts(placer);
         // Only a user may recover a leaderless group: an empty directory may be an unmounted disk.
@@ -237,7 +252,8 @@ impl ReplicaGroup {
             };
             Some(format!("the replica of {shard} on {host} {problem}"))
         });
-        let loss = self.survivor().map(|SurvivingReplica { host, has_data, .. }| {
+        let survivor = self.survivor().filter(|_| !matches!(self.startup, Startup::Since(_)));
+        let loss = survivor.map(|SurvivingReplica { host, has_data, .. }| {
             let exception = if has_data { format!(" except on {host}") } else { String::new() };
             format!(
                 "{shard} has no replica left{exception}; bring the others back, or review the \
@@ -316,6 +332,16 @@ impl ReplicaGroup {
                 self.avoided.insert(host.clone(), now + AVOID_DURATION);
             }
         }
+    }
+
+    fn track_startup(&mut self, now: Duration) {
+        let is_up = self.leader().is_some() || self.reachable().count() == self.replicas.len();
+        self.startup = match self.startup {
+            _ if is_up => Startup::Over,
+            Startup::Unknown => Startup::Since(now),
+            Startup::Since(start) if now.saturating_sub(start) < STARTUP_GRACE => self.startup,
+            Startup::Since(_) | Startup::Over => Startup::Over,
+        };
     }
 
     fn sync_state(&self, host: &str) -> SyncState {
