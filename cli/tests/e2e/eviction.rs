@@ -57,6 +57,17 @@ fn the_replicas_of_a_cache_share_their_volumes() -> anyhow::Result<()> {
     })
 }
 
+#[test]
+fn a_replicated_cache_with_ttls_does_not_fill_its_volumes() -> anyhow::Result<()> {
+    overrun(&Cache {
+        replicas: 3,
+        volume_mib: 1_024,
+        written_mib: 400,
+        value_bytes: &[256 << 10, 256 << 10, 256 << 10, 3 << 10, 1, 1, 1, 1],
+        expiry: &["EX", "86400"],
+    })
+}
+
 /// A cluster with as many shards as replicas, and the writes to its cache.
 struct Cache {
     replicas: u16,
