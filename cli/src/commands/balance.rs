@@ -25,7 +25,7 @@ pub(crate) struct BalanceArgs {
     #[arg(long)]
     no_wait: bool,
     /// Print JSON with the fields request and, unless --no-wait is given, moved, cancelled,
-    /// oversized_slots and warning
+    /// oversized_slots and warning; --cancel does not wait while the cluster is blocked
     #[arg(long)]
     json: bool,
 }
