@@ -14,3 +14,4 @@ pub(crate) mod scripts;
 pub(crate) mod spanning;
 pub(crate) mod tracking;
 pub(crate) mod walk;
+pub(crate) mod write_history;

@@ -16,6 +16,7 @@ use self::message::{Request, Response};
 
 pub(crate) mod filter;
 pub(crate) mod link;
+pub(crate) mod mail;
 pub(crate) mod message;
 mod roster;
 

@@ -8,9 +8,11 @@ use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;
 use crate::commands::blocked_clients::BlockedClients;
+use crate::commands::write_history::WriteHistory;
 use crate::memory::Budget;
 use crate::metrics::{ClientGauges, Metrics};
 use crate::peers::Peers;
+use crate::peers::mail::Mail;
 
 /// What exists once in a router, however many data threads it has.
 pub(crate) struct RouterState {
@@ -19,6 +21,8 @@ pub(crate) struct RouterState {
     /// The memory for the requests and replies of all clients.
     pub(crate) budget: Arc<Budget>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) mail: Mail,
+    pub(crate) write_history: WriteHistory,
     pub(crate) blocked_clients: BlockedClients,
     /// The greatest setting `notify-keyspace-events` that any worker knows.
     pub(crate) notifications: Mutex<NotificationSetting>,
@@ -32,6 +36,8 @@ impl RouterState {
             run_id,
             budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
             peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
+            mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
+            write_history: WriteHistory::default(),
             blocked_clients: BlockedClients::default(),
             notifications: Mutex::default(),
             metrics: Arc::new(Metrics::new(config.threads)?),

@@ -210,6 +210,16 @@ bugs! {
     ReadsNotConfirmed = "reads-not-confirmed",
     /// A write does not revoke the soft locks on its key.
     SoftLockSurvivesWrite = "soft-lock-survives-write",
+    /// Upgrading a shared lock leaves the key's other readers their locks.
+    UpgradeKeepsReaders = "upgrade-keeps-readers",
+    /// A read that has met a conflict retries with exclusive locks.
+    ReadsRetryExclusively = "reads-retry-exclusively",
+    /// A nominee says that a run has not arrived, and still starts it when it does.
+    QueryLeavesNoRecord = "query-leaves-no-record",
+    /// A nominee commits forwarded requests however long their origin has been silent.
+    ForwardedLeaseNeverEnds = "forwarded-lease-never-ends",
+    /// A worker repeats the writes that it has forwarded to a silent nominee.
+    RetryForwardedWrites = "retry-forwarded-writes",
     /// A ticket remains valid when one of its ranges freezes or closes.
     TicketSurvivesHandoff = "ticket-survives-handoff",
     /// Recovery finds no decision, but leaves the ticket with which the attempt can still commit.

@@ -23,6 +23,8 @@ pub enum Feature {
     Redis74,
     /// Tokens that are chosen by the size and load of the slots.
     ChosenTokens,
+    /// Shared locks, and the forwarding of requests for contended keys.
+    SharedLocks,
 }
 
 impl Feature {
@@ -35,6 +37,7 @@ impl Feature {
             Self::Transactions => ClusterVersion(9),
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
+            Self::SharedLocks => ClusterVersion::V0_4,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{CommandSpec, lookup};
+use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
     Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
 };
@@ -35,7 +35,8 @@ pub enum Body {
 }
 
 impl Body {
-    fn commands(&self) -> &[Command] {
+    /// The command, or the queued ones.
+    pub fn commands(&self) -> &[Command] {
         match self {
             Self::Command(command) | Self::Attempt(_, command) => std::slice::from_ref(command),
             Self::Exec(transaction) => &transaction.commands,
@@ -140,10 +141,42 @@ impl Request {
 
     /// Whether the request certainly neither writes nor publishes.
     pub fn is_read_only(&self) -> bool {
-        let is_read_only = |Call { command, spec, .. }| {
-            !spec.has_effects() || spec.is_script() && self.declares_no_writes(command)
-        };
-        matches!(self.body, Body::Attempt(Mode::Peek, _)) || self.calls().all(is_read_only)
+        !self.calls().any(|call| self.has_effects(call))
+    }
+
+    /// Like [`Self::keys`], each with whether its command may write.
+    pub fn accesses(&self) -> impl Iterator<Item = (&RecordKey, bool)> {
+        let declared = self.calls().flat_map(|call| {
+            let may_write = self.has_effects(call);
+            call.keys.iter().map(move |key| (key, may_write))
+        });
+        self.watched().map(|(key, _)| (key, false)).chain(declared)
+    }
+
+    /// Whether this is the first attempt at a blocking pop, which often finds nothing to write.
+    pub fn is_tentative(&self) -> bool {
+        let is_pop = |spec: &CommandSpec| spec.has_effects() && spec.id != Id::XReadGroup;
+        matches!(self.body, Body::Attempt(Mode::First, _)) && self.calls().all(|it| is_pop(it.spec))
+    }
+
+    /// Whether its database and its body are all that another router needs in order to run it.
+    pub fn is_self_contained(&self) -> bool {
+        self.avoided_slots.is_empty() && !(self.is_tracked && self.has_script())
+    }
+
+    /// Whether its catalog has the versions of the libraries to which its calls are bound.
+    pub fn has_bound_libraries(&self) -> bool {
+        let calls = self.body.commands().iter().filter(|command| is_function_call(command));
+        calls.filter_map(FunctionReference::of).all(|reference| {
+            let library = self.catalog.as_ref().and_then(|it| it.library_of(reference.name));
+            library.is_some_and(|library| library.id == reference.library_id)
+        })
+    }
+
+    fn has_effects(&self, Call { command, spec, .. }: Call<'_>) -> bool {
+        spec.has_effects()
+            && !matches!(self.body, Body::Attempt(Mode::Peek, _))
+            && !(spec.is_script() && self.declares_no_writes(command))
     }
 
     fn declares_no_writes(&self, script: &Command) -> bool {
@@ -164,6 +197,12 @@ impl Request {
     pub fn n_bytes(&self) -> usize {
         let watched = self.body.watched().iter().map(|watched| watched.key.len());
         self.body.commands().iter().map(|command| command.raw().len()).chain(watched).sum()
+    }
+
+    /// The part of [`Self::n_bytes`] that is the text of scripts.
+    pub fn script_bytes(&self) -> usize {
+        let scripts = self.calls().filter(|call| call.spec.is_script());
+        scripts.filter_map(|call| call.command.arg(1)).map(<[u8]>::len).sum()
     }
 
     pub(crate) fn calls(&self) -> impl ExactSizeIterator<Item = Call<'_>> {

@@ -9,8 +9,10 @@
 mod codec;
 mod commit;
 mod effects;
+pub mod forwarding;
 mod locks;
 mod message;
+mod nominations;
 mod participant;
 mod records;
 mod wire;
@@ -22,12 +24,16 @@ pub use locks::{
     Admission, LOCK_BYTES, MAX_RESERVATION, POLL_INTERVAL, RENEW_INTERVAL, TICKET_LIFETIME, Wake,
 };
 pub use message::{
-    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, MAX_LISTED_BYTES, Outcome,
-    Priority, Request, Response, Ticket, TransactionId, Write,
+    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, MAX_LISTED_BYTES,
+    Outcome, Priority, Request, Response, Ticket, TransactionId, Write,
+};
+pub use nominations::{
+    Candidate, MAX_CONTENDED_KEYS, MAX_NOMINATIONS, NOMINATION_LIFETIME, Nomination, Nominee,
+    WorkerId,
 };
 pub use participant::{Limits, Participant, Usage};
 pub use records::{ABANDONED_AFTER, Abandoned, Stored};
-pub use wire::write_bytes;
+pub use wire::{take_nominations, write_bytes};
 
 #[cfg(test)]
 mod tests;

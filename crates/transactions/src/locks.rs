@@ -1,12 +1,14 @@
 //! Pure. A shard's lock table, which exists only in memory.
 //!
 //! Conflicts follow wound-wait. A request gets all its keys or none. It waits for older attempts
-//! that hold or await one of them, and revokes the tickets of younger holders. It also waits for
-//! intents and reservations, but those never wait for a lock. So there is no cycle, and the oldest
-//! transaction always proceeds.
+//! that hold or await one of them in a conflicting mode, and revokes the tickets of younger
+//! holders. It also waits for intents and reservations, but those never wait for a younger attempt.
+//! So there is no cycle, and the oldest transaction always proceeds.
 //!
 //! Keys are identified by their points, so that all locks have the same size. Two keys with the
 //! same point would merely share a lock.
+
+mod claim;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +20,8 @@ use invariant::invariant;
 use planted::Bug;
 use ring::{DatabaseSet, Point};
 
-use crate::message::{Lock, LockMode, Priority, Ticket, TransactionId};
+use crate::message::{Lock, LockMode, Ticket, TransactionId};
+use claim::{Claim, Rank, must_wait};
 
 /// How long a ticket lasts after the attempt's latest [`Lock`].
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3);
@@ -55,47 +58,24 @@ pub enum Wake {
     Key(Point),
 }
 
-/// A total order of attempts, oldest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    priority: Priority,
-    id: TransactionId,
-}
-
-/// Somebody's interest in a key.
-#[derive(Debug)]
-enum Claim<W> {
-    Held { rank: Rank, mode: LockMode, fetched_at_ms: Option<u64> },
-    Awaited { rank: Rank, mode: LockMode },
-    Intent(TransactionId),
-    Refused { waiter: W, reserved_until: Option<Duration> },
-}
-
-impl<W> Claim<W> {
-    fn excludes(&self) -> bool {
-        matches!(self, Self::Intent(_) | Self::Held { mode: LockMode::Exclusive, .. })
-    }
-
-    fn holder(&self) -> Option<TransactionId> {
-        if let Self::Held { rank, .. } = self { Some(rank.id) } else { None }
-    }
-}
+/// Keys, each with the mode of its lock. An upgraded key has two entries.
+pub(crate) type Locks = Vec<(Point, LockMode)>;
 
 /// What an attempt holds and awaits on this shard.
 #[derive(Debug)]
 pub(crate) struct LockOwner<W> {
     rank: Rank,
-    pub(crate) mode: LockMode,
+    mode: LockMode,
     /// `None` until the first grant.
     pub(crate) ticket: Option<Ticket>,
-    pub(crate) held: Vec<Point>,
+    pub(crate) held: Locks,
     /// The databases of the held keys.
     pub(crate) databases: DatabaseSet,
     /// The newest batch whose writes the attempt has seen.
     pub(crate) fetched_batch: u64,
-    /// When the first of the keys that it has seen expires, in Unix milliseconds.
+    /// When the first of the keys that others can read expires, in Unix milliseconds.
     pub(crate) first_expiry_ms: u64,
-    awaited: Vec<Point>,
+    awaited: Locks,
     /// Whom to wake, if the attempt is queued and has not been woken.
     waiter: Option<W>,
     expires_at: Duration,
@@ -153,13 +133,20 @@ impl<W: Copy + Eq> LockTable<W> {
         self.keys.get(&point).map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn is_locked(&self, point: Point) -> bool {
-        self.claims(point).iter().any(Claim::excludes)
+    pub(crate) fn blocks_reads(&self, point: Point) -> bool {
+        self.claims(point).iter().any(Claim::blocks_reads)
+    }
+
+    pub(crate) fn blocks_writes(&self, point: Point) -> bool {
+        self.claims(point).iter().any(Claim::blocks_writes)
+    }
+
+    pub(crate) fn has_writer(&self, point: Point) -> bool {
+        self.claims(point).iter().any(Claim::is_writer)
     }
 
     pub(crate) fn exclusive_points(&self) -> impl Iterator<Item = Point> {
-        let attempts = self.attempts.values().filter(|it| it.mode == LockMode::Exclusive);
-        attempts.flat_map(|attempt| attempt.held.iter().copied())
+        self.attempts.values().flat_map(|attempt| exclusive(&attempt.held))
     }
 
     fn add(&mut self, point: Point, claim: Claim<W>) {
@@ -180,11 +167,13 @@ impl<W: Copy + Eq> LockTable<W> {
         n_removed
     }
 
-    /// The distinct keys of a request that its attempt does not hold yet.
-    pub(crate) fn missing(&self, id: TransactionId, lock: &Lock) -> Vec<Point> {
-        let mut points: Vec<Point> = lock.points().collect();
+    /// The distinct locks of a request that its attempt does not hold yet.
+    pub(crate) fn missing(&self, id: TransactionId, lock: &Lock) -> Locks {
+        let mut points: Locks = lock.points().map(|point| (point, lock.mode_of(point))).collect();
         if self.attempts.contains_key(&id) {
-            points.retain(|point| self.claims(*point).iter().all(|it| it.holder() != Some(id)));
+            points.retain(|&(point, mode)| {
+                !self.claims(point).iter().any(|it| it.is_held_by(id, mode))
+            });
         }
         points.sort_unstable();
         points.dedup();
@@ -196,7 +185,7 @@ impl<W: Copy + Eq> LockTable<W> {
         &mut self,
         id: TransactionId,
         lock: &Lock,
-        points: Vec<Point>,
+        points: Locks,
         waiter: W,
         fresh: Ticket,
         now: Duration,
@@ -226,8 +215,8 @@ impl<W: Copy + Eq> LockTable<W> {
         }
         self.n_locks += points.len();
         let admission = if is_queued {
-            for point in &points {
-                self.add(*point, Claim::Awaited { rank: attempt.rank, mode: attempt.mode });
+            for &(point, mode) in &points {
+                self.add(point, Claim::Awaited { rank: attempt.rank, mode });
             }
             attempt.awaited = points;
             attempt.waiter = Some(waiter);
@@ -249,41 +238,35 @@ impl<W: Copy + Eq> LockTable<W> {
     }
 
     /// The first of `points` for which the attempt must wait.
-    fn obstacle(&self, attempt: &LockOwner<W>, points: &[Point]) -> Option<Point> {
-        points.iter().copied().find(|point| {
-            let claims = self.claims(*point);
-            let is_locked = claims.iter().any(Claim::excludes);
-            if attempt.mode == LockMode::Soft {
-                return is_locked;
-            }
-            claims.iter().any(|claim| match claim {
-                Claim::Held { mode: LockMode::Soft, .. }
-                | Claim::Awaited { mode: LockMode::Soft, .. } => false,
-                Claim::Held { rank, .. } => *rank < attempt.rank || planted::is(Bug::NoWounding),
-                Claim::Awaited { rank, .. } => *rank < attempt.rank,
-                Claim::Intent(_) => true,
-                // While the key is locked, this would mean waiting for a holder of any age.
-                Claim::Refused { .. } => !is_locked,
-            })
+    fn obstacle(&self, attempt: &LockOwner<W>, points: &Locks) -> Option<Point> {
+        points.iter().find_map(|&(point, mode)| {
+            must_wait(self.claims(point), attempt.rank, mode).then_some(point)
         })
     }
 
-    fn grant(&mut self, attempt: &mut LockOwner<W>, points: Vec<Point>) {
-        let mode = attempt.mode;
-        for point in &points {
-            while mode == LockMode::Exclusive
-                && let Some(wounded) = self.claims(*point).iter().find_map(Claim::holder)
-            {
+    fn grant(&mut self, attempt: &mut LockOwner<W>, points: Locks) {
+        let rank = attempt.rank;
+        for &(point, mode) in &points {
+            let is_upgrade =
+                || self.claims(point).iter().any(|it| it.is_held_by(rank.id, LockMode::Shared));
+            let wounds_readers = mode == LockMode::Exclusive
+                && !(planted::is(Bug::UpgradeKeepsReaders) && is_upgrade());
+            let min_mode = if wounds_readers { LockMode::Soft } else { LockMode::Exclusive };
+            let rival = |claim: &Claim<W>| claim.holder(min_mode).filter(|it| *it != rank);
+            while let Some(wounded) = self.claims(point).iter().find_map(rival) {
                 invariant!(
-                    self.attempts.get(&wounded).is_some_and(
-                        |holder| holder.mode == LockMode::Soft || holder.rank > attempt.rank
-                    ),
+                    self.attempts
+                        .get(&wounded.id)
+                        .is_some_and(|holder| holder.mode == LockMode::Soft || wounded > rank),
                     "only a soft or a younger holder is wounded"
                 );
-                self.end(wounded);
+                self.end(wounded.id);
             }
-            invariant!(!self.is_locked(*point), "a granted key has no intent or exclusive holder");
-            self.add(*point, Claim::Held { rank: attempt.rank, mode, fetched_at_ms: None });
+            invariant!(
+                !self.blocks_reads(point),
+                "a granted key has no intent or exclusive holder"
+            );
+            self.add(point, Claim::Held { rank, mode, fetched_at_ms: None });
         }
         if attempt.held.is_empty() {
             attempt.held = points;
@@ -294,7 +277,7 @@ impl<W: Copy + Eq> LockTable<W> {
 
     pub(crate) fn fetched_at_ms(&mut self, id: TransactionId, point: Point, now_ms: u64) -> u64 {
         let mut claims = self.keys.get_mut(&point).into_iter().flatten();
-        match claims.find(|claim| claim.holder() == Some(id)) {
+        match claims.find(|claim| claim.is_held_by(id, LockMode::Soft)) {
             Some(Claim::Held { fetched_at_ms, .. }) => *fetched_at_ms.get_or_insert(now_ms),
             _ => now_ms,
         }
@@ -308,7 +291,7 @@ impl<W: Copy + Eq> LockTable<W> {
         let id = attempt.rank.id;
         attempt.waiter = None;
         self.n_locks -= attempt.awaited.len();
-        for point in mem::take(&mut attempt.awaited) {
+        for (point, _) in mem::take(&mut attempt.awaited) {
             let n_removed = self.remove(
                 point,
                 |claim| matches!(claim, Claim::Awaited { rank, .. } if rank.id == id),
@@ -322,10 +305,10 @@ impl<W: Copy + Eq> LockTable<W> {
         self.wakes.extend(attempt.waiter.map(|waiter| (waiter, Wake::Attempt(id))));
         self.leave_queues(&mut attempt);
         self.n_locks -= attempt.held.len();
-        for point in attempt.held {
-            let n_removed = self.remove(point, |claim| claim.holder() == Some(id));
-            invariant!(n_removed == 1, "an attempt has one claim on each key that it holds");
-        }
+        let is_own = |claim: &Claim<W>| claim.is_held_by(id, LockMode::Soft);
+        let n_removed: usize =
+            attempt.held.iter().map(|(point, _)| self.remove(*point, is_own)).sum();
+        invariant!(n_removed == attempt.held.len(), "an attempt has one claim for each lock");
     }
 
     /// Ends the ticket of an attempt, and its places in the queues.
@@ -342,11 +325,15 @@ impl<W: Copy + Eq> LockTable<W> {
     }
 
     pub(crate) fn revoke(&mut self, covers: impl Fn(Point) -> bool) {
-        self.end_where(|it| it.held.iter().chain(&it.awaited).any(|point| covers(*point)));
+        self.end_where(|it| it.held.iter().chain(&it.awaited).any(|(point, _)| covers(*point)));
     }
 
-    pub(crate) fn revoke_soft(&mut self, point: Point) {
-        let reader = |claim: &Claim<W>| claim.holder().filter(|_| !claim.excludes());
+    /// Ends the attempts, other than `spared`, that hold a key only for reading.
+    pub(crate) fn revoke_readers(&mut self, point: Point, spared: Option<TransactionId>) {
+        let reader = |claim: &Claim<W>| {
+            let id = claim.holder(LockMode::Soft)?.id;
+            (!claim.blocks_reads() && Some(id) != spared).then_some(id)
+        };
         while let Some(id) = self.claims(point).iter().find_map(reader) {
             self.end(id);
         }
@@ -394,10 +381,11 @@ impl<W: Copy + Eq> LockTable<W> {
         let mut queued = BTreeSet::new();
         for point in self.changed.drain(..) {
             let Some(claims) = self.keys.get_mut(&point) else { continue };
-            let is_free = !claims.iter().any(Claim::excludes);
+            let is_readable = !claims.iter().any(Claim::blocks_reads);
+            let is_free = !claims.iter().any(Claim::blocks_writes);
             for claim in claims {
                 match claim {
-                    Claim::Awaited { rank, mode } if is_free || *mode == LockMode::Exclusive => {
+                    Claim::Awaited { rank, mode } if is_readable || *mode != LockMode::Soft => {
                         queued.insert(rank.id);
                     }
                     Claim::Refused { waiter, reserved_until: until @ None } if is_free => {
@@ -453,4 +441,9 @@ impl<W: Copy + Eq> LockTable<W> {
             self.resume();
         }
     }
+}
+
+/// The keys of the exclusive locks among `locks`.
+pub(crate) fn exclusive(locks: &[(Point, LockMode)]) -> impl Iterator<Item = Point> {
+    locks.iter().filter_map(|&(point, mode)| (mode == LockMode::Exclusive).then_some(point))
 }

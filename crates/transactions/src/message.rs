@@ -7,6 +7,8 @@ use resp::redis::{EventClasses, ScanOptions};
 use ring::{Point, RingRange};
 use store::{RecordHeader, RecordKey};
 
+use crate::nominations::Candidate;
+
 /// The keys of a [`Listed`] end with the one that takes them past this many bytes.
 pub const MAX_LISTED_BYTES: usize = 64 << 10;
 
@@ -28,10 +30,12 @@ pub struct Priority {
 }
 
 /// Whom a lock excludes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LockMode {
     /// Nobody. A write or an exclusive lock revokes it, so it is only for reading.
     Soft,
+    /// Writers. Like a soft lock, it is only for reading, and ends when its key expires.
+    Shared,
     /// Everyone else.
     Exclusive,
 }
@@ -66,9 +70,31 @@ pub struct Lock {
     pub queries: Vec<Command>,
     /// The most that the response may carry, in bytes. The router has reserved that much memory.
     pub max_bytes: usize,
+    /// See [`LockOptions`].
+    pub options: LockOptions,
+}
+
+/// The parts of a [`Lock`] that need cluster version 0.4, as [`LockMode::Shared`] does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LockOptions {
+    /// The keys that an exclusive attempt locks as shared, in ascending order. Asking for one again
+    /// without listing it here upgrades its lock.
+    pub shared: Vec<Point>,
+    /// The sender, if it takes part in nominations.
+    pub candidate: Option<Candidate>,
+    /// Whether the attempt only checks if a write has anything to do, so that its lookups are
+    /// neither hits nor misses.
+    pub is_tentative: bool,
 }
 
 impl Lock {
+    /// How the key at `point` is to be locked.
+    #[inline]
+    pub fn mode_of(&self, point: Point) -> LockMode {
+        let is_shared = self.options.shared.binary_search(&point).is_ok();
+        if is_shared { self.mode.min(LockMode::Shared) } else { self.mode }
+    }
+
     /// The points of the keys to lock, which may repeat.
     pub fn points(&self) -> impl Iterator<Item = Point> {
         self.keys.iter().map(|(key, _)| key).chain(&self.watched).map(RecordKey::point)

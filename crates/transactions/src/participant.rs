@@ -10,10 +10,9 @@ use store::TransactionRecordKind::{Decision, Intent};
 use store::{RecordKey, TransactionRecord};
 
 use crate::effects::{Effects, StepError, Wait};
-use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake};
-use crate::message::{
-    Lock, LockMode, Outcome, Request, Response, Ticket, TransactionId, Write, slot_of,
-};
+use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake, exclusive};
+use crate::message::{Lock, Outcome, Request, Response, Ticket, TransactionId, Write, slot_of};
+use crate::nominations::{Contention, MAX_NOMINATIONS, Nomination};
 use crate::records::{Abandoned, Index, Stored};
 
 /// The memory that transactions may use on a shard, in bytes. Attempts that do not fit beside the
@@ -50,12 +49,14 @@ pub struct Participant<W> {
     limits: Limits,
     locks: LockTable<W>,
     index: Index,
+    contention: Contention,
 }
 
 impl<W: Copy + Eq> Participant<W> {
     /// Starts without any records. [Load](Self::load) those of a range before serving it.
     pub fn new(limits: Limits) -> Self {
-        Self { limits, locks: LockTable::new(), index: Index::default() }
+        let contention = Contention::default();
+        Self { limits, locks: LockTable::new(), index: Index::default(), contention }
     }
 
     /// Whether plain commands may ignore transactions altogether.
@@ -64,10 +65,15 @@ impl<W: Copy + Eq> Participant<W> {
         self.locks.is_empty() && self.index.damaged.is_empty()
     }
 
-    /// Whether nothing else may read, write or expire the key at `point`.
+    /// Whether nothing else may write or expire the key at `point`.
     #[inline]
     pub fn is_locked(&self, point: Point) -> bool {
-        !self.is_idle() && (self.locks.is_locked(point) || self.index.is_closed(point))
+        !self.is_idle() && (self.locks.blocks_writes(point) || self.index.is_closed(point))
+    }
+
+    /// Whether a [locked](Self::is_locked) key may still be read, because its locks are shared.
+    pub fn allows_reads(&self, point: Point) -> bool {
+        !self.locks.blocks_reads(point) && !self.index.is_closed(point)
     }
 
     /// Notes that a plain command was refused. Once the key is free, `waiter` is woken, and no
@@ -86,11 +92,12 @@ impl<W: Copy + Eq> Participant<W> {
         }
     }
 
-    /// Notes that a key was written or removed, which revokes its soft locks.
+    /// Notes that a key was written or removed, which revokes its soft and shared locks. That
+    /// spares the attempt whose own `fetch` has removed an expired key.
     #[inline]
-    pub fn note_written(&mut self, point: Point) {
+    pub fn note_written(&mut self, point: Point, fetch: Option<TransactionId>) {
         if !self.locks.is_empty() && !planted::is(Bug::SoftLockSurvivesWrite) {
-            self.locks.revoke_soft(point);
+            self.locks.revoke_readers(point, fetch);
         }
     }
 
@@ -108,7 +115,7 @@ impl<W: Copy + Eq> Participant<W> {
         now: Duration,
     ) -> Result<Admission, StepError> {
         let points = self.locks.missing(id, lock);
-        if points.iter().any(|point| self.index.is_closed(*point)) {
+        if points.iter().any(|(point, _)| self.index.is_closed(*point)) {
             return Err(StepError::Damaged);
         }
         let n_held = self.locks.attempt(id).map(|attempt| attempt.held.len());
@@ -116,14 +123,38 @@ impl<W: Copy + Eq> Participant<W> {
         if n_held.unwrap_or(0) + points.len() > max_keys {
             return Err(StepError::TooManyKeys(max_keys));
         }
-        let n_added =
-            usize::from(n_held.is_none()) + points.len().saturating_sub(self.locks.n_awaited(id));
+        let n_awaited = self.locks.n_awaited(id);
+        let n_added = usize::from(n_held.is_none()) + points.len().saturating_sub(n_awaited);
         if self.locks.n_bytes() + n_added * LOCK_BYTES > self.limits.lock_bytes {
             // Waiting for memory while holding locks could deadlock.
             self.locks.end(id);
             return Ok(Admission::Revoked);
         }
-        Ok(self.locks.acquire(id, lock, points, waiter, fresh, now))
+        let candidate = lock.options.candidate;
+        if n_awaited == 0 && candidate.is_some_and(|it| it.is_willing) {
+            for point in exclusive(&points) {
+                self.contention.record_request(point, self.locks.has_writer(point), now);
+            }
+        }
+        let admission = self.locks.acquire(id, lock, points, waiter, fresh, now);
+        if let Some(candidate) = candidate.filter(|_| !self.contention.is_empty())
+            && let Some(attempt) = self.locks.attempt(id)
+        {
+            for point in exclusive(attempt.held.get(n_held.unwrap_or(0)..).unwrap_or_default()) {
+                self.contention.record_grant(point, candidate, lock.priority.started_micros, now);
+            }
+        }
+        Ok(admission)
+    }
+
+    /// The nominations that go with the response to a request for locks.
+    pub fn nominations(&self, lock: &Lock, now: impl FnOnce() -> Duration) -> Vec<Nomination> {
+        if lock.options.candidate.is_none() || self.contention.is_empty() {
+            return Vec::new();
+        }
+        let now = now();
+        let all = lock.points().filter_map(|point| self.contention.nomination(point, now));
+        all.take(MAX_NOMINATIONS).collect()
     }
 
     /// The Unix time at which to judge the expiry of a locked key: `now_ms` of the first call for
@@ -139,8 +170,8 @@ impl<W: Copy + Eq> Participant<W> {
         }
     }
 
-    /// Notes what a grant has revealed: writes of `batch`, and live keys of which the first expires
-    /// at `expiry_ms`. Others can see that expiry despite a soft lock, so it ends the ticket.
+    /// Notes what a grant has revealed: writes of `batch`, and live keys under soft or shared locks
+    /// of which the first expires at `expiry_ms`. Others can see that, so it ends the ticket.
     pub fn note_fetched(&mut self, id: TransactionId, batch: u64, expiry_ms: Option<u64>) {
         if let Some(attempt) = self.locks.attempt(id) {
             attempt.fetched_batch = attempt.fetched_batch.max(batch);
@@ -218,9 +249,8 @@ impl<W: Copy + Eq> Participant<W> {
     ) -> Result<Option<u64>, StepError> {
         let attempt = self.locks.attempt(id).filter(|attempt| attempt.ticket == Some(ticket));
         let Some(attempt) = attempt else { return Ok(None) };
-        let is_exclusive = attempt.mode == LockMode::Exclusive;
-        attempt.held.sort_unstable();
-        let held = if is_exclusive { attempt.held.as_slice() } else { &[] };
+        let mut held: Vec<Point> = exclusive(&attempt.held).collect();
+        held.sort_unstable();
         let has_slot =
             |point| held.binary_search_by_key(&slot_of(point), |it| slot_of(*it)).is_ok();
         let may_write = |key: &RecordKey| {
@@ -231,7 +261,7 @@ impl<W: Copy + Eq> Participant<W> {
         if !home.is_none_or(has_slot) || !writes.iter().all(|(key, _)| may_write(key)) {
             return Err(StepError::NotLocked);
         }
-        let is_valid = is_exclusive || now_ms < attempt.first_expiry_ms;
+        let is_valid = now_ms < attempt.first_expiry_ms;
         let batch = attempt.fetched_batch;
         self.locks.end(id);
         Ok(is_valid.then_some(batch))
@@ -339,7 +369,7 @@ impl<W: Copy + Eq> Participant<W> {
     /// Ends the attempts that may hold a covered key of this database, which is being flushed.
     pub fn revoke_in(&mut self, database: u8, covers: impl Fn(Point) -> bool) {
         self.locks.end_where(|attempt| {
-            attempt.databases.contains(database) && attempt.held.iter().any(|point| covers(*point))
+            attempt.databases.contains(database) && attempt.held.iter().any(|it| covers(it.0))
         });
     }
 

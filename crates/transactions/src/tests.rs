@@ -2,6 +2,7 @@
 
 mod commit;
 mod encoding;
+mod forwarding;
 mod participant;
 
 use commands::Change;

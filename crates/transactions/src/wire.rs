@@ -2,6 +2,7 @@
 //! upgrade, and writes are also stored in intents, so a changed layout needs a new tag.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use commands::{Change, Entry, Growth, Value};
@@ -12,14 +13,17 @@ use store::{Kind, RecordHeader, RecordKey};
 
 use crate::codec::{self, Codec, Sink, encoded_bytes, enum_codec, struct_codec};
 use crate::message::{
-    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, Outcome, Priority, Request,
-    Response, Ticket, TransactionId, Write,
+    Extent, Fetched, Filter, Grant, List, Listed, Lock, LockMode, LockOptions, Outcome, Priority,
+    Request, Response, Ticket, TransactionId, Write,
 };
+use crate::nominations::{Candidate, Nomination, Nominee, WorkerId};
 
 /// An upper bound on what the frame of a request adds to its payload.
 const FRAME_BYTES: usize = 48;
 /// The tag of a grant whose time is in milliseconds, which is the only kind that 0.3.0 knows.
 const COARSE_GRANT_TAG: u8 = 0;
+/// The tag of the nominations that may precede a response.
+const NOMINATIONS_TAG: u8 = u8::MAX;
 
 impl Request {
     /// Returns the frame of the command `RINGKV.TXN <payload>`.
@@ -59,6 +63,14 @@ impl Response {
         codec::encode(self)
     }
 
+    /// Like [`Self::encode`], with nominations for the router to [take](take_nominations) first.
+    pub fn encode_after(self, nominations: Vec<Nomination>) -> Bytes {
+        if nominations.is_empty() {
+            return self.encode();
+        }
+        codec::encode(&((NOMINATIONS_TAG, nominations), self))
+    }
+
     /// Like [`Self::encode`], for a router that expects times in milliseconds.
     pub fn encode_coarsely(self) -> Bytes {
         let Self::Granted(grant) = self else { return self.encode() };
@@ -74,6 +86,14 @@ impl Response {
         let (_, grant): (u8, Grant) = codec::decode(payload)?;
         Some(Self::Granted(Grant { now_micros: grant.now_micros.checked_mul(1_000)?, ..grant }))
     }
+}
+
+/// Removes the nominations, if any, that precede a response. Returns `None` if they are malformed.
+pub fn take_nominations(payload: &mut Bytes) -> Option<Vec<Nomination>> {
+    if payload.first() != Some(&NOMINATIONS_TAG) {
+        return Some(Vec::new());
+    }
+    <(u8, _)>::read(payload).map(|(_, nominations)| nominations)
 }
 
 /// The size of a write in a request or an intent, in bytes.
@@ -112,7 +132,7 @@ enum_codec!(Write {
     1 => SetExpiry(expiry_ms),
     2 => Remove,
 });
-enum_codec!(LockMode { 0 => Soft, 1 => Exclusive, });
+enum_codec!(LockMode { 0 => Soft, 1 => Exclusive, 2 => Shared, });
 enum_codec!(Extent { 0 => Nothing, 1 => Header, 2 => Whole, });
 enum_codec!(Outcome { 0 => Aborted, 1 => Committed, });
 enum_codec!(Growth { 0 => None, 1 => Incidental, 2 => Data, });
@@ -122,7 +142,11 @@ struct_codec!(TransactionId);
 struct_codec!(Ticket);
 struct_codec!(Point);
 struct_codec!(Priority { started_micros, nonce });
-struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes });
+struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes, options });
+struct_codec!(WorkerId);
+struct_codec!(Candidate { worker, since_micros, is_willing });
+struct_codec!(Nominee { since_micros, worker });
+struct_codec!(Nomination { point, nominee, lifetime });
 struct_codec!(Grant {
     ticket,
     now_micros,
@@ -155,6 +179,34 @@ impl Codec for EventClasses {
         }
         let bits = u16::from_be_bytes([u8::read(input)?, u8::read(input)?]);
         (bits != 0).then_some(Self(bits))
+    }
+}
+
+/// The last field of a [`Lock`]. The default takes no bytes, which is what 0.3.0 expects.
+impl Codec for LockOptions {
+    fn write(&self, out: &mut impl Sink) {
+        if *self != Self::default() {
+            self.shared.write(out);
+            (self.candidate, self.is_tentative).write(out);
+        }
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        if input.is_empty() {
+            return Some(Self::default());
+        }
+        let (shared, (candidate, is_tentative)) = Codec::read(input)?;
+        Some(Self { shared, candidate, is_tentative })
+    }
+}
+
+impl Codec for Duration {
+    fn write(&self, out: &mut impl Sink) {
+        u64::try_from(self.as_nanos()).unwrap_or(u64::MAX).write(out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Self> {
+        u64::read(input).map(Self::from_nanos)
     }
 }
 

@@ -217,7 +217,8 @@ impl Executor {
         let n_checked = if planted::is(Bug::ScriptChecksFirstKey) { 1 } else { keys.len() };
         let guards = self.guards(session, database);
         for key in keys.iter().take(n_checked) {
-            guards.check(key, is_write)?;
+            // A script is checked again at each call that writes.
+            guards.check(key, is_write && !spec.is_script())?;
         }
         self.locks.note_served(session, keys);
         let growth = match database {

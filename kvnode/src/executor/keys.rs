@@ -41,7 +41,10 @@ impl Guards<'_> {
     #[inline]
     pub(super) fn check_unlocked(&self, key: &RecordKey, is_write: bool) -> Result<(), NotRun> {
         let bug = if is_write { Bug::WritesPassLocks } else { Bug::ReadsPassIntents };
-        if self.locks.is_locked(key.point()) && !planted::is(bug) {
+        if self.locks.is_locked(key.point())
+            && (is_write || !self.locks.allows_reads(key.point()))
+            && !planted::is(bug)
+        {
             return Err(self.locks.refusal(key.point()));
         }
         Ok(())

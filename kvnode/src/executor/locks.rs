@@ -57,11 +57,17 @@ impl Locks {
         }
     }
 
-    /// Whether only a transaction may touch the record at `point`.
+    /// Whether only a transaction may change the record at `point`.
     #[inline]
     pub(super) fn is_locked(&self, point: Point) -> bool {
         self.participant.is_locked(point)
             || !self.unlisted.is_empty() && self.unlisted.contains(point)
+    }
+
+    /// Whether a [locked](Self::is_locked) record may still be read.
+    #[cold]
+    pub(super) fn allows_reads(&self, point: Point) -> bool {
+        self.participant.allows_reads(point) && !self.unlisted.contains(point)
     }
 
     /// Why a command cannot use a [locked](Self::is_locked) key.

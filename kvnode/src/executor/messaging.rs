@@ -135,6 +135,7 @@ impl Executor {
                 let events = broker.relay.join(feed, router);
                 broker.send_all(events);
             }
+            Request::Listen(worker) => broker.relay.workers.insert(feed, worker),
             Request::Relay { to, payload } => {
                 broker.send_all(broker.relay.forward(feed, to, payload));
             }

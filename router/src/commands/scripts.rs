@@ -92,6 +92,19 @@ impl SharedScripts {
         Ok(())
     }
 
+    /// Caches the scripts that another worker has sent.
+    pub(crate) fn insert_all(&self, scripts: &[Bytes]) {
+        scripts.iter().for_each(|text| self.texts.lock().insert(text));
+    }
+
+    /// Rewrites another worker's EVALSHA as EVAL. Returns `None` if its script is not cached.
+    pub(crate) fn expand(&self, command: Command) -> Option<Command> {
+        if !command.name_is("EVALSHA") && !command.name_is("EVALSHA_RO") {
+            return Some(command);
+        }
+        self.texts.lock().expand(&command)
+    }
+
     /// Makes each FCALL refer to the current version of its library.
     pub(crate) fn bind_functions(&self, request: &mut ClientRequest) {
         let catalog = self.functions.catalog();

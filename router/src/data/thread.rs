@@ -11,6 +11,7 @@ use resp::redis::{Session, TOO_MANY_CLIENTS, limits_before_auth};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::time::Instant;
+use transactions::WorkerId;
 
 use crate::Config;
 use crate::accounts::Accounts;
@@ -30,6 +31,7 @@ const DRAIN_RETRY_DIVISOR: u32 = 8;
 /// The state of a data thread, excluding its clients and shard connections.
 pub(crate) struct Thread {
     number: usize,
+    pub(crate) id: WorkerId,
     pub(crate) config: Arc<Config>,
     pub(crate) accounts: Accounts,
     pub(crate) router: Arc<RouterState>,
@@ -71,6 +73,7 @@ impl Thread {
     ) -> Self {
         Self {
             number,
+            id: router.mail.id(number),
             accounts: Accounts::new(&config),
             max_value_bytes: Cell::new(config.value_bytes_max),
             config,

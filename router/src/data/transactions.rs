@@ -3,6 +3,7 @@
 //! The [`scheduler`] divides the submitted requests into batches. Each [`batch`] gets one
 //! [`attempt`], which locks its keys and runs it on copies, and then a [`commit`]. Requests that do
 //! not finish return to the scheduler. If a key is unavailable, they wait there for a [`probe`].
+//! Those for a key that many workers contend for are subject to [`forwarding`].
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use resp::redis::Reply;
+use futures_util::future::join;
 use ring::{KeyHash, Point};
 use runner::{Body, Hints, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
@@ -19,7 +20,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use transactions::Priority;
+use transactions::forwarding::Ledger;
 
+use crate::commands::script_history::{Behavior, Fingerprint};
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
 use crate::routing::table::Table;
@@ -28,6 +31,8 @@ mod attempt;
 mod batch;
 mod cause;
 mod commit;
+mod forwarding;
+mod job;
 mod link;
 mod memory;
 mod probe;
@@ -35,9 +40,11 @@ mod routes;
 mod scheduler;
 
 use cause::Cause;
+use forwarding::{Calls, Directory, MAX_RUN_BYTES, Relays};
+use job::{Job, Origin};
 use link::Link;
 use routes::{Peer, Routes};
-use scheduler::{Entry, PATIENCE, Scheduler, Sharing};
+use scheduler::Scheduler;
 
 /// Registers a key that a script has read with its client's tracking.
 pub(crate) type Track = Box<dyn Fn(&[u8])>;
@@ -52,8 +59,8 @@ pub(crate) struct Submission {
 
 /// What has become of a request.
 pub(crate) enum Completion {
-    /// Its reads are confirmed, and its writes committed.
-    Ran(Reply),
+    /// Its reads are confirmed, and its writes committed. Holds the reply as a shard would send it.
+    Ran(Bytes),
     /// An error reply. The request had no effect, unless it says that the outcome is unknown.
     Failed(Bytes),
     /// It exceeds a limit, and had no effect. Holds the error reply, in case it cannot be split.
@@ -64,20 +71,6 @@ pub(crate) enum Completion {
 
 /// Passes a completion to its client, and returns whether that client must be flushed.
 pub(crate) type Deliver = fn(&Destination, Completion) -> bool;
-
-/// A request, and what it keeps from one attempt to the next.
-struct Job {
-    request: Arc<Request>,
-    to: Destination,
-    track: Option<Track>,
-    /// Set by the first attempt.
-    priority: Option<Priority>,
-    n_failures: u32,
-    /// How long a round of locking may take.
-    patience: Duration,
-    /// The memory to reserve before any key is locked.
-    reserved_bytes: usize,
-}
 
 /// The transactions of one worker. The methods for clients touch no client.
 pub(crate) struct Transactions {
@@ -94,12 +87,17 @@ pub(crate) struct Transactions {
     scripts: RefCell<Scripts>,
     hints: RefCell<Hints>,
     random: RefCell<SplitMix64>,
+    directory: RefCell<Directory>,
+    calls: RefCell<Calls>,
+    ledger: RefCell<Ledger>,
+    relays: RefCell<Relays>,
+    /// When this worker has last answered another one.
+    answered_at: Cell<Option<Instant>>,
 }
 
 impl Transactions {
     pub(crate) fn new(thread: Rc<Thread>, deliver: Deliver) -> Rc<Self> {
         Rc::new(Self {
-            thread,
             deliver,
             scheduler: RefCell::new(Scheduler::new()),
             may_start: Notify::new(),
@@ -110,6 +108,12 @@ impl Transactions {
             scripts: RefCell::default(),
             hints: RefCell::default(),
             random: RefCell::new(SplitMix64::new(OsRng.next_u64())),
+            directory: RefCell::new(Directory::new(thread.id)),
+            calls: RefCell::default(),
+            ledger: RefCell::default(),
+            relays: RefCell::default(),
+            answered_at: Cell::default(),
+            thread,
         })
     }
 
@@ -127,33 +131,23 @@ impl Transactions {
     /// Queues a request. Those of one client take effect in the order of their submission.
     pub(crate) fn submit(&self, submission: Submission) {
         let Submission { client_id, request, to, track } = submission;
-        let routes = self.routes.borrow();
-        let mut scheduler = self.scheduler.borrow_mut();
-        let is_contended = |key: &&RecordKey| scheduler.is_contended(key.point(), client_id);
-        if let Some(key) = request.keys().iter().find(is_contended) {
-            self.record_conflict([key]);
-        }
-        let points: Vec<Point> = request.keys().iter().map(RecordKey::point).collect();
-        let owners = points.iter().filter_map(|point| routes.index(*point));
-        scheduler.push(Entry {
-            client: client_id,
-            shards: owners.fold(0, |shards, index| shards | 1_u128.rotate_left(index)),
-            points,
-            n_bytes: request.n_bytes(),
-            is_exclusive: !request.is_read_only(),
-            sharing: Sharing::SameShards,
-            delayed_since: None,
-            job: Job {
-                request,
-                to,
-                track,
-                priority: None,
-                n_failures: 0,
-                patience: PATIENCE,
-                reserved_bytes: 0,
-            },
-        });
-        self.may_start.notify_one();
+        let mut job = Job::new(request, Origin::Client(to));
+        let request = &job.request;
+        job.track = track;
+        job.spans_shards = request.has_script() && self.leaves_slot(request);
+        job.may_be_forwarded = request.is_self_contained()
+            && request.n_bytes() - request.script_bytes() <= MAX_RUN_BYTES;
+        self.enqueue(client_id, job);
+    }
+
+    /// Whether a request with a script is known to use several slots.
+    fn leaves_slot(&self, request: &Request) -> bool {
+        let mut slots = request.keys().iter().map(|key| key.point().slot());
+        let history = self.thread.script_history.borrow();
+        slots.next().is_none_or(|first| slots.any(|slot| slot != first))
+            || Fingerprint::of(request.body().commands(), false).is_some_and(|script| {
+                matches!(history.behavior(script), Some(Behavior::Escaped(_)))
+            })
     }
 
     /// Drops a client's requests that are not running, without a completion. Returns their number.
@@ -161,21 +155,28 @@ impl Transactions {
         self.scheduler.borrow_mut().cancel(client_id).len()
     }
 
-    /// Whether a batch is writing this key, so that a plain command does best to join the next one.
+    /// Whether batches are writing this key, so that a plain command does best to join the next.
     #[inline]
     pub(crate) fn is_queued(&self, point: Point) -> bool {
         self.n_batches.get() > 0 && self.scheduler.borrow().attracts(point)
+            || self.directory.borrow().is_foreign(point)
+    }
+
+    /// Serves this worker's clients and other workers, until dropped.
+    pub(crate) async fn run(self: Rc<Self>) {
+        join(self.receive_all(), self.start_all()).await;
     }
 
     /// Starts batches, until dropped. It runs after the other ready tasks, so the requests that
     /// arrive together can share a batch.
-    pub(crate) async fn run(self: Rc<Self>) {
+    async fn start_all(self: &Rc<Self>) {
         loop {
             self.may_start.notified().await;
+            self.forward_waiting();
             let batches = self.scheduler.borrow_mut().start(self.thread.now());
             for (id, batch) in batches {
                 self.n_batches.update(|n| n + 1);
-                self.tasks.spawn_local(batch::run(Rc::clone(&self), id, batch));
+                self.tasks.spawn_local(batch::run(Rc::clone(self), id, batch));
             }
         }
     }
@@ -201,13 +202,15 @@ impl Transactions {
         let expired = self.scheduler.borrow_mut().expire(now, |cause| self.timeout(cause));
         self.complete(expired.into_iter().map(|(entry, cause)| {
             let error = cause.error(now - entry.delayed_since.unwrap_or(now));
-            (entry.job.to, Completion::Failed(error))
+            (entry.job.origin, Completion::Failed(error))
         }));
+        self.tick_forwarding();
         self.start_waiting();
     }
 
     /// Waits until the transactions of the clients, which have all left, have been cleaned up.
     pub(crate) async fn drain(&self) {
+        self.linger().await;
         self.tasks.close();
         self.tasks.wait().await;
     }
@@ -215,6 +218,7 @@ impl Transactions {
     /// Closes the links, because the router is stopping.
     pub(crate) fn stop(&self) {
         self.install(&Arc::default());
+        self.relays.take();
     }
 
     fn start_waiting(&self) {
@@ -223,14 +227,20 @@ impl Transactions {
         }
     }
 
-    fn complete(&self, completions: impl IntoIterator<Item = (Destination, Completion)>) {
+    fn complete(&self, completions: impl IntoIterator<Item = (Origin, Completion)>) {
         let mut to_flush = Vec::new();
-        for (to, completion) in completions {
+        for (origin, completion) in completions {
             if let Completion::Failed(_) = completion {
                 self.thread.counters.transactions.failures.add(1);
             }
-            if (self.deliver)(&to, completion) {
-                to_flush.push(to.client);
+            match (origin, completion) {
+                (Origin::Client(to), completion) => {
+                    to_flush.extend((self.deliver)(&to, completion).then_some(to.client));
+                }
+                (Origin::Worker(run), Completion::Ran(reply) | Completion::Failed(reply)) => {
+                    self.complete_forwarded(run, Some(reply));
+                }
+                (Origin::Worker(run), _) => self.complete_forwarded(run, None),
             }
         }
         to_flush.iter().for_each(|client| client.flush());

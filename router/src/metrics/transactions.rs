@@ -27,7 +27,7 @@ const MIN_SAMPLES: u64 = 2;
 type Selector = fn(&TransactionCounters) -> &LocalCounter;
 
 /// The field of INFO and the help text of each counter. Its metric has the name after `ringkv_`.
-pub(super) const COUNTERS: [(&str, &str, Selector); 8] = [
+pub(super) const COUNTERS: [(&str, &str, Selector); 9] = [
     (
         "ringkv_transactions",
         "Completed transactions across shards, each a batch of requests",
@@ -39,6 +39,9 @@ pub(super) const COUNTERS: [(&str, &str, Selector); 8] = [
     }),
     ("ringkv_transaction_conflicts", "Times that a transaction yielded to another", |of| {
         &of.conflicts
+    }),
+    ("ringkv_transaction_forwards", "Requests for contended keys that another worker ran", |of| {
+        &of.forwards
     }),
     ("ringkv_transaction_failures", "Requests whose transaction did not complete", |of| {
         &of.failures
@@ -65,6 +68,7 @@ pub(crate) struct TransactionCounters {
     pub(super) micros: LocalCounter,
     pub(crate) retries: LocalCounter,
     conflicts: LocalCounter,
+    pub(crate) forwards: LocalCounter,
     pub(crate) failures: LocalCounter,
     pub(crate) recoveries: LocalCounter,
     pub(crate) splits: LocalCounter,

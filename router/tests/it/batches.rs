@@ -278,3 +278,28 @@ fn a_read_whose_keys_separate_while_it_waits_for_memory_blocks_no_other() {
     assert!(readers[0].reply().ends_with("x nil]"));
     assert!(readers[1].reply().ends_with('x'));
 }
+
+#[test]
+fn a_key_that_a_writing_script_only_reads_stays_open_to_readers() {
+    let world = start(|_| {});
+    let text =
+        "redis.call('INCR',KEYS[2]);redis.call('INCR',KEYS[3]);return(redis.call('GET',KEYS[1]))";
+    let mut scripts = keys_in(part(1, 3))
+        .zip(keys_in(part(2, 3)))
+        .map(|(one, other)| format!("EVAL {text} 3 {} {one} {other}", key(0)));
+    let (_router, mut other) = client_of_another_router(&world);
+    let mut first = world.client();
+    assert_eq!(first.call(&format!("SET {} old", key(0))), "OK");
+    for script in scripts.by_ref().take(10) {
+        assert_eq!([first.call(&script), other.call(&script)], ["old", "old"]);
+    }
+    let paused = pause(&mut first, &scripts.next().unwrap(), &world.shards[0], "PREPARE");
+    assert_eq!(other.call(&scripts.next().unwrap()), "old");
+    assert_eq!(other.call(&format!("GET {}", key(0))), "old");
+    assert_eq!(other.call(&read(0, 1)), "[old 2]");
+    other.send_all([format!("SET {} new", key(0))]);
+    drop(paused);
+    first.expect(["old"]);
+    other.expect(["OK"]);
+    world.until_metrics("transaction_retries_total 0");
+}

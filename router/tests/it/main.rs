@@ -12,6 +12,7 @@ mod world;
 mod access;
 mod batches;
 mod console;
+mod contention;
 mod diagnostics;
 mod discovery;
 mod drain;

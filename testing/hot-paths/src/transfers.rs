@@ -15,7 +15,7 @@ use ring::{HashTags, KeyHash, Point};
 use runner::{
     Body, Budget, Exchange, Hints, Limits, Progress, Rehearsal, Request, Responses, Scripts,
 };
-use transactions::{Commit, Lock, LockMode, Part, Priority, Response, TransactionId};
+use transactions::{Commit, Lock, LockMode, LockOptions, Part, Priority, Response, TransactionId};
 
 use crate::inputs::each;
 use crate::{Case, Operation, shards};
@@ -138,6 +138,7 @@ impl Router {
                 pages: Vec::new(),
                 queries: Vec::new(),
                 max_bytes: MAX_BYTES,
+                options: LockOptions::default(),
             };
             let Response::Granted(grant) = ask(shard, lock.encode(ID)) else {
                 unreachable!("nothing competes for the locks");

@@ -405,6 +405,9 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         ],
         &[Simulation("transactions", "StrictlySerializable")],
     ),
+    (&[Bug::UpgradeKeepsReaders], &[Unit("transactions", "the_older_upgrade_wins")]),
+    (&[Bug::QueryLeavesNoRecord], &[Unit("transactions", "overtaken_by_its_query")]),
+    (&[Bug::ForwardedLeaseNeverEnds], &[Unit("transactions", "commits_only_under_a_lease")]),
     // In the simulation, the timeouts of tickets and attempts nearly always hide these two.
     (&[Bug::ResolveKeepsTicket], &[Unit("transactions", "recovery_and_handoffs_end_tickets")]),
     (

@@ -85,20 +85,22 @@ impl ScriptCache {
         let command = if role < Role::Write { read_only(command) } else { command };
         let word = command.arg(1).filter(|_| !is_function_call(&command));
         let Some(word) = word else { return (command, None) };
-        let name = match command.name() {
-            name if is_keyword(name, "EVALSHA") => "EVAL",
-            name if is_keyword(name, "EVALSHA_RO") => "EVAL_RO",
-            _ => {
-                let sha = Sha::from(Sha1::digest(word));
-                let to_share = self.take_for_sharing(sha, role);
-                self.insert_with_sha(sha, word);
-                return (command, to_share);
-            }
-        };
-        let Some(sha) = parse_sha(word) else { return (command, None) };
-        let Some(CachedScript { text, .. }) = self.texts.get(&sha) else { return (command, None) };
+        if command.name_is("EVALSHA") || command.name_is("EVALSHA_RO") {
+            let to_share = parse_sha(word).and_then(|sha| self.take_for_sharing(sha, role));
+            return (self.expand(&command).unwrap_or(command), to_share);
+        }
+        let sha = Sha::from(Sha1::digest(word));
+        let to_share = self.take_for_sharing(sha, role);
+        self.insert_with_sha(sha, word);
+        (command, to_share)
+    }
+
+    /// Rewrites an EVALSHA or `EVALSHA_RO` with its script, if that is cached.
+    pub fn expand(&self, command: &Command) -> Option<Command> {
+        let name = if command.name_is("EVALSHA") { "EVAL" } else { "EVAL_RO" };
+        let CachedScript { text, .. } = self.texts.get(&parse_sha(command.arg(1)?)?)?;
         let words = [name.as_bytes(), text].into_iter().chain(command.args().skip(2));
-        (Command::new(&words.collect::<Vec<_>>()), self.take_for_sharing(sha, role))
+        Some(Command::new(&words.collect::<Vec<_>>()))
     }
 
     /// Marks a cached script as shared, and returns it if it had not been shared before.

@@ -25,6 +25,7 @@ pub(super) struct Copied {
     pub(super) max_growth: Growth,
     /// Its shard's time when it was locked, in Unix milliseconds.
     pub(super) locked_at_ms: u64,
+    pub(super) is_exclusive: bool,
 }
 
 impl Copied {
@@ -54,8 +55,8 @@ pub(super) struct Listing {
 #[derive(Debug)]
 pub(super) struct Copies {
     pub(super) clock: Clock,
-    /// Whether the locks allow writes.
-    pub(super) are_exclusive: bool,
+    /// Whether the attempt may take exclusive locks.
+    pub(super) may_write: bool,
     pub(super) listings: BTreeMap<Filter, Listing>,
     /// The events that any of the shards publishes.
     pub(super) notified_classes: EventClasses,
@@ -77,7 +78,7 @@ impl Copies {
     pub(super) fn new(clock: Clock, n_keys: usize) -> Self {
         Self {
             clock,
-            are_exclusive: false,
+            may_write: false,
             listings: BTreeMap::new(),
             notified_classes: EventClasses::default(),
             records: HashMap::with_capacity(n_keys),
@@ -115,13 +116,15 @@ impl Copies {
         listing.largest_scan = listing.largest_scan.max(scan.min_keys);
     }
 
-    fn absorb_grant(&mut self, Exchange { lock, grant, interval }: Exchange) {
+    fn absorb_grant(&mut self, Exchange { mut lock, grant, interval }: Exchange) {
         self.clock.observe(grant.ticket, grant.now_micros, &interval);
-        self.are_exclusive = lock.mode == LockMode::Exclusive;
+        self.may_write = lock.mode == LockMode::Exclusive;
         self.notified_classes = self.notified_classes | grant.notified_classes;
         let locked_at_ms = grant.now_micros / 1_000;
-        for ((key, _), record) in lock.keys.into_iter().zip(grant.records) {
-            self.insert(key, Copied { record, max_growth: grant.max_growth, locked_at_ms });
+        for ((key, _), record) in std::mem::take(&mut lock.keys).into_iter().zip(grant.records) {
+            let is_exclusive = lock.mode_of(key.point()) == LockMode::Exclusive;
+            let max_growth = grant.max_growth;
+            self.insert(key, Copied { record, max_growth, locked_at_ms, is_exclusive });
         }
         for (key, page) in lock.pages.iter().zip(grant.pages) {
             self.value_bytes += RECORD_BYTES + value_bytes(&page);
@@ -150,7 +153,11 @@ impl Copies {
         }
         self.value_bytes += value_bytes(&copied.record);
         if let Some(known) = self.records.get_mut(&key) {
-            *known = Copied { locked_at_ms: known.locked_at_ms, ..copied };
+            known.max_growth = copied.max_growth;
+            known.is_exclusive |= copied.is_exclusive;
+            if copied.record != Fetched::Unread {
+                known.record = copied.record;
+            }
         } else {
             self.other_bytes += key_bytes(&key);
             self.records.insert(key, copied);
@@ -175,10 +182,14 @@ impl Copies {
         // The next run would leave a missing key out of its listings.
         let is_listed = |key: &RecordKey| self.listings.values().any(|it| it.keys.contains(key));
         let is_as_guessed = |(key, extent): (&RecordKey, Extent)| {
-            self.records.get(key).is_some_and(|Copied { record, max_growth, .. }| {
-                *max_growth == Growth::Data
-                    && (extent == Extent::Nothing || *record == Fetched::Missing && !is_listed(key))
-            })
+            self.records.get(key).is_some_and(
+                |Copied { record, max_growth, is_exclusive, .. }| {
+                    *max_growth == Growth::Data
+                        && (*is_exclusive || !misses.written.contains(&key.point()))
+                        && (extent == Extent::Nothing
+                            || *record == Fetched::Missing && !is_listed(key))
+                },
+            )
         };
         let is_zero = |query| self.answers.get(query) == Some(&Reply::Integer(0));
         misses.pages.is_empty()

@@ -71,6 +71,7 @@ impl Hints {
             pages,
             queries: queries.queries.into_values().collect(),
             scans: Vec::new(),
+            written: Vec::new(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Pure. What a run has needed, and has had to guess.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use resp::Command;
@@ -21,6 +21,8 @@ pub(super) struct Misses {
     /// Keys that were taken to be missing, or with [`Extent::Nothing`] were only written. The
     /// point spares most comparisons a cache miss.
     keys: BTreeMap<(Point, RecordKey), Extent>,
+    /// The points of those that were written without an exclusive lock.
+    pub(super) written: BTreeSet<Point>,
     /// For each page, the number of requests that have missed it.
     pub(super) pages: BTreeMap<(PageRange, u64), usize>,
     /// Pub/sub commands, by their frames, whose reply was taken to be 0.
@@ -88,6 +90,7 @@ impl Misses {
         for ((filter, start), min_keys) in &other.scans {
             self.add_scan(filter, *start, *min_keys);
         }
+        self.written.extend(&other.written);
         self.queries.extend(other.queries.clone());
         self.n_bytes += other.n_bytes;
     }
@@ -101,6 +104,7 @@ impl Misses {
             pages: pages.collect(),
             queries: self.queries.into_values().collect(),
             scans: self.scans.into_iter().map(scan).collect(),
+            written: self.written.into_iter().collect(),
         }
     }
 }

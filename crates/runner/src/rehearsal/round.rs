@@ -15,7 +15,7 @@ pub(super) const MAX_PART_KEYS: usize = 8_192;
 /// `None` if the attempt has failed.
 pub type Fetch<'a> = &'a dyn Fn(Needs, usize) -> Option<Responses>;
 
-/// What the next round must ask the shards for. All fields but the last are those of a [`Lock`].
+/// What the next round must ask the shards for. The first four fields are those of a [`Lock`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// Keys to lock and fetch.
@@ -28,6 +28,8 @@ pub struct Needs {
     pub queries: Vec<Command>,
     /// Parts of the ring to list.
     pub scans: Vec<Scan>,
+    /// The keys that have been written, and so need exclusive locks, in ascending order.
+    pub written: Vec<Point>,
 }
 
 /// Asks for the keys from one point to the end of the ring.

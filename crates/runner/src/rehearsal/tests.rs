@@ -13,7 +13,7 @@ use commands::Entry;
 use resp::Protocol;
 use resp::redis::{Transaction, WatchedKey};
 use ring::{DatabaseSet, HashTags, KeyHash, RingRange};
-use transactions::{Fetched, Grant, Lock, LockMode, Priority, Ticket};
+use transactions::{Fetched, Grant, Lock, LockMode, LockOptions, Priority, Ticket};
 
 use super::*;
 use crate::Limits;
@@ -90,9 +90,10 @@ impl Fixture {
         rehearsal.absorb(self.respond(needs));
     }
 
-    /// Runs a round. Its first key decides which shard answers.
+    /// Runs a round. Its first key decides which shard answers. Keys named `shared…` get shared
+    /// locks until they are written.
     fn respond(&mut self, needs: Needs) -> Responses {
-        let Needs { keys, watched, pages, queries, scans } = needs;
+        let Needs { keys, watched, pages, queries, scans, written } = needs;
         let sent_at = Duration::from_micros(self.now);
         self.now += self.round_micros;
         let is_far = keys.first().is_some_and(|(key, _)| key.key().starts_with(b"far"));
@@ -120,7 +121,20 @@ impl Fixture {
         };
         let priority = Priority { started_micros: 0, nonce: 0 };
         let mode = LockMode::Exclusive;
-        let lock = Lock { ticket: None, priority, mode, keys, watched, pages, queries, max_bytes };
+        let shared = keys.iter().filter(|(key, _)| key.key().starts_with(b"shared"));
+        let shared = shared.map(|(key, _)| key.point()).filter(|point| !written.contains(point));
+        let options = LockOptions { shared: shared.collect(), ..LockOptions::default() };
+        let lock = Lock {
+            ticket: None,
+            priority,
+            mode,
+            keys,
+            watched,
+            pages,
+            queries,
+            max_bytes,
+            options,
+        };
         self.rounds.push(lock.clone());
         let interval = sent_at..Duration::from_micros(self.now);
         let scans = scans.into_iter().map(|scan| self.scan(scan)).collect();
@@ -158,7 +172,9 @@ impl Fixture {
         }
         self.commit_wait = rehearsal.commit_wait(Duration::from_micros(self.now));
         let Finished { verdicts, writes, messages, .. } = rehearsal.finish(&mut self.hints);
-        let locked = self.rounds.iter().flat_map(|lock| &lock.keys);
+        let locked = self.rounds.iter().flat_map(|lock| {
+            lock.keys.iter().filter(|(key, _)| lock.mode_of(key.point()) == LockMode::Exclusive)
+        });
         let locked: BTreeSet<_> = locked.map(|(key, _)| key).collect();
         for (key, write, _) in writes.clone() {
             assert!(key.as_page().is_some() || locked.contains(&key), "{key:?} is not locked");

@@ -71,9 +71,11 @@ pub enum Request {
     Cancel(u64),
     /// Makes this feed the way to the router with this ID. Needs ring format 11.
     Join(u64),
-    /// Passes a message to another router, if both have joined. Needs ring format 11.
+    /// Like `Join`, for one worker, and without telling anyone. Needs cluster version 0.4.
+    Listen(u64),
+    /// Passes a message between two routers that have joined, or two workers that listen.
     Relay {
-        /// The ID of the other router.
+        /// The ID of the other router or worker.
         to: u64,
         /// At most [`MAX_RELAYED_BYTES`], which the shard does not interpret.
         payload: Bytes,
@@ -95,6 +97,7 @@ impl Request {
             Self::Sync(number) => frame("SYNC", &[*number], &[]),
             Self::Cancel(waiter) => frame("CANCEL", &[*waiter], &[]),
             Self::Join(router) => frame("JOIN", &[*router], &[]),
+            Self::Listen(worker) => frame("LISTEN", &[*worker], &[]),
             Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
             Self::Notifications(NotificationSetting { version, classes }) => {
                 frame("NOTIFICATIONS", &[*version, classes.0.into()], &[])
@@ -117,6 +120,7 @@ impl Request {
             (b"SYNC", 2) => Self::Sync(number(1)?),
             (b"CANCEL", 2) => Self::Cancel(number(1)?),
             (b"JOIN", 2) => Self::Join(number(1)?),
+            (b"LISTEN", 2) => Self::Listen(number(1)?),
             (b"RELAY", 3) => {
                 let payload = command.arg_bytes(2).filter(|it| it.len() <= MAX_RELAYED_BYTES)?;
                 Self::Relay { to: number(1)?, payload }
@@ -157,7 +161,7 @@ pub enum Event {
     Routers(Vec<u64>),
     /// The message of a [`Request::Relay`].
     Relayed {
-        /// The ID of the router that has sent it.
+        /// The ID of the router or worker that has sent it.
         from: u64,
         /// The content.
         payload: Bytes,

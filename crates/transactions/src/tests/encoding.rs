@@ -74,16 +74,22 @@ proptest! {
     #[test]
     fn locks_survive_a_round_trip(
         (ticket, started_micros, nonce, max_bytes) in any::<(Option<u64>, u64, u64, usize)>(),
-        mode in select(vec![LockMode::Soft, LockMode::Exclusive]),
+        mode in select(vec![LockMode::Soft, LockMode::Shared, LockMode::Exclusive]),
         keys in list((any_key(), select(vec![Extent::Nothing, Extent::Header, Extent::Whole]))),
         watched in list(any_key()),
         pages in list(any_key()),
         queries in list(command()),
+        shared in list(any_point()),
     ) {
         let ticket = ticket.map(Ticket);
         let priority = Priority { started_micros, nonce };
-        let lock = Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes };
-        check_request(Request::Lock(lock));
+        let options = LockOptions::default();
+        let lock =
+            Lock { ticket, priority, mode, keys, watched, pages, queries, max_bytes, options };
+        check_request(Request::Lock(lock.clone()));
+        let candidate = Candidate { worker: WorkerId(1), since_micros: Some(2), is_willing: true };
+        let options = LockOptions { shared, candidate: Some(candidate), is_tentative: false };
+        check_request(Request::Lock(Lock { options, ..lock }));
     }
 
     #[test]

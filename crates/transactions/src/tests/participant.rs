@@ -8,7 +8,7 @@ use ring::{PageRange, Point};
 use store::{RecordKey, TransactionRecord, TransactionRecordKind};
 
 use super::{key, point, puts};
-use crate::LockMode::{Exclusive, Soft};
+use crate::LockMode::{Exclusive, Shared, Soft};
 use crate::locks::PLACE_LIFETIME;
 use crate::records::{MAX_REPORTED_ATTEMPTS, MAX_REPORTED_SLOTS};
 use crate::*;
@@ -19,11 +19,16 @@ const LIMITS: Limits = Limits { lock_bytes: 10 * LOCK_BYTES, intent_bytes: 1_000
 struct Shard {
     participant: Participant<u64>,
     now: Duration,
+    options: LockOptions,
 }
 
 impl Shard {
     fn new() -> Self {
-        Self { participant: Participant::new(LIMITS), now: Duration::ZERO }
+        Self {
+            participant: Participant::new(LIMITS),
+            now: Duration::ZERO,
+            options: LockOptions::default(),
+        }
     }
 
     fn ask(&mut self, id: u64, mode: LockMode, keys: &[u16]) -> Result<Admission, StepError> {
@@ -36,6 +41,7 @@ impl Shard {
             pages: Vec::new(),
             queries: Vec::new(),
             max_bytes: 0,
+            options: std::mem::take(&mut self.options),
         };
         self.participant.lock(TransactionId(id), &lock, id, Ticket(id), self.now)
     }
@@ -163,13 +169,56 @@ fn a_soft_lock_ends_with_a_write_an_exclusive_lock_or_an_expiry() {
     let mut shard = Shard::new();
     (1..=4).for_each(|number| shard.lock(number.into(), Soft, &[number]));
     assert!(!shard.participant.is_locked(point(1)));
-    shard.participant.note_written(point(1));
+    shard.participant.note_written(point(1), None);
     shard.lock(9, Exclusive, &[2]);
     shard.participant.note_fetched(TransactionId(3), 7, Some(10));
     shard.participant.note_fetched(TransactionId(4), 7, Some(11));
     shard.now = Duration::from_millis(10);
     assert_eq!([1, 2, 3].map(|id| shard.confirms(id, &[])), [false; 3]);
     assert_eq!(shard.prepare(4, Vec::new()).unwrap().wait, Wait::Fetched(7));
+}
+
+#[test]
+fn readers_share_a_key_and_a_writer_waits_only_for_older_ones() {
+    let mut shard = Shard::new();
+    shard.lock(9, Soft, &[1]);
+    shard.lock(3, Shared, &[1]);
+    shard.lock(1, Shared, &[1]);
+    assert!(shard.participant.is_locked(point(1)) && shard.participant.allows_reads(point(1)));
+    assert!(shard.confirms(9, &[]));
+    shard.queue(2, Exclusive, &[1]);
+    shard.queue(4, Shared, &[1]);
+    assert!(shard.confirms(1, &[]));
+    assert_eq!(shard.woken(), [2]);
+    shard.lock(2, Exclusive, &[1]);
+    assert!(!shard.confirms(3, &[]));
+}
+
+#[test]
+fn a_shared_lock_must_be_upgraded_for_a_write_and_the_older_upgrade_wins() {
+    let mut shard = Shard::new();
+    for id in [1, 2] {
+        shard.options.shared = vec![point(1)];
+        shard.lock(id, Exclusive, &[1]);
+    }
+    assert_eq!(shard.prepare(1, puts(&[1])), Err(StepError::NotLocked));
+    shard.queue(2, Exclusive, &[1]);
+    shard.lock(1, Exclusive, &[1]);
+    assert!(!shard.confirms(2, &[]));
+    assert!(shard.confirms(1, &[1]));
+}
+
+#[test]
+fn overlapping_readers_cannot_starve_a_refused_command() {
+    let mut shard = Shard::new();
+    shard.lock(2, Shared, &[1]);
+    shard.participant.note_refused(point(1), 9);
+    shard.queue(3, Shared, &[1]);
+    shard.lock(1, Shared, &[1]);
+    assert!(shard.confirms(1, &[]) && shard.woken().is_empty() && shard.confirms(2, &[]));
+    assert_eq!(shard.woken(), [9]);
+    shard.participant.note_served(point(1), 9);
+    assert_eq!(shard.woken(), [3]);
 }
 
 #[test]

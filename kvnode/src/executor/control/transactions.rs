@@ -9,7 +9,7 @@ use shard_api::router_protocol::AbandonedTransaction;
 use shard_api::router_protocol::wakeup::Wakeup;
 use shell::clock::since_boot;
 use store::{StoreError, TransactionRecord};
-use transactions::{Abandoned, Wake};
+use transactions::{Abandoned, TransactionId, Wake};
 
 use crate::executor::check::check_point;
 use crate::executor::locks::LockWaiter;
@@ -95,10 +95,11 @@ impl Executor {
         }
     }
 
-    /// Revokes the soft locks on the keys that have been written. Every step begins with this.
-    pub(in crate::executor) fn revoke_soft_locks(&mut self) {
+    /// Revokes the soft and shared locks on the keys that have been written, except those of the
+    /// attempt whose `fetch` has done so. Every step begins with this.
+    pub(in crate::executor) fn revoke_read_locks(&mut self, fetch: Option<TransactionId>) {
         let Some(written) = &mut self.data.written_points else { return };
-        written.drain(..).for_each(|point| self.locks.participant.note_written(point));
+        written.drain(..).for_each(|point| self.locks.participant.note_written(point, fetch));
         if self.locks.participant.is_idle() {
             self.data.written_points = None;
         }
@@ -106,7 +107,7 @@ impl Executor {
 
     /// When [`Self::poll_locks`] is due, measured since system boot. Zero means at once.
     pub(crate) fn next_lock_poll(&mut self) -> Option<Duration> {
-        self.revoke_soft_locks();
+        self.revoke_read_locks(None);
         let participant = &self.locks.participant;
         if participant.needs_poll() { Some(Duration::ZERO) } else { participant.next_deadline() }
     }

@@ -70,7 +70,7 @@ impl Executor {
             let is_write = spec.kind == Kind::Write;
             if queued.is_empty() || !planted::is(Bug::ExecChecksFirstCommand) {
                 for key in &keys {
-                    guards.check(key, is_write)?;
+                    guards.check(key, is_write && !spec.is_script())?;
                 }
             }
             if is_write {

@@ -57,7 +57,7 @@ impl Executor {
         guards.check_served(&record_key, true)?;
         guards.check_unlocked(&key, true)?;
         // A reader that still saw this key could otherwise find the value under both names.
-        self.locks.participant.note_written(key.point());
+        self.locks.participant.note_written(key.point(), None);
         let growth = if request.step.adds_data() { Growth::Incidental } else { Growth::None };
         self.check_capacity(growth)?;
 

@@ -64,12 +64,15 @@ impl Executor {
             check_room(&mut self.data, None)?;
         }
         self.check_step(&request)?;
-        // Reading the time may correct TTLs, and those writes revoke soft locks too.
+        // Reading the time may correct TTLs, and those writes revoke read locks too.
         let now_ms = self.now_ms();
-        self.revoke_soft_locks();
+        self.revoke_read_locks(None);
+        let mut nominations = Vec::new();
         let (response, wait) = match request {
             Request::Lock(lock) => {
-                (self.lock(session, prefetch, id, &lock, now_ms)?, Wait::Fetched(0))
+                let response = self.lock(session, prefetch, id, &lock, now_ms)?;
+                nominations = self.locks.participant.nominations(&lock, since_boot);
+                (response, Wait::Fetched(0))
             }
             Request::List(list) => {
                 let (listed, batch) = self.list_ranges(session, list)?;
@@ -82,7 +85,7 @@ impl Executor {
             }
         };
         let reply = Reply::Bulk(if session.reads_micros {
-            response.encode()
+            response.encode_after(nominations)
         } else {
             response.encode_coarsely()
         });
@@ -158,11 +161,11 @@ impl Executor {
             Admission::Revoked => return Ok(Response::Revoked),
         };
         self.locks.participant.note_databases(id, databases);
-        // Removing an expired key must not revoke this ticket. Those of other readers, who saw the
-        // key alive, have ended at its expiry time.
-        let written = self.data.written_points.take();
+        if lock.mode != LockMode::Exclusive || !lock.options.shared.is_empty() {
+            self.data.written_points.get_or_insert_default();
+        }
         let copies = self.fetch(prefetch, id, lock, now_ms);
-        self.data.written_points = written.or_else(|| (lock.mode == LockMode::Soft).then(Vec::new));
+        self.revoke_read_locks(Some(id));
         let Copies { records, versions, pages, .. } = copies?;
         // A batch does not tell how many commands it has, so each key counts as one.
         keys.for_each(|key| self.traffic.record(0, std::slice::from_ref(key)));

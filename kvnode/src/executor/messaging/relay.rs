@@ -8,46 +8,82 @@ use shard_api::router_protocol::feed::Event;
 /// Events, each with the ID of the feed that it is for.
 pub(super) type Events = Vec<(u64, Event)>;
 
-/// The routers that have joined this shard's relay.
+/// The routers and the workers that can be reached through this shard. Each of them can reach only
+/// those of its own kind.
 #[derive(Default)]
 pub(super) struct Relay {
-    /// The ID of each router's feed, by the ID of the router.
+    routers: Members,
+    pub(super) workers: Members,
+}
+
+/// A one-to-one mapping between feeds and the IDs of their owners.
+#[derive(Default)]
+pub(super) struct Members {
     feeds: BTreeMap<u64, u64>,
+    by_feed: BTreeMap<u64, u64>,
+}
+
+impl Members {
+    /// Makes `feed` the way to `member`, in place of any feed that the member has abandoned.
+    pub(super) fn insert(&mut self, feed: u64, member: u64) {
+        self.remove(feed);
+        if let Some(abandoned) = self.feeds.insert(member, feed) {
+            self.by_feed.remove(&abandoned);
+        }
+        self.by_feed.insert(feed, member);
+    }
+
+    /// Returns whether the feed belonged to a member.
+    fn remove(&mut self, feed: u64) -> bool {
+        self.by_feed.remove(&feed).and_then(|member| self.feeds.remove(&member)).is_some()
+    }
+
+    /// The member on `feed`, and the feed of the member `to`.
+    fn route(&self, feed: u64, to: u64) -> Option<(u64, u64)> {
+        Some((*self.by_feed.get(&feed)?, *self.feeds.get(&to)?))
+    }
 }
 
 impl Relay {
-    /// Makes `feed` the way to `router`, in place of any feed that the router has abandoned.
+    /// Adds a router, and tells all routers.
     pub(super) fn join(&mut self, feed: u64, router: u64) -> Events {
-        self.feeds.retain(|_, known| *known != feed);
-        self.feeds.insert(router, feed);
+        self.routers.insert(feed, router);
         self.announce()
     }
 
-    /// Removes the router that has joined on `feed`, if there is one.
+    /// Removes the router or the worker on `feed`, if there is one.
     pub(super) fn leave(&mut self, feed: u64) -> Events {
-        let Some(router) = self.router_on(feed) else { return Events::new() };
-        self.feeds.remove(&router);
-        self.announce()
+        self.workers.remove(feed);
+        if self.routers.remove(feed) { self.announce() } else { Events::new() }
     }
 
-    /// Forwards a message from the router on `feed`. It is dropped unless both routers have joined.
+    /// Forwards a message from `feed`. It is dropped unless both its ends are members.
     pub(super) fn forward(&self, feed: u64, to: u64, payload: Bytes) -> Option<(u64, Event)> {
-        Some((*self.feeds.get(&to)?, Event::Relayed { from: self.router_on(feed)?, payload }))
-    }
-
-    fn router_on(&self, feed: u64) -> Option<u64> {
-        self.feeds.iter().find_map(|(router, known)| (*known == feed).then_some(*router))
+        let (from, target) =
+            self.workers.route(feed, to).or_else(|| self.routers.route(feed, to))?;
+        Some((target, Event::Relayed { from, payload }))
     }
 
     fn announce(&self) -> Events {
-        let routers = Event::Routers(self.feeds.keys().copied().collect());
-        self.feeds.values().map(|feed| (*feed, routers.clone())).collect()
+        let routers = Event::Routers(self.routers.feeds.keys().copied().collect());
+        self.routers.feeds.values().map(|feed| (*feed, routers.clone())).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn workers_reach_only_each_other_and_are_not_announced() {
+        let mut relay = Relay::default();
+        relay.workers.insert(1, 10);
+        relay.workers.insert(2, 20);
+        assert_eq!(relay.join(3, 20), [(3, Event::Routers(vec![20]))]);
+        assert_eq!(relay.forward(1, 20, "hello".into()).unwrap().0, 2);
+        assert_eq!(relay.leave(2), []);
+        assert_eq!(relay.forward(1, 20, "too late".into()), None);
+    }
 
     #[test]
     fn messages_follow_a_router_to_its_newest_feed() {

@@ -5,8 +5,8 @@ mod persistence;
 mod steps;
 
 use ::transactions::{
-    Extent, Fetched, Grant, Lock, LockMode, Outcome, Priority, Request, Response, Ticket,
-    TransactionId, Write,
+    Extent, Fetched, Grant, Lock, LockMode, LockOptions, Outcome, Priority, Request, Response,
+    Ticket, TransactionId, Write,
 };
 use commands::Change;
 use shard_api::router_protocol::RangeRefusal;
@@ -44,6 +44,7 @@ fn lock_of(keys: impl IntoIterator<Item = RecordKey>) -> Lock {
         pages: Vec::new(),
         queries: Vec::new(),
         max_bytes: 1 << 30,
+        options: LockOptions::default(),
     }
 }
 

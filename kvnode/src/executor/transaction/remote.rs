@@ -22,8 +22,10 @@ pub(in crate::executor) struct Copies {
     pub(in crate::executor) records: Vec<Fetched>,
     pub(in crate::executor) versions: Vec<i64>,
     pub(in crate::executor) pages: Vec<Fetched>,
-    /// When the first of the live keys expires, in Unix milliseconds.
+    /// When the first of the live keys without an exclusive lock expires, in Unix milliseconds.
     pub(in crate::executor) first_expiry_ms: Option<u64>,
+    /// Whether the record that is being read has an exclusive lock, which suspends its expiry.
+    is_exclusive: bool,
     /// The room that the router has left for values.
     n_free_bytes: usize,
     /// With less room than this, the shard's own limit has been reached.
@@ -47,10 +49,12 @@ impl Transaction<'_> {
             min_free_bytes: lock.max_bytes.saturating_sub(max_bytes),
             ..Copies::default()
         };
-        self.counts_hits = lock.mode == LockMode::Soft && lock.ticket.is_none();
+        self.counts_hits =
+            lock.mode == LockMode::Soft && lock.ticket.is_none() && !lock.options.is_tentative;
         copies.records.reserve(lock.keys.len());
         for (key, extent) in &lock.keys {
             self.now_ms = locked_at_ms(key.point());
+            copies.is_exclusive = lock.mode_of(key.point()) == LockMode::Exclusive;
             let record = self.fetch_one(key, *extent, &mut copies)?;
             self.count_hit(!matches!(record, Fetched::Missing));
             copies.records.push(record);
@@ -58,12 +62,14 @@ impl Transaction<'_> {
         let reports_misses = std::mem::take(&mut self.counts_hits);
         for key in &lock.watched {
             self.now_ms = locked_at_ms(key.point());
+            copies.is_exclusive = lock.mode_of(key.point()) == LockMode::Exclusive;
             let header = self.load_header(key).ok().flatten();
             copies.note_expiry(header.and_then(|header| header.expiry_ms));
             // No key has version 0, so one that cannot be read counts as changed.
             copies.versions.push(self.watch(&detached(key)).unwrap_or(0));
         }
         self.now_ms = 0;
+        copies.is_exclusive = lock.mode == LockMode::Exclusive;
         for key in &lock.pages {
             let page = self.fetch_one(key, Extent::Whole, &mut copies)?;
             copies.pages.push(page);
@@ -186,6 +192,7 @@ impl Transaction<'_> {
 
 impl Copies {
     fn note_expiry(&mut self, expiry_ms: Option<u64>) {
+        let expiry_ms = expiry_ms.filter(|_| !self.is_exclusive);
         self.first_expiry_ms = self.first_expiry_ms.into_iter().chain(expiry_ms).min();
     }
 }

@@ -1,7 +1,7 @@
 //! Shell. Tests the wake-ups and the lazy commits of transactions across shards.
 
 use ::transactions::{
-    Extent, Lock, LockMode, Outcome, Priority, Request, Response, TransactionId, Write,
+    Extent, Lock, LockMode, LockOptions, Outcome, Priority, Request, Response, TransactionId, Write,
 };
 use commands::Growth;
 use ring::Point;
@@ -31,6 +31,7 @@ async fn prepare_removal(router: &mut Client, key: &RecordKey) -> bool {
         pages: Vec::new(),
         queries: Vec::new(),
         max_bytes: 0,
+        options: LockOptions::default(),
     };
     let Response::Granted(grant) = step(router, Request::Lock(lock)).await else {
         panic!("no lock")

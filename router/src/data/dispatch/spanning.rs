@@ -8,8 +8,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use resp::Protocol;
 use resp::redis::SLOW_THRESHOLD;
 use runner::{Body, Request};
 
@@ -27,13 +25,11 @@ const MAX_PLAIN_COMMANDS: usize = 256;
 pub(crate) fn deliver(to: &Destination, completion: Completion) -> bool {
     let outcome = match completion {
         Completion::Ran(reply) => {
-            let mut out = BytesMut::with_capacity(reply.n_bytes());
-            reply.encode(&mut out, Protocol::Resp3WithResp2Nulls);
             let duration = time_since_read(to);
             if duration >= SLOW_THRESHOLD {
                 to.client.record_slow(to.sequence, duration);
             }
-            RequestOutcome::Reply(out.freeze().into())
+            RequestOutcome::Reply(reply.into())
         }
         Completion::Failed(error) => RequestOutcome::Reply(error.into()),
         Completion::TooLarge(error) => RequestOutcome::TooLarge(error),

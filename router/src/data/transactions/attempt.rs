@@ -1,6 +1,7 @@
 //! Shell. One attempt at a batch, up to its commit: locks and fetches keys in rounds, and rehearses
 //! the requests after each.
 
+mod modes;
 mod scan;
 mod threads;
 
@@ -20,19 +21,21 @@ use runner::{Budget, Exchange, Finished, Needs, Progress, Rehearsal, Responses, 
 use store::RecordKey;
 use tokio::time::{Instant, sleep, timeout};
 use transactions::{
-    Extent, Failure, Fetched, Grant, Lock, LockMode, MAX_ITEMS, Part, Priority, RENEW_INTERVAL,
+    Extent, Failure, Fetched, Grant, Lock, LockOptions, MAX_ITEMS, Part, Priority, RENEW_INTERVAL,
     Request, Response, Ticket, TransactionId, write_bytes,
 };
 
+use super::Transactions;
 use super::cause::Cause;
 use super::commit::Commit;
+use super::job::Job;
 use super::link::{Answer, Fault};
 use super::memory::{self, Reservation};
 use super::routes::{Peer, Routes, empty_lock};
 use super::scheduler::{Batch, HolderId, PATIENCE};
-use super::{Job, Transactions};
 use crate::error_replies::{MORE_MEMORY, error_reply};
 use crate::routing::table::ShardIndex;
+use modes::{Modes, yield_key};
 
 /// The size of a record in a response, apart from its value.
 const ITEM_BYTES: usize = 64;
@@ -53,12 +56,14 @@ pub(super) enum AbortReason {
     /// All requests can try again.
     Retry(Cause),
     /// The requests with these ascending indexes must wait for a key. Without a cause, another
-    /// batch of this worker has it.
+    /// batch of this worker has it, or another worker is its nominee.
     Blocked { key: RecordKey, cause: Option<Cause>, requests: Vec<usize> },
     /// The batch needs this many bytes, which are not free.
     Memory(usize),
     /// A request takes long, and would delay unrelated ones.
     Slow,
+    /// A tentative request has found something to write.
+    Writes,
     /// A request is no longer wanted.
     Obsolete,
     /// Some request would always get this error reply.
@@ -89,7 +94,7 @@ pub(super) struct Attempt<'a> {
     pub(super) id: TransactionId,
     service: &'a Transactions,
     holder: HolderId,
-    batch: &'a Batch<Job>,
+    pub(super) batch: &'a Batch<Job>,
     priority: Priority,
     started: Instant,
     routes: Rc<Routes>,
@@ -97,6 +102,8 @@ pub(super) struct Attempt<'a> {
     standings: Vec<Cell<Standing>>,
     /// The sizes of the values that shards have left out of their responses.
     withheld: RefCell<HashMap<Bytes, usize>>,
+    options: LockOptions,
+    modes: RefCell<Modes>,
 }
 
 impl<'a> Attempt<'a> {
@@ -117,6 +124,8 @@ impl<'a> Attempt<'a> {
             standings: vec![Cell::new(Standing::Unasked); routes.peers.len()],
             routes,
             withheld: RefCell::default(),
+            options: modes::options(service, batch),
+            modes: RefCell::new(Modes::of(batch)),
         }
     }
 
@@ -152,9 +161,8 @@ impl<'a> Attempt<'a> {
 
     /// A request that only renews the shard's ticket, or asks for one.
     fn new_lock(&self, shard: ShardIndex) -> Lock {
-        let mode = if self.batch.is_exclusive { LockMode::Exclusive } else { LockMode::Soft };
         let ticket = self.tickets().find(|(index, ..)| *index == shard).map(|(.., it)| it);
-        Lock { ticket, ..empty_lock(self.priority, mode) }
+        Lock { ticket, options: self.options.clone(), ..empty_lock(self.priority, self.batch.mode) }
     }
 
     /// Renews the tickets, until dropped. The next step finds out if one has ended.
@@ -212,6 +220,7 @@ impl<'a> Attempt<'a> {
         let rehearsal_bytes = rehearsal.n_bytes();
         let Finished { verdicts, writes, messages, tracked } =
             rehearsal.finish(&mut hints.borrow_mut());
+        self.record_writes(&writes);
         // The locks have yet to be confirmed, so no write can fall between the read and this.
         for (index, key) in tracked {
             self.batch.entries[index].job.track.iter().for_each(|track| track(key.key()));
@@ -286,18 +295,6 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Claims the undeclared keys. If another batch has one, it is better to join its successor.
-    fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), AbortReason> {
-        let mut scheduler = self.service.scheduler.borrow_mut();
-        for (key, _) in needs.keys.iter().filter(|_| self.batch.is_exclusive) {
-            if !scheduler.claim(self.holder, key.point()) && self.may_yield() {
-                let requests = rehearsal.needing(|point| point == key.point());
-                return Err(AbortReason::Blocked { key: key.clone(), cause: None, requests });
-            }
-        }
-        Ok(())
-    }
-
     /// Divides what a round needs among the shards.
     fn divide(&self, needs: Needs, rehearsal: Option<&Rehearsal>) -> Result<Locks, AbortReason> {
         let mut locks = Locks::new();
@@ -321,6 +318,7 @@ impl<'a> Attempt<'a> {
         let involved = locks.keys().copied().chain(self.tickets().map(|(index, ..)| index)).next();
         let any = involved.map_or_else(|| self.random_shard(), Ok)?;
         locks.entry(any).or_insert_with_key(new_lock).queries = needs.queries;
+        locks.values_mut().for_each(|lock| self.mark_shared(lock));
         Ok(locks)
     }
 
@@ -392,15 +390,24 @@ impl<'a> Attempt<'a> {
         let sent_at = clock.monotonic();
         let standing = &self.standings[shard as usize];
         standing.set(Standing::Locking);
-        let sent = self.routes.peers[shard as usize].locks.send(self.id, lock.encode(self.id));
-        let Answer { result, contended } = sent.await;
+        let link = &self.routes.peers[shard as usize].locks;
+        let yields = rehearsal.is_some() && self.yields_to_nominees();
+        let Answer { result, contended, nominations } =
+            link.send(self.id, lock.encode(self.id), yields).await;
+        self.service.learn(&nominations);
         if let Some(point) = contended {
             self.service.record_conflict(keys_of(lock).filter(|key| key.point() == point));
         }
+        let is_foreign = |point| self.service.directory.borrow().is_foreign(point);
         match result {
             Ok(Response::Granted(grant)) => {
                 standing.set(Standing::Locked(grant.ticket));
                 Ok((grant, sent_at..clock.monotonic()))
+            }
+            Ok(Response::Queued(_))
+                if let Some(key) = keys_of(lock).find(|key| is_foreign(key.point())) =>
+            {
+                Err(yield_key(key, rehearsal))
             }
             Ok(_) => Err(AbortReason::Retry(Cause::Conflicts)),
             Err(Failure::Refused(fault) | Failure::Unknown(fault)) => {

@@ -3,21 +3,23 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use resp::Protocol;
-use resp::redis::ErrorKind;
-use ring::KeyHash;
+use resp::redis::{ErrorKind, Reply};
+use ring::{Feature, KeyHash};
 use runner::Verdict;
 use shell::backoff::Backoff;
+use shell::clock::since_boot;
 use tokio::time::{sleep, timeout};
-use transactions::{CommitOutcome, Priority};
+use transactions::{CommitOutcome, LockMode, Priority};
 
 use super::attempt::{AbortReason, Attempt};
 use super::cause::Cause;
 use super::commit::Committer;
+use super::job::{Job, Origin};
 use super::memory::Reservation;
 use super::scheduler::{Batch, Entry, HolderId, Sharing};
-use super::{Completion, Job, Transactions, probe};
+use super::{Completion, Transactions, probe};
 use crate::error_replies::{outcome_unknown, reply_lost};
 
 /// The delay before further attempts, once the immediate retries have failed.
@@ -64,20 +66,24 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
     let completions = match outcome {
         AttemptOutcome::Committed(verdicts) => after_commit(&service, verdicts, priority),
         AttemptOutcome::Unknown(verdicts) => {
-            in_doubt(&service, &entries, &verdicts, home.as_deref().unwrap_or_default())
+            let n_run = verdicts.iter().take_while(|it| matches!(it, Verdict::Reply(_))).count();
+            in_doubt(&service, &entries, n_run, home.as_deref().unwrap_or_default())
         }
         AttemptOutcome::Aborted(reason) => {
             tracing::trace!(?reason, n_requests = entries.len(), "an attempt has failed");
             let completions = after_abort(&service, &mut entries, &reason);
             if let AbortReason::Blocked { key, cause: Some(cause), .. } = reason {
-                obstacle = Some((key, cause));
+                let only_reads = service.thread.allows(Feature::SharedLocks)
+                    && entries.iter().all(|entry| !entry.exclusive.contains(&key.point()));
+                let mode = if only_reads { LockMode::Shared } else { LockMode::Exclusive };
+                obstacle = Some((key, mode, cause));
             }
             completions
         }
     };
     finish(&service, holder, entries, completions);
-    if let Some((key, cause)) = obstacle {
-        probe::start(&service, key, cause);
+    if let Some((key, mode, cause)) = obstacle {
+        probe::start(&service, key, mode, cause);
     }
     drop(memory);
     cleaning_up.await;
@@ -106,10 +112,13 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
 }
 
 /// Whether the client has gone, or the request's keys have other points by now.
-fn is_obsolete(service: &Transactions, job: &Job) -> bool {
+pub(super) fn is_obsolete(service: &Transactions, job: &Job) -> bool {
     let hash = job.request.hash();
     hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
-        || job.to.client.state.borrow_mut().has_abandoned_requests()
+        || match &job.origin {
+            Origin::Client(to) => to.client.state.borrow_mut().has_abandoned_requests(),
+            Origin::Worker(run) => !service.ledger.borrow().may_commit(*run, 0, since_boot()),
+        }
 }
 
 async fn execute<'a>(
@@ -123,7 +132,9 @@ async fn execute<'a>(
         Err(reason) => return (AttemptOutcome::Aborted(reason), committer(attempt.abort())),
     };
     // A blocked client that has left during the wait for locks would lose what it pops.
-    if attempt.may_yield() && attempt.jobs().any(|job| is_obsolete(service, job)) {
+    if attempt.may_yield() && attempt.jobs().any(|job| is_obsolete(service, job))
+        || !service.may_commit(&attempt.batch.entries, &verdicts)
+    {
         return (AttemptOutcome::Aborted(AbortReason::Obsolete), committer(attempt.abort()));
     }
     let mut committer = committer(commit);
@@ -143,29 +154,31 @@ fn after_commit(service: &Transactions, verdicts: Vec<Verdict>, priority: Priori
         thread.counters.transactions.record_batch(n_requests, Duration::from_micros(micros));
     }
     let completion = |verdict| match verdict {
-        Verdict::Reply(reply) => Some(Completion::Ran(reply)),
-        Verdict::TooLarge(error) => {
-            let mut frame = BytesMut::new();
-            error.encode(&mut frame, Protocol::Resp2);
-            Some(Completion::TooLarge(frame.freeze()))
-        }
+        Verdict::Reply(reply) => Some(Completion::Ran(encode(&reply))),
+        Verdict::TooLarge(error) => Some(Completion::TooLarge(encode(&error))),
         Verdict::Deferred => None,
     };
     verdicts.into_iter().map(completion).collect()
 }
 
-/// Fails the writes of a batch that may have committed. A read is repeated, unless it could then
-/// observe a later write of its own client.
-fn in_doubt(
+fn encode(reply: &Reply) -> Bytes {
+    let mut frame = BytesMut::with_capacity(reply.n_bytes());
+    reply.encode(&mut frame, Protocol::Resp3WithResp2Nulls);
+    frame.freeze()
+}
+
+/// Fails the writes among the first `n_run` requests, which may have committed. A read is repeated,
+/// unless it could then observe a later write of its own client.
+pub(super) fn in_doubt(
     service: &Transactions,
     entries: &[Entry<Job>],
-    verdicts: &[Verdict],
+    n_run: usize,
     home: &str,
 ) -> Completions {
     let mut completions = Completions::new();
     let mut writer = None;
-    for (entry, verdict) in entries.iter().zip(verdicts).rev() {
-        let error = if matches!(verdict, Verdict::Reply(_)) && !entry.job.request.is_read_only() {
+    for (index, entry) in entries.iter().enumerate().rev() {
+        let error = if index < n_run && !entry.job.request.is_read_only() {
             writer = Some(entry.client);
             service.thread.counters.outcomes_unknown.add(1);
             Some(outcome_unknown(home))
@@ -190,13 +203,14 @@ fn after_abort(
             _ => Completion::Failed(error.clone()),
         })];
     }
-    service.thread.counters.transactions.retries.add(1);
+    let is_retry = !matches!(reason, AbortReason::Writes);
+    service.thread.counters.transactions.retries.add(usize::from(is_retry));
     if let AbortReason::Retry(Cause::Conflicts) = reason {
         service.record_conflict(entries.iter().flat_map(|entry| entry.job.request.keys()));
     }
     let now = service.thread.now();
     let completion = |(index, entry): (usize, &mut Entry<Job>)| {
-        let cause = adapt(entry, index, reason)?;
+        let cause = adapt(service, entry, index, reason)?;
         entry.job.n_failures += 1;
         let waited = now - *entry.delayed_since.get_or_insert(now);
         (waited >= service.timeout(cause)).then(|| Completion::Failed(cause.error(waited)))
@@ -205,12 +219,21 @@ fn after_abort(
 }
 
 /// Changes a request to avoid another such abort. Returns what delays it, if anything does.
-fn adapt<'a>(entry: &mut Entry<Job>, index: usize, reason: &'a AbortReason) -> Option<&'a Cause> {
+fn adapt<'a>(
+    service: &Transactions,
+    entry: &mut Entry<Job>,
+    index: usize,
+    reason: &'a AbortReason,
+) -> Option<&'a Cause> {
     let cause = match reason {
         AbortReason::Retry(cause) => cause,
         AbortReason::Blocked { key, cause, requests } => {
             requests.binary_search(&index).ok()?;
-            entry.points.push(key.point());
+            if entry.points().all(|point| point != key.point()) {
+                entry.job.undeclared.push(key.point());
+                service.plan_locks(entry, LockMode::Soft);
+            }
+            entry.job.has_waited |= cause.is_none();
             cause.as_ref().unwrap_or(&Cause::Conflicts)
         }
         AbortReason::Memory(n_bytes) => {
@@ -220,6 +243,11 @@ fn adapt<'a>(entry: &mut Entry<Job>, index: usize, reason: &'a AbortReason) -> O
         }
         AbortReason::Slow => {
             entry.sharing = Sharing::Related;
+            return None;
+        }
+        AbortReason::Writes if entry.job.request.is_read_only() => &Cause::Conflicts,
+        AbortReason::Writes => {
+            service.plan_locks(entry, LockMode::Exclusive);
             return None;
         }
         AbortReason::Obsolete => {
@@ -232,7 +260,7 @@ fn adapt<'a>(entry: &mut Entry<Job>, index: usize, reason: &'a AbortReason) -> O
         }
     };
     match cause {
-        Cause::Conflicts => entry.is_exclusive = true,
+        Cause::Conflicts => service.escalate(entry),
         // Otherwise a request on slow shards would never finish.
         Cause::Locked | Cause::Silent(_) => {
             entry.job.patience = entry.job.patience.saturating_mul(2);
@@ -244,7 +272,7 @@ fn adapt<'a>(entry: &mut Entry<Job>, index: usize, reason: &'a AbortReason) -> O
 }
 
 /// Delivers the completions, and requeues the other requests.
-fn finish(
+pub(super) fn finish(
     service: &Transactions,
     holder: HolderId,
     entries: Vec<Entry<Job>>,
@@ -262,16 +290,20 @@ fn finish(
             continue;
         };
         let replans = matches!(completion, Completion::TooLarge(_) | Completion::Returned);
-        served.push((entry.client, Rc::clone(&entry.job.to.client), replans));
-        completed.push((entry.job.to, completion));
+        let client = match &entry.job.origin {
+            Origin::Client(to) => Some(Rc::clone(&to.client)),
+            Origin::Worker(_) => None,
+        };
+        served.push((entry.client, client, replans));
+        completed.push((entry.job.origin, completion));
     }
     service.scheduler.borrow_mut().finish(holder, unfinished);
     service.n_batches.update(|n| n - 1);
     service.complete(completed);
     for (id, client, replans) in served {
-        if replans || client.state.borrow().buffers().has_unread_backlog() {
+        if replans || client.is_some_and(|it| it.state.borrow().buffers().has_unread_backlog()) {
             let later = service.scheduler.borrow_mut().cancel(id);
-            service.complete(later.into_iter().map(|entry| (entry.job.to, Completion::Returned)));
+            service.complete(later.into_iter().map(|it| (it.job.origin, Completion::Returned)));
         }
     }
     service.start_waiting();

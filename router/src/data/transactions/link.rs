@@ -22,7 +22,7 @@ use shard_api::router_protocol::{BYE, LEAVING, RangeRefusal};
 use shell::backoff::Backoff;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
-use transactions::{Failure, Response, TransactionId};
+use transactions::{Failure, Nomination, Response, TransactionId, take_nominations};
 
 use super::cause::Cause;
 use crate::data::output::Output;
@@ -56,11 +56,13 @@ impl From<Cause> for Fault {
     }
 }
 
-/// The result of a step. It is never [`Response::Queued`], because the link asks again by itself.
+/// The result of a step. It is [`Response::Queued`] only if the step has yielded to a nominee.
+/// Otherwise the link asks again by itself.
 pub(super) struct Answer {
     pub(super) result: Result<Response, Failure<Fault>>,
     /// The last key for which the step was queued.
     pub(super) contended: Option<Point>,
+    pub(super) nominations: Vec<Nomination>,
 }
 
 struct Step {
@@ -68,12 +70,15 @@ struct Step {
     frame: Bytes,
     sender: oneshot::Sender<Answer>,
     contended: Option<Point>,
+    nominations: Vec<Nomination>,
+    yields: bool,
 }
 
 impl Step {
     fn answer(self, result: Result<Response, Failure<Fault>>) {
+        let Self { sender, contended, nominations, .. } = self;
         // The attempt may have been given up.
-        let _ = self.sender.send(Answer { result, contended: self.contended });
+        let _ = sender.send(Answer { result, contended, nominations });
     }
 }
 
@@ -166,22 +171,25 @@ impl Link {
         steps.queued.get(&id).or_else(|| steps.pending.iter().rfind(|it| it.id == id))?.contended
     }
 
-    /// Sends a step, whether or not its answer is awaited. All ready tasks share one write.
+    /// Sends a step, whether or not its answer is awaited. All ready tasks share one write. A LOCK
+    /// that `yields` does not wait if another worker is the nominee of one of its keys.
     pub(super) fn send(
         self: &Rc<Self>,
         id: TransactionId,
         frame: Bytes,
+        yields: bool,
     ) -> impl Future<Output = Answer> + use<> {
         if matches!(*self.state.borrow(), State::Unused) {
             self.state.replace(State::Connecting);
             tokio::task::spawn_local(Rc::clone(self).run());
         }
         let (sender, answer) = oneshot::channel();
-        self.push(Step { id, frame, sender, contended: None });
+        self.push(Step { id, frame, sender, contended: None, nominations: Vec::new(), yields });
         async {
             answer.await.unwrap_or_else(|_| Answer {
                 result: Err(Failure::Unknown(CONNECTION_LOST.into())),
                 contended: None,
+                nominations: Vec::new(),
             })
         }
     }
@@ -355,11 +363,15 @@ impl Link {
             }
             return Ok(());
         }
-        let result = parse(frame).ok_or_else(|| unexpected_reply(frame))?;
+        let mut nominations = Vec::new();
+        let result = parse(frame, &mut nominations).ok_or_else(|| unexpected_reply(frame))?;
         let steps = &mut *self.steps.borrow_mut();
         let step = steps.pending.pop_front().ok_or_else(|| unexpected_reply(frame))?;
         steps.later_bytes -= steps.pending.front().map_or(0, |next| next.frame.len());
-        if let Ok(Response::Queued(contended)) = result {
+        let yields =
+            step.yields && nominations.iter().any(|it| it.nominee.worker != self.thread.id);
+        let step = Step { nominations, ..step };
+        if !yields && let Ok(Response::Queued(contended)) = result {
             steps.queued.insert(step.id, Step { contended, ..step });
         } else {
             step.answer(result);
@@ -369,9 +381,13 @@ impl Link {
 }
 
 /// Returns `None` if the reply is malformed.
-fn parse(reply: &Bytes) -> Option<Result<Response, Failure<Fault>>> {
+fn parse(
+    reply: &Bytes,
+    nominations: &mut Vec<Nomination>,
+) -> Option<Result<Response, Failure<Fault>>> {
     let Some(kind) = ErrorKind::of_frame(reply) else {
-        let Value::Bulk(Some(payload)) = Value::parse(reply).ok()? else { return None };
+        let Value::Bulk(Some(mut payload)) = Value::parse(reply).ok()? else { return None };
+        *nominations = take_nominations(&mut payload)?;
         return Response::decode(&payload).map(Ok);
     };
     let error = Bytes::copy_from_slice(reply);

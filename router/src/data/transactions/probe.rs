@@ -19,17 +19,17 @@ use super::scheduler::{HolderId, PATIENCE};
 /// The delay after a refusal.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(20));
 
-/// Holds back the requests for `key` until it can be locked, or until none is left.
-pub(super) fn start(service: &Rc<Transactions>, key: RecordKey, cause: Cause) {
+/// Holds back the requests for `key` until it can be locked in this mode, or until none is left.
+pub(super) fn start(service: &Rc<Transactions>, key: RecordKey, mode: LockMode, cause: Cause) {
     let holder = service.scheduler.borrow_mut().obstruct(key.point(), cause, service.thread.now());
     if let Some(holder) = holder {
-        service.tasks.spawn_local(run(Rc::clone(service), holder, key));
+        service.tasks.spawn_local(run(Rc::clone(service), holder, key, mode));
     }
 }
 
-async fn run(service: Rc<Transactions>, holder: HolderId, key: RecordKey) {
+async fn run(service: Rc<Transactions>, holder: HolderId, key: RecordKey, mode: LockMode) {
     let hash = service.thread.key_hash.get();
-    let probe = Probe { service: &service, holder, key, priority: service.new_priority() };
+    let probe = Probe { service: &service, holder, key, mode, priority: service.new_priority() };
     let mut backoff = BACKOFF;
     while probe.is_awaited() && hash == service.thread.key_hash.get() {
         let Err(cause) = probe.lock().await else { break };
@@ -44,6 +44,7 @@ struct Probe<'a> {
     service: &'a Transactions,
     holder: HolderId,
     key: RecordKey,
+    mode: LockMode,
     priority: Priority,
 }
 
@@ -59,8 +60,7 @@ impl Probe<'_> {
         peer.check(PATIENCE, service.thread.now())?;
         let id = TransactionId(service.random());
         let keys = self.key.as_page().is_none().then(|| (self.key.clone(), Extent::Nothing));
-        let lock =
-            Lock { keys: Vec::from_iter(keys), ..empty_lock(self.priority, LockMode::Exclusive) };
+        let lock = Lock { keys: Vec::from_iter(keys), ..empty_lock(self.priority, self.mode) };
         let unneeded = async {
             while self.is_awaited() {
                 sleep(PATIENCE).await;

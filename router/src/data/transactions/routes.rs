@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ring::{Point, RingRange};
 use tokio::time::Instant;
-use transactions::{Lock, LockMode, Priority, Request, TransactionId};
+use transactions::{Lock, LockMode, LockOptions, Priority, Request, TransactionId};
 
 use super::cause::Cause;
 use super::link::{Answer, Link};
@@ -67,7 +67,7 @@ impl Peer {
             | Request::Resolve { .. } => true,
         };
         let link = if is_durable { &self.durable } else { &self.locks };
-        link.send(id, request.encode(id))
+        link.send(id, request.encode(id), false)
     }
 }
 
@@ -102,6 +102,15 @@ impl Routes {
         peer.ok_or_else(|| self.unowned(point))
     }
 
+    /// A point with another owner than `point`, if there is one. All routers choose the same.
+    pub(super) fn detour(&self, point: Point) -> Point {
+        let owner = self.index(point);
+        let mut samples = (0..=u8::MAX).map(|n| Point(u128::from(n).reverse_bits()));
+        samples
+            .find(|it| self.index(*it).is_some_and(|other| Some(other) != owner))
+            .unwrap_or(point)
+    }
+
     /// Describes the wait for a point that no shard claims.
     pub(super) fn unowned(&self, point: Point) -> Cause {
         let expected = match self.table.owners.get(point) {
@@ -113,7 +122,7 @@ impl Routes {
 }
 
 /// A LOCK that asks for nothing but a ticket.
-pub(super) const fn empty_lock(priority: Priority, mode: LockMode) -> Lock {
+pub(super) fn empty_lock(priority: Priority, mode: LockMode) -> Lock {
     Lock {
         ticket: None,
         priority,
@@ -123,5 +132,6 @@ pub(super) const fn empty_lock(priority: Priority, mode: LockMode) -> Lock {
         pages: Vec::new(),
         queries: Vec::new(),
         max_bytes: 0,
+        options: LockOptions::default(),
     }
 }

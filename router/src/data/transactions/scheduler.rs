@@ -1,21 +1,23 @@
 //! Pure. Decides which of a worker's waiting requests start, and which share a transaction.
 //!
-//! A running batch *claims* its keys. Requests for those keys wait here instead of on the shards,
-//! and then form the next batch together. Claims only save work: the shards' locks provide the
-//! isolation. The one guarantee made here is that a client is in at most one batch at a time, with
-//! its requests adjacent and in order.
+//! A running batch *claims* the keys that it locks exclusively. Requests for those keys wait here
+//! instead of on the shards, and then form the next batch together. Claims only save work: the
+//! shards' locks provide the isolation. The one guarantee made here is that a client is in at most
+//! one batch at a time, with its requests adjacent and in order.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use ring::Point;
 use tokio::time::Instant;
+use transactions::LockMode;
 
 use super::cause::Cause;
 
 mod grouping;
 
 use grouping::Grouping;
+pub(super) use grouping::MAX_BATCH_REQUESTS;
 
 /// A wait beyond this is not ordinary contention, and must not spread to other requests.
 pub(super) const PATIENCE: Duration = Duration::from_millis(250);
@@ -33,13 +35,15 @@ pub(super) enum Sharing {
 /// A request, as far as scheduling is concerned.
 pub(super) struct Entry<T> {
     pub(super) client: u64,
-    /// Its declared keys, and those that it has turned out to wait for.
-    pub(super) points: Vec<Point>,
+    /// The keys that it is known to use, and expects to write.
+    pub(super) exclusive: Vec<Point>,
+    /// Its other known keys.
+    pub(super) shared: Vec<Point>,
     /// One bit for each shard that owns a declared key.
     pub(super) shards: u128,
     pub(super) n_bytes: usize,
-    /// Whether soft locks will not do.
-    pub(super) is_exclusive: bool,
+    /// The strongest kind of lock that it needs.
+    pub(super) mode: LockMode,
     pub(super) sharing: Sharing,
     /// When it first failed, or met a slow holder. Waiting for its turn does not count.
     pub(super) delayed_since: Option<Instant>,
@@ -47,8 +51,12 @@ pub(super) struct Entry<T> {
 }
 
 impl<T> Entry<T> {
+    pub(super) fn points(&self) -> impl Iterator<Item = Point> {
+        self.exclusive.iter().chain(&self.shared).copied()
+    }
+
     fn spans_slots(&self) -> bool {
-        let mut slots = self.points.iter().map(|point| point.slot());
+        let mut slots = self.points().map(Point::slot);
         slots.next().is_some_and(|first| slots.any(|slot| slot != first))
     }
 }
@@ -60,7 +68,7 @@ pub(super) struct HolderId(u64);
 /// Requests that run as one transaction.
 pub(super) struct Batch<T> {
     pub(super) entries: Vec<Entry<T>>,
-    pub(super) is_exclusive: bool,
+    pub(super) mode: LockMode,
     /// Whether some of the requests are unrelated.
     pub(super) is_mixed: bool,
 }
@@ -77,6 +85,14 @@ struct Holder {
     /// Whether plain commands should queue behind it. A batch of only such commands attracts no
     /// more, or a hot key would never return to the fast path.
     attracts: bool,
+}
+
+impl Holder {
+    fn new(clients: Vec<u64>, now: Instant) -> Self {
+        let slow_at = now + PATIENCE;
+        let cause = Cause::Locked;
+        Self { clients, points: Vec::new(), slow_at, cause, awaited_at: now, attracts: false }
+    }
 }
 
 /// The waiting requests and the claims of one worker. Its hash maps are never iterated over.
@@ -132,25 +148,50 @@ impl<T> Scheduler<T> {
         self.queues.get_mut(&client).map(std::mem::take).unwrap_or_default()
     }
 
+    /// Removes the next requests of each waiting client for which `choose` returns a destination
+    /// and their number. They claim no keys, but must be passed to [`Self::finish`] like a batch.
+    pub(super) fn divert<D>(
+        &mut self,
+        now: Instant,
+        choose: impl Fn(&VecDeque<Entry<T>>) -> Option<(D, usize)>,
+    ) -> Vec<(HolderId, D, Vec<Entry<T>>)> {
+        let mut diverted = Vec::new();
+        let mut turns = std::mem::take(&mut self.turns);
+        turns.retain(|client| {
+            let Some(queue) = self.queues.get_mut(client) else { return true };
+            let Some((destination, n_requests)) = choose(queue) else { return true };
+            let entries = queue.drain(..n_requests).collect();
+            diverted.push((self.add(Holder::new(vec![*client], now)), destination, entries));
+            false
+        });
+        self.turns = turns;
+        diverted
+    }
+
     /// Starts every request that need not wait. Each batch must be passed to [`Self::finish`].
     pub(super) fn start(&mut self, now: Instant) -> Vec<(HolderId, Batch<T>)> {
         let mut grouping = Grouping::new(self.turns.len());
         // The keys of waiting requests, which those behind them could otherwise keep busy forever.
-        let mut reserved = HashSet::new();
+        let mut for_writers = HashSet::new();
+        let mut for_readers = HashSet::new();
         let Self { queues, turns, holders, claims, .. } = self;
         turns.retain(|client| {
             let Some(queue) = queues.get_mut(client).filter(|queue| !queue.is_empty()) else {
                 queues.remove(client);
                 return false;
             };
-            let is_free = |point: &Point| !claims.contains_key(point) && !reserved.contains(point);
-            if grouping.take_run(queue, |entry| entry.points.iter().all(is_free)) {
+            let may_start = |entry: &Entry<T>| {
+                entry.points().all(|it| !claims.contains_key(&it) && !for_writers.contains(&it))
+                    && !entry.exclusive.iter().any(|point| for_readers.contains(point))
+            };
+            if grouping.take_run(queue, may_start) {
                 return false;
             }
-            let points = queue.front().map_or(&[][..], |first| &first.points);
-            let mut awaited = points.iter().filter_map(|point| holders.get(claims.get(point)?));
+            let Some(first) = queue.front() else { return true };
+            let mut awaited = first.points().filter_map(|point| holders.get(claims.get(&point)?));
             if awaited.all(|holder| now < holder.slow_at) {
-                reserved.extend(points.iter().copied());
+                for_writers.extend(first.exclusive.iter().copied());
+                for_readers.extend(first.shared.iter().copied());
             }
             true
         });
@@ -160,14 +201,11 @@ impl<T> Scheduler<T> {
     fn register(&mut self, batch: &Batch<T>, now: Instant) -> HolderId {
         let mut clients: Vec<u64> = batch.entries.iter().map(|entry| entry.client).collect();
         clients.dedup();
-        let claiming = batch.entries.iter().filter(|_| batch.is_exclusive);
+        let attracts = |it: &Entry<T>| it.mode == LockMode::Exclusive && it.spans_slots();
         self.add(Holder {
-            clients,
-            points: claiming.flat_map(|entry| &entry.points).copied().collect(),
-            slow_at: now + PATIENCE,
-            cause: Cause::Locked,
-            awaited_at: now,
-            attracts: batch.entries.iter().any(|entry| entry.is_exclusive && entry.spans_slots()),
+            points: batch.entries.iter().flat_map(|entry| &entry.exclusive).copied().collect(),
+            attracts: batch.entries.iter().any(attracts),
+            ..Holder::new(clients, now)
         })
     }
 
@@ -192,14 +230,8 @@ impl<T> Scheduler<T> {
 
     /// Makes the requests for a key wait until [`Self::finish`]. Returns `None` if they do already.
     pub(super) fn obstruct(&mut self, at: Point, cause: Cause, now: Instant) -> Option<HolderId> {
-        let holder = Holder {
-            clients: Vec::new(),
-            points: vec![at],
-            slow_at: now,
-            cause,
-            awaited_at: now,
-            attracts: false,
-        };
+        let holder =
+            Holder { points: vec![at], slow_at: now, cause, ..Holder::new(Vec::new(), now) };
         (!self.claims.contains_key(&at)).then(|| self.add(holder))
     }
 
@@ -250,7 +282,8 @@ impl<T> Scheduler<T> {
             let Some(queue) = self.queues.get_mut(client) else { continue };
             let mut causes = Vec::new();
             for (position, entry) in queue.iter_mut().enumerate() {
-                for id in entry.points.iter().filter_map(|point| self.claims.get(point)) {
+                let points = entry.exclusive.iter().chain(&entry.shared);
+                for id in points.filter_map(|point| self.claims.get(point)) {
                     let slow = self.holders.get_mut(id).filter(|holder| holder.slow_at <= now);
                     let Some(holder) = slow else { continue };
                     holder.awaited_at = now;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use commands::{Change, Growth};
 use planted::Bug;
 use transactions::{
-    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, POLL_INTERVAL, Part, Priority,
-    Request, Response, Ticket, TransactionId, Write,
+    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, LockOptions, POLL_INTERVAL,
+    Part, Priority, Request, Response, Ticket, TransactionId, Write,
 };
 
 use super::history::{Cell, Cells, History, Operation};
@@ -112,6 +112,7 @@ impl Task {
                 pages: Vec::new(),
                 queries: Vec::new(),
                 max_bytes: usize::MAX,
+                options: LockOptions::default(),
             };
             (*shard, Request::Lock(lock))
         });

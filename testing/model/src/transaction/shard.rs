@@ -9,8 +9,8 @@ use planted::Bug;
 use ring::Point;
 use store::{Kind, RecordKey, TransactionRecord};
 use transactions::{
-    Admission, Fetched, Grant, Limits, Lock, Participant, Request, Response, StepError, Ticket,
-    TransactionId, Wait, Write,
+    Admission, Fetched, Grant, Limits, Lock, LockMode, Participant, Request, Response, StepError,
+    Ticket, TransactionId, Wait, Write,
 };
 
 use super::history::{Cell, Cells, N_KEYS, live};
@@ -115,7 +115,7 @@ impl Shard {
         for (&key, &cell) in writes {
             self.disk.values[key] = cell;
             self.written_in[key] = self.last_batch;
-            self.participant.note_written(point(key));
+            self.participant.note_written(point(key), None);
         }
     }
 
@@ -175,7 +175,8 @@ impl Shard {
             let key = key_number(key);
             let cell = live(self.disk.values[key], now_ms);
             let expiry_ms = cell.and_then(|cell| cell.expiry_ms);
-            self.participant.note_fetched(id, self.written_in[key], expiry_ms);
+            let visible = expiry_ms.filter(|_| lock.mode_of(point(key)) != LockMode::Exclusive);
+            self.participant.note_fetched(id, self.written_in[key], visible);
             cell.map_or(Fetched::Missing, |Cell { writer: version, .. }| {
                 Fetched::Whole(Entry {
                     kind: Kind::String,

@@ -108,3 +108,16 @@ fn no_request_sees_a_version_that_has_yet_to_be_assigned() {
     assert_eq!(data.call("RINGKV.GET a"), "1 :7 :-1");
     assert!(data.call("RINGKV.PUT a 2").starts_with("too large"));
 }
+
+#[test]
+fn only_a_write_upgrades_a_shared_lock() {
+    let mut data = Fixture::new();
+    assert_eq!(data.call("SADD shared mail"), ":1");
+    assert_eq!(data.rounds[1].keys, [(key("shared"), Extent::Nothing)]);
+    assert_eq!(data.one(exec(&[], &["SADD shared mail", "LPUSH queue job"])), ":0 :1");
+    assert_eq!(data.rounds.len(), 1);
+    // The script is repeated after the upgrade, and must still find its copy.
+    let timed = "call('GET', 'shared2') call('TIME') return call('INCR', 'shared2')";
+    assert_eq!(data.batch([plain("INCR shared2"), script(timed)]), [":1", ":2"]);
+    assert_eq!(data.rounds.len(), 2);
+}

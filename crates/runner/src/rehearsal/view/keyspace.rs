@@ -85,7 +85,7 @@ impl View<'_> {
     }
 
     /// Judges a record by the run's time. As on a shard, an expired key is removed, so that it
-    /// cannot reappear. A soft lock does not allow that, but the key's expiry revokes it.
+    /// cannot reappear. A read cannot do that, but the key's expiry revokes its lock.
     fn remove_if_expired(
         &mut self,
         key: &RecordKey,
@@ -101,7 +101,7 @@ impl View<'_> {
         } else {
             return false;
         };
-        if self.copies.are_exclusive {
+        if self.copies.may_write {
             self.stage(key, Write::Remove);
             events.iter().for_each(|event| notify(self, *event, key));
         }
@@ -144,9 +144,12 @@ impl View<'_> {
             return self.staging.write(key, write, Growth::None);
         }
         let growth = if write == Write::Remove { Growth::None } else { self.command.growth };
-        match self.copies.records.get(key) {
-            Some(copied) => self.command.is_disk_full |= growth > copied.max_growth,
-            None => self.misses.add_key(key, Extent::Nothing, None),
+        let copied = self.copies.records.get(key);
+        if let Some(copied) = copied.filter(|copied| copied.is_exclusive) {
+            self.command.is_disk_full |= growth > copied.max_growth;
+        } else {
+            self.misses.add_key(key, Extent::Nothing, copied.map(|_| 0));
+            self.misses.written.insert(key.point());
         }
         self.staging.write(key, write, growth);
     }

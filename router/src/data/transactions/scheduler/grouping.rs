@@ -7,11 +7,12 @@
 use std::collections::{HashMap, VecDeque};
 
 use ring::Point;
+use transactions::LockMode;
 
 use super::{Batch, Entry, Sharing};
 
 /// The limits of a batch. A single request may exceed them.
-pub(super) const MAX_BATCH_REQUESTS: usize = 256;
+pub(crate) const MAX_BATCH_REQUESTS: usize = 256;
 pub(super) const MAX_BATCH_KEYS: usize = 4_096;
 pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The limit for unrelated requests, because a conflict on any key delays all of them.
@@ -24,14 +25,14 @@ struct Summary {
     n_keys: usize,
     n_bytes: usize,
     shards: u128,
-    is_exclusive: bool,
+    mode: LockMode,
     sharing: Sharing,
 }
 
 impl Summary {
     fn of<T>(entry: &Entry<T>) -> Self {
-        let Entry { n_bytes, shards, is_exclusive, sharing, .. } = *entry;
-        Self { n_requests: 1, n_keys: entry.points.len(), n_bytes, shards, is_exclusive, sharing }
+        let Entry { n_bytes, shards, mode, sharing, .. } = *entry;
+        Self { n_requests: 1, n_keys: entry.points().count(), n_bytes, shards, mode, sharing }
     }
 
     /// Returns `None` unless both fit into one batch.
@@ -41,7 +42,7 @@ impl Summary {
             n_keys: self.n_keys + other.n_keys,
             n_bytes: self.n_bytes + other.n_bytes,
             shards: self.shards | other.shards,
-            is_exclusive: self.is_exclusive || other.is_exclusive,
+            mode: self.mode.max(other.mode),
             sharing: self.sharing.min(other.sharing),
         };
         let fits = both.n_requests <= MAX_BATCH_REQUESTS
@@ -92,7 +93,7 @@ impl<T> Grouping<T> {
         let mut own_group = None;
         let mut related = Vec::new();
         while let Some(entry) = queue.front().filter(|entry| may_start(entry)) {
-            let users = entry.points.iter().filter_map(|point| self.users.get(point));
+            let users = entry.points().filter_map(|point| self.users.get(&point));
             related.extend(users.map(|node| self.root(*node)).chain(own_group));
             related.sort_unstable();
             related.dedup();
@@ -105,7 +106,7 @@ impl<T> Grouping<T> {
                 self.nodes[root] = Node { parent, summary };
             }
             self.nodes.push(Node { parent, summary });
-            self.users.extend(entry.points.iter().map(|point| (*point, parent)));
+            self.users.extend(entry.points().map(|point| (point, parent)));
             self.entries.extend(queue.pop_front());
             own_group = Some(parent);
         }
@@ -116,13 +117,13 @@ impl<T> Grouping<T> {
         let mut batches: Vec<Batch<T>> = Vec::new();
         let mut batch_of_node: Vec<usize> = Vec::with_capacity(self.nodes.len());
         // The batch that accepts more groups, by its shards and its kind of lock.
-        let mut open: HashMap<(u128, bool), (usize, Summary)> = HashMap::new();
+        let mut open: HashMap<(u128, LockMode), (usize, Summary)> = HashMap::new();
         for (entry, Node { parent, summary }) in self.entries.into_iter().zip(self.nodes) {
-            let Summary { shards, is_exclusive, sharing, .. } = summary;
+            let Summary { shards, mode, sharing, .. } = summary;
             let index = if let Some(index) = batch_of_node.get(parent) {
                 *index
             } else if sharing == Sharing::SameShards
-                && let Some((index, total)) = open.get_mut(&(shards, is_exclusive))
+                && let Some((index, total)) = open.get_mut(&(shards, mode))
                 && let Some(both) = total.join(summary).filter(|it| it.n_keys <= MAX_MIXED_KEYS)
             {
                 *total = both;
@@ -130,9 +131,9 @@ impl<T> Grouping<T> {
                 *index
             } else {
                 if sharing == Sharing::SameShards {
-                    open.insert((shards, is_exclusive), (batches.len(), summary));
+                    open.insert((shards, mode), (batches.len(), summary));
                 }
-                batches.push(Batch { entries: Vec::new(), is_exclusive, is_mixed: false });
+                batches.push(Batch { entries: Vec::new(), mode, is_mixed: false });
                 batches.len() - 1
             };
             batch_of_node.push(index);

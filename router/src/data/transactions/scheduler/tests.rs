@@ -13,10 +13,11 @@ fn point(key: usize) -> Point {
 fn write(client: u64, keys: &[usize]) -> Entry<usize> {
     Entry {
         client,
-        points: keys.iter().copied().map(point).collect(),
+        exclusive: keys.iter().copied().map(point).collect(),
+        shared: Vec::new(),
         shards: keys.iter().fold(0, |shards, key| shards | 1 << (key % 10)),
         n_bytes: 1,
-        is_exclusive: true,
+        mode: LockMode::Exclusive,
         sharing: Sharing::SameShards,
         delayed_since: None,
         job: 0,
@@ -24,7 +25,8 @@ fn write(client: u64, keys: &[usize]) -> Entry<usize> {
 }
 
 fn read(client: u64, keys: &[usize]) -> Entry<usize> {
-    Entry { is_exclusive: false, ..write(client, keys) }
+    let entry = write(client, keys);
+    Entry { mode: LockMode::Soft, shared: entry.exclusive, exclusive: Vec::new(), ..entry }
 }
 
 struct Fixture {
@@ -84,6 +86,25 @@ fn soft_locks_make_nobody_wait() {
     let mut fixture = Fixture::new();
     fixture.submit([read(1, &[0, 1])]);
     assert_eq!(fixture.submit([write(2, &[0, 1])]), [[2]]);
+}
+
+#[test]
+fn writers_do_not_wait_for_a_key_that_they_only_read() {
+    let reading = |client, key| Entry { shared: vec![point(0)], ..write(client, &[key]) };
+    let mut fixture = Fixture::new();
+    fixture.submit([reading(1, 1)]);
+    assert_eq!(fixture.submit([reading(2, 1), reading(3, 2), write(4, &[0])]), [[3]]);
+    assert_eq!(fixture.finish_oldest(), [[2, 4]]);
+}
+
+#[test]
+fn diverted_requests_hold_back_only_their_client() {
+    let mut fixture = Fixture::new();
+    (0..2).for_each(|key| fixture.scheduler.push(write(1, &[key])));
+    let (id, (), entries) = fixture.scheduler.divert(fixture.now, |_| Some(((), 1))).remove(0);
+    assert_eq!(fixture.submit([write(2, &[0])]), [[2]]);
+    fixture.scheduler.finish(id, entries);
+    assert_eq!(fixture.finish_oldest(), [[1, 1]]);
 }
 
 #[test]
@@ -185,7 +206,8 @@ proptest! {
             fixture.submit([]);
         };
         for (job, (client, keys, choice)) in steps.iter().enumerate() {
-            fixture.submit([Entry { job, is_exclusive: choice % 3 > 0, ..write(*client, keys) }]);
+            let entry = if choice % 3 > 0 { write } else { read }(*client, keys);
+            fixture.submit([Entry { job, ..entry }]);
             if *choice < 4 {
                 finish(&mut fixture, *choice);
             }

@@ -1,0 +1,201 @@
+//! Pure. A nominee's record of the runs that other workers have sent to it.
+//!
+//! A run starts only if nothing is known about its number. That knowledge is dropped in two ways,
+//! and a late call is ignored after both: its number is below its origin's floor, or its stamp is
+//! older than the record of its origin.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use planted::Bug;
+use ring::Point;
+
+use super::{Action, Answer, Call, LEASE, Run, Status};
+use crate::nominations::{Nomination, WorkerId};
+
+/// How long a silent origin is remembered, with the replies that it has not acknowledged.
+pub const RETENTION: Duration = Duration::from_secs(30);
+/// The most that the replies to one run may take. Its origin runs a larger one itself.
+pub const MAX_REPLY_BYTES: usize = 4 << 20;
+/// The memory of a record, apart from its requests and replies.
+const RECORD_BYTES: usize = 512;
+
+/// Identifies a run in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunId {
+    /// The worker of its client.
+    pub origin: WorkerId,
+    /// See [`Call::number`].
+    pub number: u64,
+}
+
+/// What a nominee must do about a call.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// Nothing.
+    Ignore,
+    /// Send this answer.
+    Answer(Answer),
+    /// [Accept](Ledger::accept) or [refuse](Ledger::refuse) this new run.
+    Start(Run),
+}
+
+#[derive(Debug)]
+struct Origin {
+    known_since: Duration,
+    heard_at: Duration,
+    floor: u64,
+}
+
+#[derive(Debug)]
+struct Record {
+    via: Point,
+    /// `None` once the run has been withdrawn.
+    lease_ends_at: Option<Duration>,
+    n_unfinished: usize,
+    /// The final status, which is incomplete while requests are unfinished.
+    result: Status,
+    nominations: Vec<Nomination>,
+    request_bytes: usize,
+    reply_bytes: usize,
+}
+
+impl Record {
+    const fn n_bytes(&self) -> usize {
+        RECORD_BYTES + self.request_bytes + self.reply_bytes
+    }
+
+    fn answer(&self, number: u64, now: Duration) -> Answer {
+        let status = if self.n_unfinished > 0 { Status::Running } else { self.result.clone() };
+        Answer { number, stamp: Some(now), status, nominations: self.nominations.clone() }
+    }
+}
+
+/// The runs of all origins. A [`Duration`] is a time on the nominee's monotonic clock.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    origins: BTreeMap<WorkerId, Origin>,
+    records: BTreeMap<RunId, Record>,
+    n_bytes: usize,
+}
+
+impl Ledger {
+    /// The memory of the unfinished requests and the unacknowledged replies.
+    pub const fn n_bytes(&self) -> usize {
+        self.n_bytes
+    }
+
+    /// The points through which the unfinished runs are to be answered.
+    pub fn unfinished(&self) -> impl Iterator<Item = Point> {
+        self.records.values().filter(|record| record.n_unfinished > 0).map(|record| record.via)
+    }
+
+    /// Handles a call.
+    pub fn receive(&mut self, from: WorkerId, call: Call, now: Duration) -> Reaction {
+        let Call { number, floor, stamp, via, action } = call;
+        let id = |number| RunId { origin: from, number };
+        let new = Origin { known_since: now, heard_at: now, floor };
+        let origin = self.origins.entry(from).or_insert(new);
+        origin.heard_at = now;
+        origin.floor = origin.floor.max(floor);
+        for (_, record) in self.records.extract_if(id(0)..id(origin.floor), |_, _| true) {
+            self.n_bytes -= record.n_bytes();
+        }
+        let empty = Record {
+            via,
+            lease_ends_at: Some(Duration::ZERO),
+            n_unfinished: 0,
+            result: Status::Done(Vec::new()),
+            nominations: Vec::new(),
+            request_bytes: 0,
+            reply_bytes: 0,
+        };
+        let is_new = !self.records.contains_key(&id(number));
+        let is_forgotten = action == Action::Query && planted::is(Bug::QueryLeavesNoRecord);
+        if action == Action::Ping || is_new && is_forgotten {
+            return Reaction::Answer(empty.answer(number, now));
+        }
+        if number < origin.floor || !(origin.known_since..=now).contains(&stamp) {
+            return Reaction::Ignore;
+        }
+        self.n_bytes += usize::from(is_new) * RECORD_BYTES;
+        let record = self.records.entry(id(number)).or_insert(empty);
+        record.via = via;
+        let lease = record.lease_ends_at.filter(|_| action != Action::Withdraw);
+        record.lease_ends_at = lease.map(|ends_at| ends_at.max(stamp + LEASE));
+        match action {
+            Action::Start(run) if is_new => Reaction::Start(run),
+            _ => Reaction::Answer(record.answer(number, now)),
+        }
+    }
+
+    /// Records that the requests of a new run, which take `n_bytes`, have been queued.
+    pub fn accept(
+        &mut self,
+        id: RunId,
+        n_requests: usize,
+        n_bytes: usize,
+        nominations: Vec<Nomination>,
+    ) {
+        if let Some(record) = self.records.get_mut(&id) {
+            record.n_unfinished = n_requests;
+            record.request_bytes = n_bytes;
+            record.nominations = nominations;
+            self.n_bytes += n_bytes;
+        }
+    }
+
+    /// Ends a new run with a status that has no replies, and returns its answer.
+    pub fn refuse(&mut self, id: RunId, status: Status, now: Duration) -> Option<Answer> {
+        let record = self.records.get_mut(&id)?;
+        record.result = status;
+        Some(record.answer(id.number, now))
+    }
+
+    /// Whether requests of a run may begin to commit, if their replies take `reply_bytes`.
+    pub fn may_commit(&self, id: RunId, reply_bytes: usize, now: Duration) -> bool {
+        let is_valid = |ends_at| now < ends_at || planted::is(Bug::ForwardedLeaseNeverEnds);
+        self.records.get(&id).is_some_and(|record| {
+            record.lease_ends_at.is_some_and(is_valid)
+                && record.reply_bytes + reply_bytes <= MAX_REPLY_BYTES
+        })
+    }
+
+    /// Keeps the remaining requests of a run from committing.
+    pub fn withdraw(&mut self, id: RunId) {
+        self.records.entry(id).and_modify(|record| record.lease_ends_at = None);
+    }
+
+    /// Ends the next request of a run. One without a reply has had no effect, and the same must
+    /// hold for those after it. After the last one, returns the answer and its [`Call::via`].
+    pub fn complete(
+        &mut self,
+        id: RunId,
+        reply: Option<Bytes>,
+        now: Duration,
+    ) -> Option<(Point, Answer)> {
+        let record = self.records.get_mut(&id)?;
+        record.n_unfinished = record.n_unfinished.checked_sub(1)?;
+        if let (Status::Done(replies), Some(reply)) = (&mut record.result, reply) {
+            record.reply_bytes += reply.len();
+            self.n_bytes += reply.len();
+            replies.push(reply);
+        }
+        if record.n_unfinished > 0 {
+            return None;
+        }
+        self.n_bytes -= std::mem::take(&mut record.request_bytes);
+        Some((record.via, record.answer(id.number, now)))
+    }
+
+    /// Forgets the origins that have been silent for the [`RETENTION`].
+    pub fn expire(&mut self, now: Duration) {
+        for (origin, _) in self.origins.extract_if(.., |_, it| it.heard_at + RETENTION <= now) {
+            let all = RunId { origin, number: 0 }..=RunId { origin, number: u64::MAX };
+            for (_, record) in self.records.extract_if(all, |_, _| true) {
+                self.n_bytes -= record.n_bytes();
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Shell. Decides which of an attempt's locks are shared, and what it says about nominations.
+
+use std::collections::BTreeSet;
+
+use commands::Growth;
+use ring::{Feature, Point};
+use runner::{Needs, Rehearsal};
+use store::RecordKey;
+use transactions::{Candidate, Lock, LockMode, LockOptions, Write};
+
+use super::{AbortReason, Attempt, needing};
+use crate::PipelineOrder;
+use crate::data::transactions::Transactions;
+use crate::data::transactions::job::Job;
+use crate::data::transactions::scheduler::{Batch, Entry};
+
+/// The keys of a batch that may write.
+#[derive(Default)]
+pub(super) struct Modes {
+    /// Those that it does not expect to write.
+    shared: BTreeSet<Point>,
+    /// Those that it has asked for so far. They may repeat.
+    locked: Vec<Point>,
+}
+
+impl Modes {
+    pub(super) fn of(batch: &Batch<Job>) -> Self {
+        let entries = batch.entries.iter().filter(|_| batch.mode == LockMode::Exclusive);
+        let mut shared: BTreeSet<Point> =
+            entries.clone().flat_map(|it| &it.shared).copied().collect();
+        for point in entries.flat_map(|entry| &entry.exclusive) {
+            shared.remove(point);
+        }
+        Self { shared, locked: Vec::new() }
+    }
+}
+
+/// The options that all LOCKs of a batch have in common.
+pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions {
+    let thread = &service.thread;
+    if !thread.allows(Feature::SharedLocks) {
+        return LockOptions::default();
+    }
+    let jobs = || batch.entries.iter().map(|entry| &entry.job);
+    let runs = || batch.entries.chunk_by(|one, other| one.client == other.client);
+    let n_shards = |run: &[Entry<Job>]| run.iter().fold(0, |all, it| all | it.shards).count_ones();
+    // Commands that their shard could run must not keep a key away from that fast path.
+    let is_needed = jobs().any(|job| job.spans_shards)
+        || thread.config.pipeline_order == PipelineOrder::Strict
+            && runs().any(|run| n_shards(run) > 1);
+    let is_busy = || jobs().any(|job| job.has_waited) || !batch.is_mixed && runs().count() > 1;
+    let since_micros = service.directory.borrow().own_since(jobs().flat_map(Job::points));
+    let is_willing =
+        is_needed && !thread.is_draining.get() && (since_micros.is_none() || is_busy());
+    LockOptions {
+        shared: Vec::new(),
+        candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
+        is_tentative: batch.mode == LockMode::Soft && jobs().any(|it| it.request.is_tentative()),
+    }
+}
+
+impl Attempt<'_> {
+    /// Whether the batch should go to a key's nominee instead of competing with it.
+    pub(super) fn yields_to_nominees(&self) -> bool {
+        self.options.candidate.is_some_and(|candidate| candidate.since_micros.is_none())
+            && self.may_yield()
+            && self.jobs().all(|job| job.may_be_forwarded)
+    }
+
+    /// Chooses the modes for a later round, and claims its exclusive keys. If another batch or a
+    /// nominee has one, it is better to join the requests there.
+    pub(super) fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), AbortReason> {
+        if self.batch.mode != LockMode::Exclusive {
+            return if needs.written.is_empty() { Ok(()) } else { Err(AbortReason::Writes) };
+        }
+        let Transactions { thread, scheduler, directory, .. } = self.service;
+        let shared = &mut self.modes.borrow_mut().shared;
+        for point in &needs.written {
+            shared.remove(point);
+        }
+        let may_share = self.jobs().all(|job| self.service.may_share(job));
+        for (key, _) in &needs.keys {
+            let point = key.point();
+            if may_share
+                && needs.written.binary_search(&point).is_err()
+                && thread.router.write_history.is_read_mostly(point)
+            {
+                shared.insert(point);
+            }
+            let is_taken = || !scheduler.borrow_mut().claim(self.holder, point);
+            if !shared.contains(&point) && is_taken() && self.may_yield()
+                || directory.borrow().is_foreign(point) && self.yields_to_nominees()
+            {
+                return Err(yield_key(key, Some(rehearsal)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the keys of a request that are only to be read.
+    pub(super) fn mark_shared(&self, lock: &mut Lock) {
+        if lock.mode == LockMode::Exclusive && self.options.candidate.is_some() {
+            let Modes { shared, locked } = &mut *self.modes.borrow_mut();
+            locked.extend(lock.points());
+            lock.options.shared = lock.points().filter(|point| shared.contains(point)).collect();
+            lock.options.shared.sort_unstable();
+        }
+    }
+
+    /// Remembers which of the locked keys are among the `writes`, which are in ascending order.
+    pub(super) fn record_writes(&self, writes: &[(RecordKey, Write, Growth)]) {
+        let mut locked = self.modes.take().locked;
+        locked.sort_unstable();
+        locked.dedup();
+        for point in locked {
+            let is_written = writes.binary_search_by_key(&point, |(key, ..)| key.point()).is_ok();
+            self.service.thread.router.write_history.record(point, is_written);
+        }
+    }
+}
+
+/// Gives up, so that the requests that need a key can be scheduled with its other users.
+pub(super) fn yield_key(key: &RecordKey, rehearsal: Option<&Rehearsal>) -> AbortReason {
+    let requests = needing(rehearsal, |point| point == key.point());
+    AbortReason::Blocked { key: key.clone(), cause: None, requests }
+}

@@ -1,0 +1,146 @@
+//! Shell. Runs the requests that other workers have forwarded, and answers their calls.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ring::{KeyHash, Point};
+use runner::Verdict;
+use shell::clock::since_boot;
+use tokio::time::sleep;
+use transactions::WorkerId;
+use transactions::forwarding::{Answer, Call, Forwarded, Message, Reaction, Run, RunId, Status};
+
+use super::directory::STAMP_LIFETIME;
+use super::packing::unpack;
+use crate::data::stall_clock::TICK_INTERVAL;
+use crate::data::transactions::Transactions;
+use crate::data::transactions::job::{Job, Origin};
+use crate::data::transactions::scheduler::Entry;
+
+/// A router holds at most its memory budget divided by this for other workers' clients.
+const BUDGET_DIVISOR: usize = 8;
+/// A worker outlives its last answer by this much, because a stamp invites more runs.
+const LINGER: Duration = STAMP_LIFETIME.saturating_mul(2);
+/// Hands all requests of a run back to their origin.
+const DECLINED: Status = Status::Done(Vec::new());
+
+impl Transactions {
+    pub(super) fn on_call(&self, origin: WorkerId, call: Call) {
+        let id = RunId { origin, number: call.number };
+        let via = call.via;
+        let now = since_boot();
+        let reaction = self.ledger.borrow_mut().receive(origin, call, now);
+        let answer = match reaction {
+            Reaction::Ignore => None,
+            Reaction::Answer(answer) => Some(answer),
+            Reaction::Start(run) => {
+                let refusal = self.start_run(id, run, now).err();
+                refusal.and_then(|status| self.ledger.borrow_mut().refuse(id, status, now))
+            }
+        };
+        if let Some(answer) = answer {
+            self.answer(origin, via, answer);
+        }
+    }
+
+    /// Queues all requests of a run, or none.
+    fn start_run(&self, id: RunId, run: Run, now: Duration) -> Result<(), Status> {
+        let thread = &self.thread;
+        if thread.is_draining.get() || run.requests.is_empty() {
+            return Err(DECLINED);
+        }
+        let max_bytes = self.free_bytes();
+        let mut n_bytes = 0;
+        let mut jobs = Vec::with_capacity(run.requests.len());
+        thread.scripts.insert_all(&run.scripts);
+        for Forwarded { database, form, commands, undeclared, spans_shards } in run.requests {
+            let commands = commands.into_iter().map(|command| {
+                let command = thread.scripts.expand(command).ok_or(Status::MissingScript)?;
+                n_bytes += command.raw().len();
+                if n_bytes <= max_bytes { Ok(command) } else { Err(DECLINED) }
+            });
+            let body = unpack(form, commands.collect::<Result<_, _>>()?).ok_or(DECLINED)?;
+            let request = self.request(KeyHash { database, ..thread.key_hash.get() }, body);
+            let request = request.with_catalog(|| thread.scripts.functions.catalog());
+            if !request.has_bound_libraries() {
+                return Err(DECLINED);
+            }
+            let mut job = Job::new(Arc::new(request), Origin::Worker(id));
+            job.undeclared = undeclared;
+            job.spans_shards = spans_shards;
+            jobs.push(job);
+        }
+        let nominations =
+            self.directory.borrow().nominations(jobs.iter().flat_map(Job::points), now);
+        self.ledger.borrow_mut().accept(id, jobs.len(), n_bytes, nominations);
+        let client = thread.next_client_id();
+        jobs.into_iter().for_each(|job| self.enqueue(client, job));
+        Ok(())
+    }
+
+    /// Reports this worker's use of memory for forwarded requests, and returns what is left.
+    pub(super) fn free_bytes(&self) -> usize {
+        let thread = &self.thread;
+        let used = thread.router.mail.report_memory(thread.id, self.ledger.borrow().n_bytes());
+        (thread.config.clients_bytes_max / BUDGET_DIVISOR).saturating_sub(used)
+    }
+
+    /// Whether a batch may commit with these results. If not, the forwarded requests that have lost
+    /// their lease, or whose replies are too large, will return to their origins.
+    pub(in crate::data::transactions) fn may_commit(
+        &self,
+        entries: &[Entry<Job>],
+        verdicts: &[Verdict],
+    ) -> bool {
+        let mut may_commit = true;
+        let mut free_bytes = None;
+        let mut rest = verdicts;
+        for run in entries.chunk_by(|one, other| one.client == other.client) {
+            let verdicts = rest.split_off(..run.len()).unwrap_or_default();
+            let Some(&Origin::Worker(id)) = run.first().map(|it| &it.job.origin) else { continue };
+            let size =
+                |it: &Verdict| if let Verdict::Reply(reply) = it { reply.n_bytes() } else { 0 };
+            let n_bytes = verdicts.iter().map(size).sum();
+            let free_bytes = free_bytes.get_or_insert_with(|| self.free_bytes());
+            // Short replies always fit, because they replace their requests.
+            let fits = n_bytes <= self.thread.allowance.get().max(*free_bytes);
+            if fits && self.ledger.borrow().may_commit(id, n_bytes, since_boot()) {
+                *free_bytes = free_bytes.saturating_sub(n_bytes);
+            } else {
+                self.ledger.borrow_mut().withdraw(id);
+                may_commit = false;
+            }
+        }
+        may_commit
+    }
+
+    /// Ends the next request of a run. Without a reply, its origin runs it.
+    pub(in crate::data::transactions) fn complete_forwarded(
+        &self,
+        id: RunId,
+        reply: Option<Bytes>,
+    ) {
+        let finished = self.ledger.borrow_mut().complete(id, reply, since_boot());
+        if let Some((via, answer)) = finished {
+            self.answer(id.origin, via, answer);
+        }
+    }
+
+    fn answer(&self, origin: WorkerId, via: Point, answer: Answer) {
+        let stamp = answer.stamp.filter(|_| !self.thread.is_draining.get());
+        self.answered_at.set(Some(self.thread.now()));
+        self.send(origin, via, &Message::Answer(Answer { stamp, ..answer }));
+    }
+
+    /// Waits until no other worker depends on this one, which is shutting down.
+    pub(in crate::data::transactions) async fn linger(&self) {
+        let is_needed = || {
+            self.ledger.borrow().unfinished().next().is_some()
+                || self.answered_at.get().is_some_and(|at| self.thread.now() < at + LINGER)
+        };
+        while is_needed() {
+            sleep(TICK_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Shell. Sends a client's requests to the nominee of their keys, and waits for the replies.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use planted::Bug;
+use ring::Point;
+use shell::clock::since_boot;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use transactions::WorkerId;
+use transactions::forwarding::{Action, Answer, Call, MAX_SILENCE, Message, Run, Status};
+
+use super::directory::Contact;
+use super::packing::pack;
+use crate::data::transactions::batch::{finish, in_doubt, is_obsolete};
+use crate::data::transactions::job::Job;
+use crate::data::transactions::scheduler::{Entry, HolderId, MAX_BATCH_REQUESTS};
+use crate::data::transactions::{Completion, Transactions};
+
+/// The most that the commands of a run may take, apart from scripts. A larger request stays here.
+pub(crate) const MAX_RUN_BYTES: usize = 256 << 10;
+/// How many of a client's next requests decide where they go.
+const LOOKAHEAD: usize = 32;
+/// How long to wait for an answer before asking again.
+const QUERY_INTERVAL: Duration = Duration::from_millis(250);
+/// A ping or a read can be repeated, so it is given up after one try on each way.
+const MAX_HARMLESS_SILENCE: Duration = QUERY_INTERVAL.saturating_mul(2);
+/// Names the nominee in errors.
+const NOMINEE: &str = "the router that schedules a contended key";
+
+/// A worker's unanswered runs and pings.
+#[derive(Default)]
+pub(crate) struct Calls {
+    last_number: u64,
+    /// The most advanced answer to each.
+    open: BTreeMap<(WorkerId, u64), watch::Sender<Option<Answer>>>,
+}
+
+impl Transactions {
+    /// Forwards the waiting requests that another worker should schedule.
+    pub(in crate::data::transactions) fn forward_waiting(self: &Rc<Self>) {
+        let directory = self.directory.borrow();
+        if directory.is_empty() {
+            return;
+        }
+        let choose = |queue: &VecDeque<Entry<Job>>| {
+            let run = queue.iter().take(MAX_BATCH_REQUESTS).scan(0, |n_bytes, entry| {
+                *n_bytes += entry.n_bytes;
+                (entry.job.may_be_forwarded && *n_bytes <= MAX_RUN_BYTES).then_some(entry)
+            });
+            let target = directory.target(run.clone().take(LOOKAHEAD).flat_map(Entry::points))?;
+            Some((target, run.count()))
+        };
+        let diverted = self.scheduler.borrow_mut().divert(self.thread.now(), choose);
+        for (holder, (nominee, point), entries) in diverted {
+            self.n_batches.update(|n| n + 1);
+            let forward = Forward { service: Rc::clone(self), nominee, point, entries };
+            self.tasks.spawn_local(forward.run(holder));
+        }
+    }
+
+    pub(super) fn on_answer(&self, from: WorkerId, answer: Answer) {
+        let calls = self.calls.borrow();
+        let Some(latest) = calls.open.get(&(from, answer.number)) else { return };
+        self.directory.borrow_mut().set_stamp(from, answer.stamp, since_boot());
+        if answer.status != Status::Running {
+            self.learn(&answer.nominations);
+        }
+        if latest.borrow().as_ref().is_none_or(|it| it.status == Status::Running) {
+            latest.send_replace(Some(answer));
+        }
+    }
+}
+
+/// Requests of one client on their way to the nominee of the key at `point`.
+struct Forward {
+    service: Rc<Transactions>,
+    nominee: WorkerId,
+    point: Point,
+    entries: Vec<Entry<Job>>,
+}
+
+impl Forward {
+    async fn run(mut self, holder: HolderId) {
+        let service = &self.service;
+        let mut completions = match self.replies().await {
+            Some(replies) => {
+                service.thread.counters.transactions.forwards.add(replies.len());
+                replies.into_iter().map(|reply| Some(Completion::Ran(reply))).collect()
+            }
+            None if planted::is(Bug::RetryForwardedWrites) => Vec::new(),
+            None => in_doubt(service, &self.entries, self.entries.len(), NOMINEE),
+        };
+        completions.resize_with(self.entries.len(), || None);
+        // Whatever has come back runs here, so no request can circle between workers.
+        self.entries.iter_mut().for_each(|entry| entry.job.may_be_forwarded = false);
+        finish(service, holder, self.entries, completions);
+    }
+
+    /// Returns the replies to the first requests, or `None` if the outcome of all is unknown.
+    async fn replies(&self) -> Option<Vec<Bytes>> {
+        let contact = || self.service.directory.borrow().contact(self.nominee, since_boot());
+        if contact() == Contact::Unknown {
+            self.call(Action::Ping, Duration::ZERO).await;
+        }
+        for includes_scripts in [false, true] {
+            let Contact::Alive(stamp) = contact() else { break };
+            if self.is_obsolete() {
+                break;
+            }
+            let run = pack(self.entries.iter().map(|entry| &entry.job));
+            let run = if includes_scripts { run } else { Run { scripts: Vec::new(), ..run } };
+            if let Status::Done(replies) = self.call(Action::Start(run), stamp).await? {
+                return Some(replies);
+            }
+        }
+        Some(Vec::new())
+    }
+
+    fn is_obsolete(&self) -> bool {
+        self.entries.iter().any(|entry| is_obsolete(&self.service, &entry.job))
+    }
+
+    /// Sends a ping or a run under a new number. Returns its final status, or `None` if the nominee
+    /// has fallen silent.
+    async fn call(&self, action: Action, stamp: Duration) -> Option<Status> {
+        let Transactions { calls, directory, .. } = &*self.service;
+        let (sender, answers) = watch::channel(None);
+        calls.borrow_mut().last_number += 1;
+        let number = calls.borrow().last_number;
+        calls.borrow_mut().open.insert((self.nominee, number), sender);
+        let is_ping = action == Action::Ping;
+        let status = if self.send(number, stamp, self.point, action) {
+            self.await_status(number, stamp, is_ping, answers).await
+        } else {
+            Some(Status::Done(Vec::new()))
+        };
+        calls.borrow_mut().open.remove(&(self.nominee, number));
+        if status.is_none() {
+            directory.borrow_mut().set_stamp(self.nominee, None, since_boot());
+        }
+        status
+    }
+
+    async fn await_status(
+        &self,
+        number: u64,
+        mut stamp: Duration,
+        is_ping: bool,
+        mut answers: watch::Receiver<Option<Answer>>,
+    ) -> Option<Status> {
+        let thread = &self.service.thread;
+        let mut heard_at = thread.now();
+        let mut via = self.point;
+        loop {
+            let query_at = Instant::now() + QUERY_INTERVAL;
+            let mut is_silent = true;
+            while let Ok(Ok(())) = timeout_at(query_at, answers.changed()).await {
+                let answer = answers.borrow_and_update().clone()?;
+                if answer.status != Status::Running {
+                    return Some(answer.status);
+                }
+                stamp = stamp.max(answer.stamp.unwrap_or(stamp));
+                heard_at = thread.now();
+                is_silent = false;
+            }
+            if heard_at + self.max_silence(is_ping) <= thread.now() {
+                return None;
+            }
+            if is_silent {
+                // The key's shard may be down, while both routers are fine.
+                via =
+                    if via == self.point { self.service.routes().detour(via) } else { self.point };
+            }
+            let query = if self.is_obsolete() { Action::Withdraw } else { Action::Query };
+            self.send(number, stamp, via, if is_ping { Action::Ping } else { query });
+        }
+    }
+
+    fn max_silence(&self, is_ping: bool) -> Duration {
+        let thread = &self.service.thread;
+        if is_ping || self.entries.iter().all(|entry| entry.job.request.is_read_only()) {
+            MAX_HARMLESS_SILENCE
+        } else if thread.router.mail.is_local(self.nominee) {
+            // A thread of this process can only be busy.
+            MAX_SILENCE.max(thread.retry_timeout())
+        } else {
+            MAX_SILENCE
+        }
+    }
+
+    /// Returns false if the call has certainly not been sent.
+    fn send(&self, number: u64, stamp: Duration, via: Point, action: Action) -> bool {
+        let calls = self.service.calls.borrow();
+        let oldest = calls.open.range((self.nominee, 0)..=(self.nominee, number)).next();
+        let floor = oldest.map_or(number, |((_, number), _)| *number);
+        let call = Call { number, floor, stamp, via, action };
+        self.service.send(self.nominee, via, &Message::Call(call))
+    }
+}

@@ -1,0 +1,121 @@
+//! The forwarding of requests for contended keys, under concurrent clients.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use router::{Config, Router};
+use testkit::{Client, TIMEOUT, until};
+
+use crate::world::{World, key_in, part};
+
+const CLIENTS_PER_ROUTER: usize = 8;
+
+fn start<const N: usize>(threads: usize) -> (World, [Router; N]) {
+    let world = World::start(3);
+    world.bypass_proxies();
+    let drain_timeout = Duration::from_secs(8);
+    let config = Config { threads, drain_timeout, joins_relay: true, ..world.config.clone() };
+    (world, [(); N].map(|()| Router::start(config.clone()).expect("the router starts")))
+}
+
+fn connect(router: &Router) -> Client {
+    Client::connect(router.resp_address.port())
+}
+
+fn key(shard: usize) -> String {
+    key_in(part(shard, 3))
+}
+
+fn forwards(router: &Router) -> u64 {
+    let info = connect(router).call("INFO stats");
+    let count = info.lines().find_map(|line| line.strip_prefix("ringkv_transaction_forwards:"));
+    count.expect("the field").trim().parse().expect("a number")
+}
+
+/// Each client repeats `increment` during `meanwhile`, or until it returns `None`. Checks that the
+/// counter's values are distinct and have no gap, and that they rise for each client.
+fn count_during(
+    clients: Vec<Client>,
+    increment: impl Fn(&mut Client) -> Option<Vec<String>> + Sync,
+    meanwhile: impl FnOnce(),
+) {
+    let is_over = AtomicBool::new(false);
+    let deadline = Instant::now() + TIMEOUT;
+    let count = |mut client| {
+        let mut values: Vec<u64> = Vec::new();
+        while !is_over.load(Relaxed) && Instant::now() < deadline {
+            let Some(replies) = increment(&mut client) else { break };
+            values.extend(replies.iter().map(|reply| reply.parse::<u64>().expect(reply)));
+        }
+        assert!(values.is_sorted());
+        values
+    };
+    let mut values: Vec<u64> = thread::scope(|scope| {
+        let threads = Vec::from_iter(clients.into_iter().map(|it| scope.spawn(|| count(it))));
+        meanwhile();
+        is_over.store(true, Relaxed);
+        threads.into_iter().flat_map(|thread| thread.join().expect("no panic")).collect()
+    });
+    values.sort_unstable();
+    assert!(values.iter().copied().eq(1..=values.len() as u64));
+}
+
+fn clients(routers: &[Router]) -> Vec<Client> {
+    routers.iter().cycle().take(routers.len() * CLIENTS_PER_ROUTER).map(connect).collect()
+}
+
+fn until_forwarded(routers: &[Router]) {
+    let total = || routers.iter().map(forwards).sum::<u64>();
+    let before = total();
+    until("more requests are forwarded", || total() > before + 200);
+}
+
+/// Increments two undeclared keys, with a script that is long enough to travel as a digest. It
+/// differs between routers, so the nominee lacks it at first.
+fn script(client: &Client) -> Option<String> {
+    let padding = client.stream().peer_addr().ok()?.to_string().repeat(50);
+    let text = "redis.call('INCR',ARGV[2]);return(redis.call('INCR',ARGV[1]))";
+    Some(format!("EVAL {text}--{padding} 0 {} {}", key(0), key(1)))
+}
+
+fn mixed_pipeline(client: &mut Client) -> Option<Vec<String>> {
+    let plain = format!("INCR {}", key(0));
+    let other = format!("SET {} x", key(2));
+    client.send_all(["SELECT 3", "MULTI", &other, &plain, "EXEC", &script(client)?, &plain]);
+    client.expect(["OK", "OK", "QUEUED", "QUEUED"]);
+    let exec = client.reply().replace("[OK ", "").replace(']', "");
+    Some(vec![exec, client.reply(), client.reply()])
+}
+
+#[test]
+fn the_threads_of_a_router_share_one_scheduler_for_a_contended_key() {
+    let (_world, routers) = start::<1>(8);
+    count_during(clients(&routers), mixed_pipeline, || until_forwarded(&routers));
+}
+
+#[test]
+fn routers_share_one_scheduler_also_while_the_key_moves() {
+    let (world, routers) = start::<3>(1);
+    count_during(clients(&routers), mixed_pipeline, || {
+        until_forwarded(&routers);
+        world.hand_off(0, 2, part(0, 3), 2);
+        until_forwarded(&routers);
+    });
+}
+
+#[test]
+fn a_nominee_shuts_down_without_failing_a_request() {
+    let (_world, routers) = start::<3>(1);
+    let mut routers = Vec::from(routers);
+    let increment = |client: &mut Client| {
+        let reply = client.try_request(&Vec::from_iter(script(client)?.split(' '))).ok()?;
+        Some(vec![testkit::show(&reply)])
+    };
+    count_during(clients(&routers), increment, || {
+        until_forwarded(&routers);
+        routers.sort_by_cached_key(forwards);
+        routers.remove(0).stop().expect("a clean stop");
+        until_forwarded(&routers);
+    });
+}
