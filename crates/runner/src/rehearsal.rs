@@ -239,6 +239,12 @@ impl Rehearsal {
         indexes
     }
 
+    /// The ascending indexes of the requests that have written a key without an exclusive lock.
+    pub fn unlocked_writers(&self) -> Vec<usize> {
+        let runs = self.runs.iter().enumerate().skip(self.n_settled);
+        runs.filter(|(_, run)| !run.misses.written.is_empty()).map(|(index, _)| index).collect()
+    }
+
     /// Returns the results of the settled requests, and defers the others.
     pub fn finish(mut self, hints: &mut Hints) -> Finished {
         self.discard_from(self.n_settled);

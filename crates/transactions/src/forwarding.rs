@@ -118,7 +118,7 @@ pub enum Form {
 pub struct Answer {
     /// See [`Call::number`].
     pub number: u64,
-    /// `None` if the nominee is shutting down, and wants no more runs.
+    /// `None` if the nominee is shutting down or out of memory, and wants no more runs.
     pub stamp: Option<Duration>,
     /// What has become of the run. A ping counts as an empty one.
     pub status: Status,

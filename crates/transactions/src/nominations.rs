@@ -21,6 +21,9 @@ pub(crate) const CONFLICT_THRESHOLD: u8 = 6;
 pub(crate) const MAX_CREDIT: u8 = 16;
 /// What each other batch adds to the credit, so that one in three sustains a nomination.
 const RENEWAL_CREDIT: u8 = 2;
+/// How long a nominee keeps a key that it has gained through its other keys. One burst of requests
+/// for several queues would otherwise tie them to one thread for as long as they are busy.
+pub(crate) const MAX_JOINT_TERM: Duration = Duration::from_secs(30);
 
 /// Identifies a data thread of a router process in the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,6 +66,8 @@ struct Term {
     nominee: Nominee,
     credit: u8,
     ends_at: Duration,
+    /// No renewal goes beyond this time.
+    limit: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -115,12 +120,13 @@ impl Contention {
         match key.term.as_mut().filter(|term| now < term.ends_at) {
             Some(term) if term.nominee.worker == worker && is_willing => {
                 term.credit = (term.credit + RENEWAL_CREDIT).min(MAX_CREDIT);
-                term.ends_at = ends_at;
+                term.ends_at = ends_at.min(term.limit);
             }
             Some(term) if term.nominee.worker == worker => term.credit -= 1,
             Some(term) if since_micros.is_none() || term.nominee < nominee => {}
             _ if is_willing && key.score == CONFLICT_THRESHOLD => {
-                key.term = Some(Term { nominee, credit: MAX_CREDIT, ends_at });
+                let limit = since_micros.map_or(Duration::MAX, |_| now + MAX_JOINT_TERM);
+                key.term = Some(Term { nominee, credit: MAX_CREDIT, ends_at, limit });
                 key.score = 0;
             }
             _ => {}

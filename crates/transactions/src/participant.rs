@@ -65,7 +65,7 @@ impl<W: Copy + Eq> Participant<W> {
         self.locks.is_empty() && self.index.damaged.is_empty()
     }
 
-    /// Whether nothing else may write or expire the key at `point`.
+    /// Whether no command may write the key at `point`.
     #[inline]
     pub fn is_locked(&self, point: Point) -> bool {
         !self.is_idle() && (self.locks.blocks_writes(point) || self.index.is_closed(point))

@@ -199,12 +199,12 @@ impl Transactions {
         for link in routes.peers.iter().flat_map(Peer::links).chain(self.retired.borrow().iter()) {
             link.tick(now, routes.table.is_busy(link.shard()));
         }
+        self.tick_forwarding();
         let expired = self.scheduler.borrow_mut().expire(now, |cause| self.timeout(cause));
         self.complete(expired.into_iter().map(|(entry, cause)| {
             let error = cause.error(now - entry.delayed_since.unwrap_or(now));
             (entry.job.origin, Completion::Failed(error))
         }));
-        self.tick_forwarding();
         self.start_waiting();
     }
 

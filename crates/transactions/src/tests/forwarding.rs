@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::point;
 use crate::forwarding::*;
-use crate::nominations::{CONFLICT_THRESHOLD, Contention, MAX_CREDIT};
+use crate::nominations::{CONFLICT_THRESHOLD, Contention, MAX_CREDIT, MAX_JOINT_TERM};
 use crate::*;
 
 const NOW: Duration = Duration::from_secs(100);
@@ -50,6 +50,19 @@ fn a_nomination_ends_when_its_nominee_is_silent_or_unwilling() {
     let unwilling = Candidate { is_willing: false, ..candidate(1, Some(50)) };
     (1..MAX_CREDIT).for_each(|_| assert_eq!(grant(&mut contention, 0, unwilling), Some(1)));
     assert_eq!(grant(&mut contention, 0, unwilling), None);
+}
+
+#[test]
+fn only_the_first_key_of_a_nominee_stays_with_it_indefinitely() {
+    for since in [None, Some(40)] {
+        let mut contention = Contention::default();
+        grant(&mut contention, CONFLICT_THRESHOLD, candidate(1, since));
+        for second in (0..MAX_JOINT_TERM.as_secs()).map(Duration::from_secs) {
+            contention.record_grant(point(1), candidate(1, Some(40)), 50, NOW + second);
+        }
+        let nomination = contention.nomination(point(1), NOW + MAX_JOINT_TERM);
+        assert_eq!(nomination.is_some(), since.is_none());
+    }
 }
 
 #[test]

@@ -40,7 +40,10 @@ fn expire_key(
     max_fields: usize,
 ) -> Result<Option<usize>, StoreError> {
     let point = key.point();
-    let is_locked = context.locks.is_locked(point) && !planted::is(Bug::ExpiryIgnoresLocks);
+    // Shared locks may overlap forever. The removal revokes them.
+    let is_locked = context.locks.is_locked(point)
+        && !context.locks.allows_reads(point)
+        && !planted::is(Bug::ExpiryIgnoresLocks);
     if context.is_throttled(point) || is_locked || !context.serves(point) {
         return Ok(None);
     }

@@ -62,8 +62,8 @@ pub(super) enum AbortReason {
     Memory(usize),
     /// A request takes long, and would delay unrelated ones.
     Slow,
-    /// A tentative request has found something to write.
-    Writes,
+    /// The tentative requests with these ascending indexes have found something to write.
+    Writes(Vec<usize>),
     /// A request is no longer wanted.
     Obsolete,
     /// Some request would always get this error reply.

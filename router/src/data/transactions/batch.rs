@@ -111,13 +111,17 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
     Some(memory)
 }
 
-/// Whether the client has gone, or the request's keys have other points by now.
+/// Whether the client has gone, the request must return to the worker that has forwarded it, or
+/// its keys have other points by now.
 pub(super) fn is_obsolete(service: &Transactions, job: &Job) -> bool {
     let hash = job.request.hash();
     hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
         || match &job.origin {
             Origin::Client(to) => to.client.state.borrow_mut().has_abandoned_requests(),
-            Origin::Worker(run) => !service.ledger.borrow().may_commit(*run, 0, since_boot()),
+            Origin::Worker(run) => {
+                service.thread.is_draining.get()
+                    || !service.ledger.borrow().may_commit(*run, 0, since_boot())
+            }
         }
 }
 
@@ -203,7 +207,7 @@ fn after_abort(
             _ => Completion::Failed(error.clone()),
         })];
     }
-    let is_retry = !matches!(reason, AbortReason::Writes);
+    let is_retry = !matches!(reason, AbortReason::Writes(_));
     service.thread.counters.transactions.retries.add(usize::from(is_retry));
     if let AbortReason::Retry(Cause::Conflicts) = reason {
         service.record_conflict(entries.iter().flat_map(|entry| entry.job.request.keys()));
@@ -245,8 +249,8 @@ fn adapt<'a>(
             entry.sharing = Sharing::Related;
             return None;
         }
-        AbortReason::Writes if entry.job.request.is_read_only() => &Cause::Conflicts,
-        AbortReason::Writes => {
+        AbortReason::Writes(requests) => {
+            requests.binary_search(&index).ok()?;
             service.plan_locks(entry, LockMode::Exclusive);
             return None;
         }

@@ -45,12 +45,14 @@ impl Transactions {
         }
     }
 
-    /// Forgets what has expired, and keeps the origins of unfinished runs able to ask for them.
+    /// Forgets what has expired, and stays reachable wherever its keys have moved.
     pub(super) fn tick_forwarding(&self) {
         let now = since_boot();
         self.directory.borrow_mut().expire(now);
         self.ledger.borrow_mut().expire(now);
+        self.return_obsolete();
         self.free_bytes();
+        self.directory.borrow().own_keys().for_each(|point| self.listen(point));
         self.ledger.borrow().unfinished().for_each(|point| self.listen(point));
         self.relays.borrow_mut().close_unused(self.thread.now());
     }

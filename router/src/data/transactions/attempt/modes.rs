@@ -71,7 +71,8 @@ impl Attempt<'_> {
     /// nominee has one, it is better to join the requests there.
     pub(super) fn claim(&self, needs: &Needs, rehearsal: &Rehearsal) -> Result<(), AbortReason> {
         if self.batch.mode != LockMode::Exclusive {
-            return if needs.written.is_empty() { Ok(()) } else { Err(AbortReason::Writes) };
+            let writers = rehearsal.unlocked_writers();
+            return if writers.is_empty() { Ok(()) } else { Err(AbortReason::Writes(writers)) };
         }
         let Transactions { thread, scheduler, directory, .. } = self.service;
         let shared = &mut self.modes.borrow_mut().shared;

@@ -44,6 +44,10 @@ impl Directory {
         !self.is_empty() && self.nominees.get(&point).is_some_and(|it| it.0.worker != self.own)
     }
 
+    pub(super) fn own_keys(&self) -> impl Iterator<Item = Point> {
+        self.nominees.iter().filter(|(_, (it, _))| it.worker == self.own).map(|(point, _)| *point)
+    }
+
     /// When this worker was first nominated for any of these keys, in Unix microseconds.
     pub(crate) fn own_since(&self, points: impl Iterator<Item = Point>) -> Option<u64> {
         let own = self.known(points).filter(|(nominee, _)| nominee.worker == self.own);

@@ -1,5 +1,6 @@
 //! Shell. Runs the requests that other workers have forwarded, and answers their calls.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use transactions::forwarding::{Answer, Call, Forwarded, Message, Reaction, Run, 
 use super::directory::STAMP_LIFETIME;
 use super::packing::unpack;
 use crate::data::stall_clock::TICK_INTERVAL;
-use crate::data::transactions::Transactions;
+use crate::data::transactions::batch::{finish, is_obsolete};
 use crate::data::transactions::job::{Job, Origin};
 use crate::data::transactions::scheduler::Entry;
+use crate::data::transactions::{Completion, Transactions};
 
 /// A router holds at most its memory budget divided by this for other workers' clients.
 const BUDGET_DIVISOR: usize = 8;
@@ -115,6 +117,21 @@ impl Transactions {
         may_commit
     }
 
+    /// Hands back the runs that may no longer commit, without waiting for their keys.
+    pub(super) fn return_obsolete(&self) {
+        let choose = |queue: &VecDeque<Entry<Job>>| {
+            let job = &queue.front()?.job;
+            let is_returned = matches!(job.origin, Origin::Worker(_)) && is_obsolete(self, job);
+            is_returned.then_some(((), queue.len()))
+        };
+        let runs = self.scheduler.borrow_mut().divert(self.thread.now(), choose);
+        for (holder, (), entries) in runs {
+            let completions = entries.iter().map(|_| Some(Completion::Returned)).collect();
+            self.n_batches.update(|n| n + 1);
+            finish(self, holder, entries, completions);
+        }
+    }
+
     /// Ends the next request of a run. Without a reply, its origin runs it.
     pub(in crate::data::transactions) fn complete_forwarded(
         &self,
@@ -128,7 +145,8 @@ impl Transactions {
     }
 
     fn answer(&self, origin: WorkerId, via: Point, answer: Answer) {
-        let stamp = answer.stamp.filter(|_| !self.thread.is_draining.get());
+        let stamp =
+            answer.stamp.filter(|_| !self.thread.is_draining.get() && self.free_bytes() > 0);
         self.answered_at.set(Some(self.thread.now()));
         self.send(origin, via, &Message::Answer(Answer { stamp, ..answer }));
     }

@@ -1,15 +1,18 @@
 //! Shell. Sends a client's requests to the nominee of their keys, and waits for the replies.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use planted::Bug;
 use ring::Point;
+use runner::Body;
 use shell::clock::since_boot;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use transactions::WorkerId;
 use transactions::forwarding::{Action, Answer, Call, MAX_SILENCE, Message, Run, Status};
 
@@ -28,6 +31,8 @@ const LOOKAHEAD: usize = 32;
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 /// A ping or a read can be repeated, so it is given up after one try on each way.
 const MAX_HARMLESS_SILENCE: Duration = QUERY_INTERVAL.saturating_mul(2);
+/// How often to check that the client of a blocking command is still there.
+const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// Names the nominee in errors.
 const NOMINEE: &str = "the router that schedules a contended key";
 
@@ -134,7 +139,11 @@ impl Forward {
         calls.borrow_mut().open.insert((self.nominee, number), sender);
         let is_ping = action == Action::Ping;
         let status = if self.send(number, stamp, self.point, action) {
-            self.await_status(number, stamp, is_ping, answers).await
+            tokio::select! {
+                biased;
+                status = self.await_status(number, stamp, is_ping, answers) => status,
+                never = self.watch_blocked_client(number, stamp), if !is_ping => match never {},
+            }
         } else {
             Some(Status::Done(Vec::new()))
         };
@@ -143,6 +152,17 @@ impl Forward {
             directory.borrow_mut().set_stamp(self.nominee, None, since_boot());
         }
         status
+    }
+
+    /// Withdraws a blocking command as soon as its client has left, who would lose what it pops.
+    async fn watch_blocked_client(&self, number: u64, stamp: Duration) -> Infallible {
+        if self.entries.iter().any(|it| matches!(it.job.request.body(), Body::Attempt(..))) {
+            while !self.is_obsolete() {
+                sleep(BLOCKED_CHECK_INTERVAL).await;
+            }
+            self.send(number, stamp, self.point, Action::Withdraw);
+        }
+        pending().await
     }
 
     async fn await_status(
@@ -175,7 +195,9 @@ impl Forward {
                 via =
                     if via == self.point { self.service.routes().detour(via) } else { self.point };
             }
-            let query = if self.is_obsolete() { Action::Withdraw } else { Action::Query };
+            // A router that is shutting down cannot wait as long as the nominee would.
+            let withdraws = self.is_obsolete() || thread.is_draining.get();
+            let query = if withdraws { Action::Withdraw } else { Action::Query };
             self.send(number, stamp, via, if is_ping { Action::Ping } else { query });
         }
     }
