@@ -127,8 +127,9 @@ impl<'a> Creation<'a> {
         let draft =
             Draft::new(self.storage, snapshot.info(), lineage, snapshot.is_during_import(), key)?;
         self.unfinished = Some(draft.path().clone());
-        let read_page = async |shard: &str, from| snapshot.page(shard, from, None).await;
-        let backup = draft.copy(read_page, self.progress).await;
+        let read_page =
+            async |shard: &str, from, max_bytes| snapshot.page(shard, from, None, max_bytes).await;
+        let backup = draft.copy(read_page, shell::memory::limit_bytes(), self.progress).await;
         snapshot.close().await;
         Ok((backup?, pause))
     }

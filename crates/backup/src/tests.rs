@@ -1,6 +1,6 @@
 //! Backups in real directories. The pages are given here; the end-to-end tests use a cluster.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -29,11 +29,11 @@ fn key(byte: u8) -> Key {
     Key::parse(&[byte; 32]).unwrap()
 }
 
-/// Stores the chunks of two shards, whose pages have one key each.
-async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8]) -> Backup<'a> {
-    let shard = |name: &str, start, last| ShardSnapshot {
-        name: name.to_owned(),
-        ranges: vec![RingRange::new(Point(start), Point(last)).unwrap()],
+fn draft<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, n_shards: u128) -> Draft<'a> {
+    let shard = |index| {
+        let last = if index + 1 == n_shards { u128::MAX } else { 100 * index + 99 };
+        let ranges = vec![RingRange::new(Point(100 * index), Point(last)).unwrap()];
+        ShardSnapshot { name: format!("kv-{index}"), ranges }
     };
     let snapshot = ClusterSnapshot {
         id: "snapshot".to_owned(),
@@ -44,17 +44,23 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
         restoring: false,
         created_at_ms: day * DAY_MS,
         pause_us: 0,
-        shards: vec![shard("kv-0", 0, 99), shard("kv-1", 100, u128::MAX)],
-    };
-    let read_page = async |shard: &str, Position { point: from, .. }| {
-        let mut fragment = Fragment::new();
-        fragment.put_string(0, format!("{shard}:{}", from.0).as_bytes(), None, value);
-        let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD).map(Position::from);
-        Ok(Page { fragment: fragment.into_bytes(), n_keys: 1, next, has_collections: false })
+        shards: (0..n_shards).map(shard).collect(),
     };
     let lineage = Lineage { id: "lineage".to_owned(), parent: None, restored: None };
-    let draft = Draft::new(storage, &snapshot, lineage, false, key).unwrap();
-    draft.copy(read_page, &Progress::new()).await.unwrap()
+    Draft::new(storage, &snapshot, lineage, false, key).unwrap()
+}
+
+fn page(shard: &str, Position { point: from, .. }: Position, value: &[u8]) -> Page {
+    let mut fragment = Fragment::new();
+    fragment.put_string(0, format!("{shard}:{}", from.0).as_bytes(), None, value);
+    let next = from.next().filter(|next| next.0 < PAGES_PER_SHARD).map(Position::from);
+    Page { fragment: fragment.into_bytes(), n_keys: 1, next, has_collections: false }
+}
+
+/// Stores the chunks of two shards, whose pages have one key each.
+async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8]) -> Backup<'a> {
+    let read_page = async |shard: &str, from, _| Ok(page(shard, from, value));
+    draft(storage, day, key, 2).copy(read_page, None, &Progress::new()).await.unwrap()
 }
 
 async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
@@ -115,6 +121,32 @@ async fn pages_are_divided_into_chunks_that_only_the_owner_can_read() {
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let modes: Vec<_> = chunk.ancestors().take(5).map(mode).collect();
     assert_eq!(modes, [0o600, 0o700, 0o700, 0o700, 0o700]);
+}
+
+#[tokio::test]
+async fn many_shards_are_read_at_once_but_few_large_pages() {
+    for large_page in 0..PAGES_PER_SHARD {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
+        // The current and the greatest number of reads, with and without a tight limit.
+        let reads: [(Cell<usize>, Cell<usize>); 2] = Default::default();
+        let read_page = async |shard: &str, from: Position, max_bytes| {
+            let has_room = max_bytes == shard_api::MAX_PAGE_BYTES;
+            let (current, greatest) = &reads[usize::from(has_room)];
+            current.set(current.get() + 1);
+            greatest.set(greatest.get().max(current.get()));
+            tokio::task::yield_now().await;
+            current.set(current.get() - 1);
+            if from.point.0 == large_page && !has_room {
+                return Err(bulk::Error::ResponseTooLarge(max_bytes));
+            }
+            Ok(page(shard, from, b"value"))
+        };
+        let copied = draft(&storage, 1, None, 20).copy(read_page, None, &Progress::new()).await;
+        complete(&mut copied.unwrap(), true).await.unwrap();
+        assert_eq!(reads.map(|(_, greatest)| greatest.get()), [12, 3]);
+        assert_eq!(contents(&storage, None).await.len(), 60);
+    }
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use net::http::HttpClient;
 use resp::redis::{DATABASES, ErrorKind};
 use resp::{Command, Limits, ReplyDecoder, Value, encode};
 use ring::DatabaseSet;
-use shard_api::Problem;
+use shard_api::{MAX_PAGE_BYTES, Problem};
 use shell::backoff::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -101,7 +101,7 @@ impl Cluster {
     pub fn new(base_url: String, client: HttpClient) -> Self {
         let shared = Shared {
             url: base_url,
-            client: client.with_max_response_bytes(shard_api::MAX_PAGE_BYTES),
+            client,
             has_answered: AtomicBool::new(false),
             clock: Mutex::new(None),
             unknown_outcomes: AtomicU64::new(0),
@@ -267,7 +267,7 @@ impl Cluster {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Vec<Value>, Failed> {
-        let response = self.send_with_timeout(Method::POST, path, body, timeout).await?;
+        let response = self.send_within(Method::POST, path, body, timeout, MAX_PAGE_BYTES).await?;
         let mut input = BytesMut::from(response.into_body());
         let (mut decoder, mut replies) = (ReplyDecoder::new(Limits::default()), Vec::new());
         while let Some(frame) = decoder.decode(&mut input).map_err(Error::invalid)? {
@@ -283,19 +283,30 @@ impl Cluster {
         path: &str,
         body: Bytes,
     ) -> Result<Response<Bytes>, Failed> {
-        self.send_with_timeout(method, path, body, REQUEST_TIMEOUT).await
+        self.send_within(method, path, body, REQUEST_TIMEOUT, MAX_PAGE_BYTES).await
     }
 
-    async fn send_with_timeout(
+    /// Like [`Self::send`], for a GET whose response may have at most `max_bytes`.
+    pub(crate) async fn get(
+        &self,
+        path: &str,
+        max_bytes: usize,
+    ) -> Result<Response<Bytes>, Failed> {
+        self.send_within(Method::GET, path, Bytes::new(), REQUEST_TIMEOUT, max_bytes).await
+    }
+
+    async fn send_within(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
         timeout: Duration,
+        max_bytes: usize,
     ) -> Result<Response<Bytes>, Failed> {
         let Shared { url, client, has_answered, .. } = &*self.shared;
-        let response = match client.send(method, &format!("{url}{path}"), body, timeout).await {
-            Ok(response) => response,
+        let target = format!("{url}{path}");
+        let response = match client.send_within(method, &target, body, timeout, max_bytes).await {
+            Ok(response) => response.ok_or(Error::ResponseTooLarge(max_bytes))?,
             Err(error) if has_answered.load(Relaxed) => {
                 return Err(Failed::Lost(error.to_string()));
             }

@@ -85,6 +85,9 @@ pub enum Error {
     /// The server does not behave like a router of this version.
     #[error("invalid response: {0}; check that --url names a ringkv cluster, and upgrade it")]
     InvalidResponse(String),
+    /// A response was abandoned after this many bytes.
+    #[error("a response exceeds {0} bytes; check that --url names a ringkv cluster")]
+    ResponseTooLarge(usize),
     /// The cluster holds only a part of a backup, so it must not be backed up or exported.
     #[error(
         "the restore of backup {backup} into this cluster has not finished; wait for it, or run \

@@ -11,7 +11,7 @@ use rdb::{Entry, Item, Limits, Part, Reader, Value};
 use resp::redis::DATABASES;
 use ring::{DatabaseSet, Point};
 use shard_api::{
-    ClusterSnapshot, KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
+    ClusterSnapshot, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER, PageQuery, Problem,
     SNAPSHOT_KEEP_ALIVE_INTERVAL, SnapshotRequest,
 };
 use shell::backoff::Backoff;
@@ -231,20 +231,22 @@ impl Snapshot {
     ///
     /// # Errors
     /// After [`Error::SnapshotGone`], the caller may start over with a new snapshot.
+    /// [`Error::ResponseTooLarge`] means that the page exceeds `max_bytes`.
     pub async fn page(
         &self,
         shard: &str,
         from: Position,
         to: Option<Point>,
+        max_bytes: usize,
     ) -> Result<Page, Error> {
         let query = PageQuery { from: Some(from.point), to, offset: Some(from.offset) };
         if self.has_collections.load(Relaxed) {
-            return self.request_page(shard, from, query).await;
+            return self.request_page(shard, from, query, max_bytes).await;
         }
-        match self.request_page(shard, from, PageQuery { offset: None, ..query }).await {
+        match self.request_page(shard, from, PageQuery { offset: None, ..query }, max_bytes).await {
             Err(Error::Refused(problem)) if problem.title == Problem::reader_too_old().title => {
                 self.has_collections.store(true, Relaxed);
-                self.request_page(shard, from, query).await
+                self.request_page(shard, from, query, max_bytes).await
             }
             result => result,
         }
@@ -255,11 +257,12 @@ impl Snapshot {
         shard: &str,
         from: Position,
         query: PageQuery,
+        max_bytes: usize,
     ) -> Result<Page, Error> {
         let path = format!("/snapshots/{}/{shard}?{query}", self.info.id);
         let mut retry = self.cluster.retry();
         loop {
-            match self.cluster.send(Method::GET, &path, Bytes::new()).await {
+            match self.cluster.get(&path, max_bytes).await {
                 Ok(response) => {
                     let page = Page::parse(response, from, query.offset.is_some());
                     return page.ok_or_else(|| Error::invalid("a page has invalid headers"));
@@ -301,7 +304,7 @@ impl Snapshot {
                 let pages =
                     stream::try_unfold(Some(Position::from(start)), move |from| async move {
                         let Some(from) = from else { return Ok(None) };
-                        let page = self.page(&shard.name, from, to).await?;
+                        let page = self.page(&shard.name, from, to, MAX_PAGE_BYTES).await?;
                         let end = position(page.next.map(|next| next.point).or(to));
                         progress.advance(end.saturating_sub(position(Some(from.point))));
                         progress.add(page.n_keys, page.fragment.len() as u64);

@@ -57,6 +57,18 @@ fn a_backup_is_restored_into_another_size_and_replication_factor() -> anyhow::Re
 }
 
 #[test]
+fn a_value_that_exceeds_the_memory_of_one_reader_is_backed_up() -> anyhow::Result<()> {
+    scenario(async {
+        let location = tempfile::tempdir()?;
+        let source = LocalCluster::start(Options::shards(4)).await?;
+        source.client().await?.require("SETRANGE large 10999999 x", "11000000").await?;
+        let saved = backup(&source, location.path()).json().await?;
+        ensure!(saved["keys"] == 1, "{saved}");
+        Ok(())
+    })
+}
+
+#[test]
 fn only_selected_keys_are_restored_into_a_cluster_that_is_not_empty() -> anyhow::Result<()> {
     scenario(async {
         let location = tempfile::tempdir()?;

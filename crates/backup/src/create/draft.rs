@@ -1,8 +1,11 @@
 //! Shell. Copies the pages of a snapshot into chunks.
 //!
-//! A few readers take turns among the shards, and each collects the pages of one chunk. A reader
-//! then waits for the memory budget, so slow storage slows the readers down. Memory use is thus
-//! one chunk for each reader plus the budget, whatever the number of shards.
+//! Readers take turns among the shards, and each collects the pages of one chunk. A reader then
+//! waits for the memory budget, so slow storage slows the readers down. Memory use is thus one
+//! chunk for each reader plus the budget.
+//!
+//! A page can be as large as a value, and its size is not known in advance. A reader therefore
+//! abandons a page that does not fit, and reads it again once it has the room of several readers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -12,9 +15,9 @@ use bulk::{Page, Position, Progress};
 use futures_util::future::{try_join, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ring::Point;
-use shard_api::ClusterSnapshot;
+use shard_api::{ClusterSnapshot, MAX_PAGE_BYTES};
 use shell::rng::{OsRng, Rng};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::budget::{self, Budget, MAX_CHUNKS_IN_FLIGHT, Reservation};
 use crate::chunk::{self, Pages};
@@ -30,7 +33,17 @@ use crate::storage::Storage;
 
 /// A chunk ends with the page that brings it to this size, before compression.
 const MIN_CHUNK_BYTES: usize = 8 << 20;
-const MAX_READERS: usize = 3;
+/// The memory of one reader: a chunk that ends with an ordinary page.
+const READER_BYTES: usize = MIN_CHUNK_BYTES + (2 << 20);
+/// How many chunks of any size may be read at once.
+const MAX_LARGE_CHUNKS: usize = 3;
+/// After a large page, a shard has room for another in this many chunks. Few pages are then read
+/// twice, and few chunks are short.
+const LARGE_RUN_CHUNKS: usize = 16;
+/// Limits the pages that pass through a router at once.
+const MAX_READERS: usize = 24;
+/// The memory limit to assume if the process has none. It is the default of a Job.
+const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
 /// Progress is measured by position on the ring, over which each shard's ranges are spread evenly.
 const UNITS_PER_SHARD: u64 = 1 << 32;
 
@@ -44,6 +57,19 @@ struct Cursor<'a> {
     shard_index: usize,
     number: usize,
     from: Position,
+    /// The shard's chunks before this number may exceed [`READER_BYTES`].
+    large_until: usize,
+}
+
+impl Cursor<'_> {
+    /// The place of the shard's next chunk, if it has one.
+    fn after(self, pages: &Pages) -> Option<Self> {
+        let number = self.number + usize::from(!pages.fragments.is_empty());
+        // A short chunk has ended before a page that did not fit.
+        let is_ordinary = (MIN_CHUNK_BYTES..=READER_BYTES).contains(&pages.bytes());
+        let large_until = if is_ordinary { self.large_until } else { number + LARGE_RUN_CHUNKS };
+        Some(Self { number, from: pages.next?, large_until, ..self })
+    }
 }
 
 impl<'a> Draft<'a> {
@@ -85,15 +111,17 @@ impl<'a> Draft<'a> {
         &self.0.manifest.path
     }
 
-    /// Stores all chunks, but not the manifest. `read_page` reads a shard from a position.
+    /// Stores all chunks, but not the manifest. `read_page` reads a shard from a position, up to a
+    /// number of bytes. `memory_bytes` is the memory limit of the process.
     pub(crate) async fn copy(
         mut self,
-        read_page: impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
+        read_page: impl AsyncFn(&str, Position, usize) -> Result<Page, bulk::Error>,
+        memory_bytes: Option<u64>,
         progress: &Progress,
     ) -> Result<Backup<'a>, Error> {
         let format = Cell::new(BASIC_FORMAT);
-        let read_page = async |shard: &str, from| {
-            let page = read_page(shard, from).await?;
+        let read_page = async |shard: &str, from, max_bytes| {
+            let page = read_page(shard, from, max_bytes).await?;
             if format.get() == FORMAT || page.has_field_ttls_or_libraries() {
                 format.set(FORMAT);
             } else if page.has_collections {
@@ -101,7 +129,8 @@ impl<'a> Draft<'a> {
             }
             Ok(page)
         };
-        let mut stored = self.store_all(&read_page, progress).await?;
+        let n_readers = reader_count(memory_bytes, self.0.manifest.shards.len());
+        let mut stored = self.store_all(&read_page, n_readers, progress).await?;
         self.0.manifest.format = format.get();
         stored.sort_unstable_by_key(|(place, _)| *place);
         for ((shard_index, _), chunk) in stored {
@@ -113,7 +142,8 @@ impl<'a> Draft<'a> {
     /// Returns the chunks in any order, each with the index of its shard and its number.
     async fn store_all(
         &self,
-        read_page: &impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
+        read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, bulk::Error>,
+        n_readers: usize,
         progress: &Progress,
     ) -> Result<Vec<((usize, usize), Chunk)>, Error> {
         let shards = &self.0.manifest.shards;
@@ -123,17 +153,24 @@ impl<'a> Draft<'a> {
             shard_index,
             number: 0,
             from: Point::MIN.into(),
+            large_until: 0,
         });
         let (cursors, budget) = (&RefCell::new(starts.collect::<VecDeque<_>>()), &Budget::new());
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let next_cursor = || cursors.borrow_mut().pop_front();
+        let room = &Semaphore::new(n_readers);
+        let large_share = (n_readers / MAX_LARGE_CHUNKS) as u32;
 
-        let readers = std::iter::repeat_n(sender, MAX_READERS).map(|sender| async move {
+        let readers = std::iter::repeat_n(sender, n_readers).map(|sender| async move {
             while let Some(cursor) = next_cursor() {
-                let pages = read_pages(read_page, cursor, progress).await?;
-                let next =
-                    pages.next.map(|from| Cursor { number: cursor.number + 1, from, ..cursor });
-                cursors.borrow_mut().extend(next);
+                let share = if cursor.number < cursor.large_until { large_share } else { 1 };
+                let permit = room.acquire_many(share).await;
+                let _permit = permit.map_err(|error| Error::Internal(error.to_string()))?;
+                let pages = read_pages(read_page, cursor, share == large_share, progress).await?;
+                cursors.borrow_mut().extend(cursor.after(&pages));
+                if pages.fragments.is_empty() {
+                    continue;
+                }
                 // Incompressible data is in memory twice while it is compressed.
                 let reservation = budget.reserve(2 * pages.bytes() as u64).await?;
                 // The receiver is only dropped together with the readers.
@@ -168,16 +205,29 @@ impl<'a> Draft<'a> {
     }
 }
 
+/// Gives the readers a quarter of the memory. The result is a multiple of [`MAX_LARGE_CHUNKS`].
+fn reader_count(memory_bytes: Option<u64>, n_shards: usize) -> usize {
+    let n_fitting = memory_bytes.unwrap_or(DEFAULT_MEMORY_BYTES) / 4 / READER_BYTES as u64;
+    let n_useful = n_shards.next_multiple_of(MAX_LARGE_CHUNKS).min(MAX_READERS);
+    (n_useful.min(n_fitting as usize) / MAX_LARGE_CHUNKS).max(1) * MAX_LARGE_CHUNKS
+}
+
+/// Reads the pages of one chunk. Unless it `may_be_large`, it stays within [`READER_BYTES`].
 async fn read_pages(
-    read_page: &impl AsyncFn(&str, Position) -> Result<Page, bulk::Error>,
+    read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, bulk::Error>,
     cursor: Cursor<'_>,
+    may_be_large: bool,
     progress: &Progress,
 ) -> Result<Pages, Error> {
     let units = |at: Option<Position>| at.map_or(UNITS_PER_SHARD, |at| (at.point.0 >> 96) as u64);
     let mut pages = Pages { fragments: Vec::new(), keys: 0, next: Some(cursor.from) };
     let mut bytes = 0;
     while let Some(from) = pages.next.filter(|_| bytes < MIN_CHUNK_BYTES) {
-        let page = read_page(cursor.shard, from).await?;
+        let max_bytes = if may_be_large { MAX_PAGE_BYTES } else { READER_BYTES - bytes };
+        let page = match read_page(cursor.shard, from, max_bytes).await {
+            Err(bulk::Error::ResponseTooLarge(_)) if !may_be_large => break,
+            page => page?,
+        };
         progress.advance(units(page.next).saturating_sub(units(pages.next)));
         progress.add(page.n_keys, page.fragment.len() as u64);
         (pages.next, bytes) = (page.next, bytes + page.fragment.len());
@@ -189,4 +239,19 @@ async fn read_pages(
 
 fn random<const N: usize>() -> [u8; N] {
     std::array::from_fn(|_| OsRng.next_u64() as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_readers_follow_the_shards_as_far_as_the_memory_allows() {
+        assert_eq!(
+            [1, 3, 4, 12, 48].map(|n_shards| reader_count(None, n_shards)),
+            [3, 3, 6, 12, 12]
+        );
+        let with_mib = |mib: u64| reader_count(Some(mib << 20), 48);
+        assert_eq!([64, 256, 1_024, 8_192].map(with_mib), [3, 6, MAX_READERS, MAX_READERS]);
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
@@ -92,11 +92,27 @@ impl HttpClient {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Response<Bytes>, HttpError> {
+        let max_bytes = self.max_response_bytes;
+        let response = self.send_within(method, url, body, timeout, max_bytes).await?;
+        response.ok_or_else(|| other(format_args!("the response exceeds {max_bytes} bytes")))
+    }
+
+    /// Like [`Self::send`], but returns `None` as soon as the response's body exceeds `max_bytes`.
+    pub async fn send_within(
+        &self,
+        method: Method,
+        url: &str,
+        body: Bytes,
+        timeout: Duration,
+        max_bytes: usize,
+    ) -> Result<Option<Response<Bytes>>, HttpError> {
         let exchange = async {
             let (head, body) = self.request(method, url, body).await?.into_parts();
-            let body = Limited::new(body, self.max_response_bytes).collect().await;
-            let body = body.map_err(|error| unreachable(&*error))?.to_bytes();
-            Ok(Response::from_parts(head, body))
+            match Limited::new(body, max_bytes).collect().await {
+                Ok(body) => Ok(Some(Response::from_parts(head, body.to_bytes()))),
+                Err(error) if error.is::<LengthLimitError>() => Ok(None),
+                Err(error) => Err(unreachable(&*error)),
+            }
         };
         let result = tokio::time::timeout(timeout, exchange).await;
         result.unwrap_or(Err(HttpError::Timeout(timeout)))
