@@ -113,6 +113,8 @@ pub(crate) struct Executor {
     scripts: Scripts,
     /// Scripts cached for directly connected clients.
     script_cache: ScriptCache,
+    /// Scripts that routers refer to by their digests.
+    router_scripts: ScriptCache,
     /// Whether the last command was of a kind that can be slow.
     may_have_been_slow: bool,
     /// The keys of the current command. A field, so that its allocation is reused.
@@ -174,6 +176,7 @@ impl Executor {
             sampled_batch: 0,
             scripts: Scripts::default(),
             script_cache: ScriptCache::default(),
+            router_scripts: ScriptCache::with_limit(handlers::digests::MAX_CACHED_BYTES),
             may_have_been_slow: false,
             keys: Vec::new(),
             upcoming: UpcomingGets::default(),

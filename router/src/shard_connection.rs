@@ -113,7 +113,7 @@ impl ShardConnection {
             return Err(io::Error::other("the shard's incarnation is not known yet"));
         };
         let stream = access.tls.connect_stream(&shard.address).await?;
-        let welcome = Welcome { replies_after_fsync: false };
+        let welcome = Welcome { replies_after_fsync: false, takes_compact_requests: false };
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
         let mut connection = Self { stream, decoder, input, welcome };
         let incarnation = incarnation.to_string();

@@ -268,7 +268,14 @@ impl Frame {
         if crate::is_keyword(name, "RINGKV.TXN") {
             return true;
         }
-        let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.ALONE", "RINGKV.EXEC"];
+        let carriers = [
+            "RESTORE",
+            "RINGKV.RENAME",
+            "RINGKV.IN",
+            "RINGKV.ALONE",
+            "RINGKV.EXEC",
+            "RINGKV.SCRIPTS",
+        ];
         bytes - limits.max_bulk_bytes <= crate::MAX_PAYLOAD_OVERHEAD_BYTES
             && carriers.iter().any(|carrier| crate::is_keyword(name, carrier))
     }

@@ -14,8 +14,10 @@
 
 pub mod alone;
 pub mod attempt;
+pub mod digests;
 pub mod feed;
 mod handshake;
+pub mod listing;
 pub mod notifications;
 pub mod overtaking;
 pub mod wakeup;

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod backend;
+pub(super) mod digests;
 mod exec;
 mod flush;
 mod handshake;

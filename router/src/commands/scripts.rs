@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
-use resp::redis::{CommandResult, ScriptCache, is_function_call, store_script_command};
+use resp::redis::{CommandResult, ScriptCache, Sha, is_function_call, store_script_command};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
@@ -73,8 +73,13 @@ impl SharedScripts {
         replies.iter().filter_map(Value::as_bytes).for_each(|text| texts.insert(text));
     }
 
-    /// Rewrites EVALSHA as EVAL, so that the shard does not need to have the script cached. A
-    /// reader's script becomes read-only.
+    /// The text of a cached script.
+    pub(crate) fn text_of(&self, digest: &Sha) -> Option<Bytes> {
+        self.texts.lock().get(digest)
+    }
+
+    /// Rewrites EVALSHA as EVAL, so that the request no longer depends on any cache. A reader's
+    /// script becomes read-only.
     pub(crate) fn resolve(&self, command: Command, role: Role) -> Command {
         let (command, new) = self.texts.lock().resolve(command, role);
         self.queue_for_storing(new);

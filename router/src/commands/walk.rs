@@ -1,8 +1,10 @@
 //! Pure. Commands that cover the whole ring: SCAN, KEYS, DBSIZE, FLUSHALL and RANDOMKEY. They run
-//! in chunks, in point order. Each chunk lies within one range of the table when it is sent, except
-//! that a flush covers all the ranges of a shard at once.
+//! in rounds, which ask many shards at once. A request is a chunk: some ranges of one shard.
 //!
-//! Exactly one executed chunk covers each point, even if ranges change owner during the walk.
+//! Exactly one executed chunk covers each point, even if ranges change owner during the walk. A
+//! shard may stop early or refuse, which leaves a gap. A page of SCAN ends at the first gap.
+
+mod window;
 
 use std::collections::BTreeMap;
 
@@ -10,17 +12,19 @@ use bytes::Bytes;
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::{self, MAX_FLUSH_RANGES, parse_chunk_reply};
+use shard_api::router_protocol::listing::{ListReply, ListRequest, MAX_RANGES};
+use shard_api::router_protocol::{self, MAX_FLUSH_RANGES};
+use tokio::time::Instant;
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
+use crate::routing::table::ShardIndex;
+use window::{Extent, Sample, Window, width};
 
-/// Maximum chunks in flight, for commands whose reply does not depend on the order of chunks.
-const MAX_CHUNKS_IN_FLIGHT: usize = 16;
-/// Number of chunks after which SCAN returns the keys it has found so far. Each range takes one,
-/// and a small database should fit on one page, as it does in Redis.
-const MAX_SCAN_CHUNKS: usize = 4_096;
-/// The same for chunks that a shard has ended early, because they had reached its limit of work.
-const MAX_PARTIAL_SCAN_CHUNKS: usize = 64;
+/// The chunks in a round of a flush. A long KEYS or DBSIZE has at least as many, so that a few
+/// shards are not idle for most of each round trip.
+const CHUNKS_PER_ROUND: usize = 16;
+/// Maximum chunks in a round for a shard that takes only one range in each.
+const MAX_SINGLE_RANGES: usize = 8;
 /// Keys listed per chunk of KEYS.
 const KEYS_CHUNK: usize = 1_000;
 /// Keys counted per chunk of DBSIZE.
@@ -32,39 +36,53 @@ const FLUSH_CHUNK: usize = 1_000;
 #[derive(Debug)]
 pub(crate) struct Walk {
     kind: WalkKind,
-    /// A stack of the ranges that are neither done nor in flight.
-    todo: Vec<RingRange>,
-    /// The chunks in flight, by number.
-    chunks: BTreeMap<u32, RangeSet>,
+    /// Where the walk starts. Only RANDOMKEY wraps around to the points before it.
+    origin: Point,
+    /// The ranges that are neither done nor in flight, by their first points.
+    todo: BTreeMap<Point, RingRange>,
+    /// The greatest [`Self::distance`] at which a chunk has begun a range.
+    reached: u128,
+    /// The ranges of the chunks in flight, by number.
+    chunks: BTreeMap<u32, Vec<RingRange>>,
     next_chunk_number: u32,
     n_completed: usize,
-    /// The completed chunks that did not reach the end of their range.
-    n_partial: usize,
-    keys: Vec<Value>,
+    /// The keys of each finished range that has any, by its last point.
+    keys: BTreeMap<Point, Vec<Bytes>>,
     keys_bytes: usize,
-    count: i64,
+    /// The keys that were found, counted or removed.
+    count: usize,
     error: Option<Bytes>,
 }
 
 #[derive(Debug)]
 enum WalkKind {
-    Scan { cursor: u64, count: usize, options: Vec<Bytes> },
+    Scan { window: Window, options: Vec<Bytes> },
     Keys { options: [Bytes; 2], max_bytes: usize },
     Count,
     Flush { all_databases: bool },
-    RandomKey,
+    RandomKey { window: Window },
+}
+
+/// The shard that is asked for a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Target {
+    pub(crate) shard: ShardIndex,
+    /// Whether it understands a [`ListRequest`].
+    pub(crate) takes_lists: bool,
 }
 
 impl Walk {
-    fn new(kind: WalkKind, todo: impl IntoIterator<Item = RingRange>) -> Self {
+    fn new(kind: WalkKind, origin: Point) -> Self {
+        let todo = RingRange::new(origin, Point::MAX).map(|range| (origin, range));
         Self {
             kind,
+            origin,
             todo: todo.into_iter().collect(),
+            reached: 0,
             chunks: BTreeMap::new(),
             next_chunk_number: 0,
             n_completed: 0,
-            n_partial: 0,
-            keys: Vec::new(),
+            keys: BTreeMap::new(),
             keys_bytes: 0,
             count: 0,
             error: None,
@@ -76,23 +94,22 @@ impl Walk {
         let start = command.arg(1).and_then(parse_cursor).ok_or("ERR invalid cursor")?;
         let (_, count) = ScanOptions::parse(command, 2)?;
         let options = ScanOptions::filter_arguments(command);
-        let range = RingRange::new(Point(start), Point::MAX);
-        Ok(Self::new(WalkKind::Scan { cursor: cursor_at(start), count, options }, range))
+        Ok(Self::new(WalkKind::Scan { window: Window::new(count), options }, Point(start)))
     }
 
     /// `KEYS pattern`, which fails if the matching keys exceed `max_bytes`.
     pub(crate) fn keys(pattern: Bytes, max_bytes: usize) -> Self {
         let options = [Bytes::from_static(b"MATCH"), pattern];
-        Self::new(WalkKind::Keys { options, max_bytes }, [RingRange::FULL])
+        Self::new(WalkKind::Keys { options, max_bytes }, Point::MIN)
     }
 
     pub(crate) fn count() -> Self {
-        Self::new(WalkKind::Count, [RingRange::FULL])
+        Self::new(WalkKind::Count, Point::MIN)
     }
 
     /// `FLUSHALL` if `all_databases` is set, and otherwise `FLUSHDB`.
     pub(crate) fn flush(all_databases: bool) -> Self {
-        Self::new(WalkKind::Flush { all_databases }, [RingRange::FULL])
+        Self::new(WalkKind::Flush { all_databases }, Point::MIN)
     }
 
     /// Omits the all-databases option, which shards that support only database 0 would reject.
@@ -104,9 +121,9 @@ impl Walk {
 
     /// `RANDOMKEY`: finds the first key at or after `from`, wrapping around the ring.
     pub(crate) fn random_key(from: Point) -> Self {
-        let after = RingRange::new(from, Point::MAX);
-        let before = from.previous().and_then(|last| RingRange::new(Point::MIN, last));
-        Self::new(WalkKind::RandomKey, before.into_iter().chain(after))
+        let mut walk = Self::new(WalkKind::RandomKey { window: Window::new(1) }, from);
+        walk.add_todo(from.previous().and_then(|last| RingRange::new(Point::MIN, last)));
+        walk
     }
 
     /// The name of the client's command.
@@ -117,7 +134,7 @@ impl Walk {
             WalkKind::Count => "DBSIZE",
             WalkKind::Flush { all_databases: true } => "FLUSHALL",
             WalkKind::Flush { all_databases: false } => "FLUSHDB",
-            WalkKind::RandomKey => "RANDOMKEY",
+            WalkKind::RandomKey { .. } => "RANDOMKEY",
         }
     }
 
@@ -127,92 +144,195 @@ impl Walk {
 
     /// The first point of the next chunk, or `None` if no chunk may be sent now.
     pub(crate) fn next_start(&self) -> Option<Point> {
-        let max_in_flight = match self.kind {
-            WalkKind::Scan { .. } | WalkKind::RandomKey => 1,
-            WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => {
-                MAX_CHUNKS_IN_FLIGHT
-            }
-        };
-        if self.chunks.len() >= max_in_flight || self.can_stop_early() {
-            return None;
+        let max_in_flight = if self.writes() { CHUNKS_PER_ROUND } else { 1 };
+        self.first_todo().filter(|_| self.chunks.len() < max_in_flight && !self.can_stop_early())
+    }
+
+    fn first_todo(&self) -> Option<Point> {
+        self.todo.range(self.origin..).chain(&self.todo).next().map(|(start, _)| *start)
+    }
+
+    fn add_todo(&mut self, ranges: impl IntoIterator<Item = RingRange>) {
+        self.todo.extend(ranges.into_iter().map(|range| (range.start(), range)));
+    }
+
+    /// How far a point lies from the start of the walk.
+    const fn distance(&self, point: Point) -> u128 {
+        point.0.wrapping_sub(self.origin.0)
+    }
+
+    /// Whether an unfinished point lies before a range that has been asked for.
+    fn is_gap(&self, point: Point) -> bool {
+        self.distance(point) < self.reached
+    }
+
+    /// Takes the next round of a walk that reads. Returns the shard, the number and the encoded
+    /// command of each chunk.
+    ///
+    /// `locate` returns whom to ask for a point, and the last point of its range. The round ends
+    /// where that fails, which is an error only at the round's first point.
+    pub(crate) fn take_round<E>(
+        &mut self,
+        now: Instant,
+        locate: impl FnMut(Point) -> Result<(Target, Point), E>,
+    ) -> Result<Vec<(ShardIndex, u32, Bytes)>, E> {
+        let Some(first) = self.next_start() else { return Ok(Vec::new()) };
+        let n_found = self.count;
+        let extent = self.window().map_or(Extent::ALL, |window| window.next_round(n_found, now));
+        let shares = self.take_ranges(first, extent, locate)?;
+        let is_long = self.window().is_none() && self.n_completed > 0;
+        let mut chunks = Vec::new();
+        for (target, ranges) in &shares {
+            let n_chunks = if is_long { CHUNKS_PER_ROUND.div_ceil(shares.len()) } else { 1 };
+            let size = if target.takes_lists { ranges.len().div_ceil(n_chunks) } else { 1 };
+            chunks.extend(ranges.chunks(size).map(|ranges| (*target, ranges)));
         }
-        self.todo.last().map(RingRange::start)
+        let round = chunks.iter().map(|&(target, ranges)| {
+            let frame = self.frame(target, ranges, extent.keys_per_chunk(chunks.len()));
+            (target.shard, self.start_chunk(ranges.to_vec()), frame)
+        });
+        Ok(round.collect())
     }
 
-    /// Takes the next chunk, which starts at [`Self::next_start`] and ends at or before
-    /// `range_last`. Returns its number and its encoded command.
-    pub(crate) fn take_chunk(&mut self, range_last: Point) -> Option<(u32, Bytes)> {
-        let todo = self.todo.pop()?;
-        let chunk = RingRange::new(todo.start(), todo.last().min(range_last))?;
-        self.todo.extend(chunk.last().next().and_then(|start| RingRange::new(start, todo.last())));
-        self.start_chunk(chunk.into())
+    fn window(&mut self) -> Option<&mut Window> {
+        match &mut self.kind {
+            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window } => Some(window),
+            WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => None,
+        }
     }
 
-    /// Like [`Self::take_chunk`] for a flush, and takes all that is left of one shard's ranges.
-    pub(crate) fn take_flush(&mut self, owned: &RangeSet) -> Option<(u32, Bytes)> {
-        let todo: RangeSet = self.todo.iter().copied().collect();
-        let chunk: RangeSet = todo.intersection(owned).iter().take(MAX_FLUSH_RANGES).collect();
-        self.todo = todo.subtract(&chunk).iter().rev().collect();
-        self.start_chunk(chunk)
+    /// Takes the ranges of a round, and divides them among the shards.
+    fn take_ranges<E>(
+        &mut self,
+        first: Point,
+        extent: Extent,
+        mut locate: impl FnMut(Point) -> Result<(Target, Point), E>,
+    ) -> Result<BTreeMap<Target, Vec<RingRange>>, E> {
+        let closes_gaps = self.window().is_some() && self.is_gap(first);
+        let mut shares: BTreeMap<Target, Vec<RingRange>> = BTreeMap::new();
+        let mut covered = 0;
+        for _ in 0..extent.max_ranges {
+            let Some((&start, &todo)) = self.todo.range(first..).next() else { break };
+            if closes_gaps && self.distance(start) > self.reached {
+                break;
+            }
+            let (target, last) = match locate(start) {
+                Ok(found) => found,
+                Err(error) if start == first => return Err(error),
+                Err(_) => break,
+            };
+            let share = shares.entry(target).or_default();
+            if share.len() >= if target.takes_lists { MAX_RANGES } else { MAX_SINGLE_RANGES } {
+                break;
+            }
+            let (range, rest) = split_before(todo, last.next());
+            self.todo.remove(&start);
+            self.add_todo(rest);
+            self.reached = self.reached.max(self.distance(start));
+            share.extend(range);
+            covered += range.map_or(0, width);
+            if covered >= extent.width {
+                break;
+            }
+        }
+        Ok(shares)
     }
 
-    fn start_chunk(&mut self, chunk: RangeSet) -> Option<(u32, Bytes)> {
-        let frame = self.frame(chunk.iter().next()?, &chunk.iter().skip(1).collect());
+    /// Encodes a chunk of a walk that reads. `share` is its part of a window, in keys.
+    fn frame(&self, target: Target, ranges: &[RingRange], share: usize) -> Bytes {
+        let (max_examined, max_found, options) = match &self.kind {
+            WalkKind::Scan { window, options } => {
+                let earlier = self.keys.range(..ranges[0].start()).map(|(_, keys)| keys.len());
+                let n_missing = window.count.saturating_sub(earlier.sum()).max(1);
+                let may_skip = target.takes_lists && !options.is_empty();
+                (if may_skip { share } else { share.min(n_missing) }, n_missing, &options[..])
+            }
+            WalkKind::Keys { options, .. } => (KEYS_CHUNK, KEYS_CHUNK, &options[..]),
+            WalkKind::RandomKey { .. } => (1, 1, &[][..]),
+            WalkKind::Count | WalkKind::Flush { .. } => (COUNT_CHUNK, 0, &[][..]),
+        };
+        let command = if target.takes_lists {
+            ListRequest { ranges: ranges.to_vec(), max_examined, max_found }.command(options)
+        } else {
+            let name = if max_found == 0 { "RINGKV.COUNT" } else { "RINGKV.SCAN" };
+            router_protocol::chunk(name, ranges[0], max_examined, options)
+        };
+        command.into_raw()
+    }
+
+    /// Takes the next chunk of a flush: what is left of the ranges that one shard owns. Returns its
+    /// number and its encoded command.
+    pub(crate) fn take_flush(
+        &mut self,
+        owned: &RangeSet,
+        takes_several: bool,
+    ) -> Option<(u32, Bytes)> {
+        let WalkKind::Flush { all_databases } = self.kind else { return None };
+        let max_ranges = if takes_several { MAX_FLUSH_RANGES } else { 1 };
+        let todo: RangeSet = std::mem::take(&mut self.todo).into_values().collect();
+        let chunk: RangeSet = todo.intersection(owned).iter().take(max_ranges).collect();
+        self.add_todo(todo.subtract(&chunk).iter());
+        let more = chunk.iter().skip(1).collect();
+        let flush = router_protocol::flush(chunk.iter().next()?, FLUSH_CHUNK, all_databases, &more);
+        Some((self.start_chunk(chunk.iter().collect()), flush.into_raw()))
+    }
+
+    fn start_chunk(&mut self, ranges: Vec<RingRange>) -> u32 {
         let number = self.next_chunk_number;
         self.next_chunk_number += 1;
-        self.chunks.insert(number, chunk);
-        Some((number, frame))
+        self.chunks.insert(number, ranges);
+        number
     }
 
     /// Restarts a flush after the hash function changed, since keys may have moved into the part of
     /// the ring that is already flushed.
     pub(crate) fn rehash(&mut self) {
         if self.writes() {
-            self.todo = vec![RingRange::FULL];
+            self.todo = [(Point::MIN, RingRange::FULL)].into();
         }
     }
 
     /// Requeues a chunk that was not executed.
     pub(crate) fn requeue(&mut self, number: u32) {
-        self.todo.extend(self.chunks.remove(&number).unwrap_or_default().iter().rev());
+        let ranges = self.chunks.remove(&number).unwrap_or_default();
+        self.add_todo(ranges);
     }
 
     /// Records a shard's reply to a chunk.
     pub(crate) fn on_reply(&mut self, number: u32, reply: &Bytes) {
-        let Some(chunk) = self.chunks.remove(&number) else { return };
-        let value = match Value::parse(reply) {
+        let Some(ranges) = self.chunks.remove(&number) else { return };
+        let reply = match Value::parse(reply) {
             Ok(Value::Error(error)) => return self.fail(error),
-            parsed => parsed.ok(),
+            parsed => parsed.ok().and_then(ListReply::parse),
         };
-        let Some((next, found)) = value.and_then(parse_chunk_reply) else {
+        let advances = |reply: &ListReply| reply.next.is_none_or(|next| next > ranges[0].start());
+        let Some(ListReply { next, keys, n_examined }) = reply.filter(advances) else {
             return self.fail(UNEXPECTED_REPLY);
         };
         self.n_completed += 1;
-        match (&self.kind, found) {
-            (WalkKind::Count | WalkKind::Flush { .. }, Value::Integer(n)) => self.count += n,
-            (
-                WalkKind::Scan { .. } | WalkKind::Keys { .. } | WalkKind::RandomKey,
-                Value::Array(Some(keys)),
-            ) => {
-                let lengths = keys.iter().filter_map(Value::as_bytes).map(Bytes::len);
-                self.keys_bytes += lengths.sum::<usize>();
-                self.keys.extend(keys);
+        let mut sample = Sample { n_examined, is_partial: next.is_some(), ..Sample::default() };
+        for (range, keys) in ranges.iter().zip(keys.into_iter().chain(std::iter::repeat(vec![]))) {
+            let (done, rest) = split_before(*range, next);
+            self.add_todo(rest);
+            let Some(done) = done else { continue };
+            sample.n_ranges += 1;
+            sample.width += width(done);
+            sample.n_found += keys.len();
+            self.keys_bytes += keys.iter().map(Bytes::len).sum::<usize>();
+            self.keys.extend((!keys.is_empty()).then_some((done.last(), keys)));
+        }
+        self.count += sample.n_found;
+        match &mut self.kind {
+            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window } => window.record(sample),
+            WalkKind::Count | WalkKind::Flush { .. } => {
+                self.count = self.count.saturating_add(n_examined);
             }
-            _ => return self.fail(UNEXPECTED_REPLY),
+            WalkKind::Keys { max_bytes, .. } if self.keys_bytes > *max_bytes => {
+                let limit = format!("over the limit of {max_bytes} bytes");
+                self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
+            }
+            WalkKind::Keys { .. } => {}
         }
-        if let WalkKind::Keys { max_bytes, .. } = self.kind
-            && self.keys_bytes > max_bytes
-        {
-            let limit = format!("over the limit of {max_bytes} bytes");
-            self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
-        }
-        let Some(rest) = next.and_then(|next| RingRange::new(next, Point::MAX)) else { return };
-        let rest = chunk.intersection(&rest.into());
-        if rest == chunk {
-            return self.fail(UNEXPECTED_REPLY);
-        }
-        self.n_partial += 1;
-        self.todo.extend(rest.iter().rev());
     }
 
     pub(crate) fn fail(&mut self, error: Bytes) {
@@ -221,12 +341,8 @@ impl Walk {
 
     /// A value that changes whenever the first outstanding chunk completes.
     pub(crate) fn progress(&self) -> u128 {
-        if let WalkKind::Scan { .. } | WalkKind::RandomKey = self.kind {
-            return self.n_completed as u128;
-        }
-        let sent = self.chunks.values().flat_map(RangeSet::iter);
-        let first = sent.chain(self.todo.iter().copied()).map(|range| range.start()).min();
-        first.map_or(u128::MAX, |point| point.0)
+        let sent = self.chunks.values().filter_map(|ranges| ranges.first()).map(RingRange::start);
+        sent.chain(self.first_todo()).map(|point| self.distance(point)).min().unwrap_or(u128::MAX)
     }
 
     /// Whether no chunk is in flight or remains to be sent.
@@ -234,7 +350,7 @@ impl Walk {
         self.chunks.is_empty() && (self.todo.is_empty() || self.can_stop_early())
     }
 
-    pub(crate) fn finish(self) -> Value {
+    pub(crate) fn finish(mut self) -> Value {
         if let Some(error) = self.error {
             let note = match self.kind {
                 WalkKind::Flush { .. } if self.count > 0 => {
@@ -247,32 +363,42 @@ impl Walk {
             };
             return error_with_note(&error, &note);
         }
+        let next = self.end_of_full_page().or(self.first_todo());
+        if let (WalkKind::Scan { .. }, Some(next)) = (&self.kind, next) {
+            self.keys.retain(|last, _| *last < next);
+        }
+        let mut keys = self.keys.into_values().flatten().map(|key| Value::Bulk(Some(key)));
         match self.kind {
             WalkKind::Scan { .. } => {
-                let next = self.todo.last().map_or(0, |range| cursor_at(range.start().0));
-                let next = Value::Bulk(Some(next.to_string().into()));
-                Value::Array(Some(vec![next, Value::Array(Some(self.keys))]))
+                let cursor = next.map_or(0, |next| cursor_at(next.0));
+                let cursor = Value::Bulk(Some(cursor.to_string().into()));
+                Value::Array(Some(vec![cursor, Value::Array(Some(keys.collect()))]))
             }
-            WalkKind::Keys { .. } => Value::Array(Some(self.keys)),
-            WalkKind::Count => Value::Integer(self.count),
+            WalkKind::Keys { .. } => Value::Array(Some(keys.collect())),
+            WalkKind::Count => Value::Integer(i64::try_from(self.count).unwrap_or(i64::MAX)),
             WalkKind::Flush { .. } => Value::Simple("OK".into()),
-            WalkKind::RandomKey => self.keys.into_iter().next().unwrap_or(Value::Null),
+            WalkKind::RandomKey { .. } => keys.next().unwrap_or(Value::Null),
         }
     }
 
-    fn frame(&self, range: RingRange, more: &RangeSet) -> Bytes {
-        let (name, limit, options) = match &self.kind {
-            WalkKind::Scan { count, options, .. } => {
-                ("RINGKV.SCAN", count.saturating_sub(self.keys.len()).max(1), &options[..])
+    /// Where the next page of a SCAN starts, if this one has enough keys before its first gap.
+    fn end_of_full_page(&self) -> Option<Point> {
+        let WalkKind::Scan { window, .. } = &self.kind else { return None };
+        let gap = self.first_todo();
+        let mut n_keys = 0;
+        for (last, keys) in self.keys.range(..gap.unwrap_or(Point::MAX)) {
+            n_keys += keys.len();
+            let next = if n_keys == self.count { gap } else { last.next() };
+            if n_keys >= window.count && next.is_some_and(|next| self.advances_cursor(next)) {
+                return next;
             }
-            WalkKind::Keys { options, .. } => ("RINGKV.SCAN", KEYS_CHUNK, &options[..]),
-            WalkKind::RandomKey => ("RINGKV.SCAN", 1, &[][..]),
-            WalkKind::Count => ("RINGKV.COUNT", COUNT_CHUNK, &[][..]),
-            WalkKind::Flush { all_databases } => {
-                return router_protocol::flush(range, FLUSH_CHUNK, *all_databases, more).into_raw();
-            }
-        };
-        router_protocol::chunk(name, range, limit, options).into_raw()
+        }
+        None
+    }
+
+    /// A chunk may end between keys that share a cursor, but a page must get past its first cursor.
+    const fn advances_cursor(&self, next: Point) -> bool {
+        cursor_at(next.0) > cursor_at(self.origin.0)
     }
 
     /// Whether the walk can stop before it has covered the whole ring.
@@ -281,20 +407,22 @@ impl Walk {
             return true;
         }
         match &self.kind {
-            WalkKind::RandomKey => !self.keys.is_empty(),
-            WalkKind::Scan { cursor, count, .. } => {
-                // A chunk may end between keys that share a cursor; go on until the cursor
-                // advances.
-                let rest = self.todo.last();
-                let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
-                let enough = self.keys.len() >= *count
-                    || self.n_completed >= MAX_SCAN_CHUNKS
-                    || self.n_partial >= MAX_PARTIAL_SCAN_CHUNKS;
-                moved && enough
+            WalkKind::RandomKey { .. } => !self.keys.is_empty(),
+            WalkKind::Scan { window, .. } => {
+                let may_end = |at| self.advances_cursor(at) && window.is_spent(self.is_gap(at));
+                self.first_todo().is_some_and(may_end) || self.end_of_full_page().is_some()
             }
             WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => false,
         }
     }
+}
+
+/// Divides a range into the points before `at` and the others. `None` is the end of the ring.
+fn split_before(range: RingRange, at: Option<Point>) -> (Option<RingRange>, Option<RingRange>) {
+    let Some(at) = at else { return (Some(range), None) };
+    let before =
+        at.previous().and_then(|last| RingRange::new(range.start(), last.min(range.last())));
+    (before, RingRange::new(at.max(range.start()), range.last()))
 }
 
 #[cfg(test)]

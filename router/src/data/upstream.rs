@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::{Point, RingRange};
+use shard_api::router_protocol::digests;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -27,11 +28,13 @@ mod incoming;
 mod lock_waiters;
 mod queue;
 mod replies;
+mod sent_scripts;
 
 use incoming::Incoming;
 use lock_waiters::LockWaiters;
 pub(crate) use queue::Destination;
 use queue::{PendingRequest, Queue};
+use sent_scripts::SentScripts;
 
 /// The delay between connection attempts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
@@ -56,6 +59,9 @@ pub(crate) struct Upstream {
     incoming: RefCell<Option<Incoming>>,
     waker: RefCell<Option<Waker>>,
     connected: Cell<bool>,
+    /// What the latest handshake has said.
+    takes_compact_requests: Cell<bool>,
+    sent_scripts: RefCell<SentScripts>,
     /// Why the latest connection attempt failed, if TLS was the cause.
     tls_failure: RefCell<Option<String>>,
     retired: Cell<bool>,
@@ -91,6 +97,8 @@ impl Upstream {
             incoming: RefCell::default(),
             waker: RefCell::default(),
             connected: Cell::new(false),
+            takes_compact_requests: Cell::new(false),
+            sent_scripts: RefCell::default(),
             tls_failure: RefCell::default(),
             retired: Cell::new(false),
             has_moved: Cell::new(false),
@@ -181,6 +189,25 @@ impl Upstream {
             return Err(WaitReason::Busy(self.shard.name.to_string()));
         }
         Ok(())
+    }
+
+    /// Whether the shard takes lists of ranges and digests of scripts. Without a connection, the
+    /// next request could reach any release.
+    pub(crate) fn takes_compact_requests(&self) -> bool {
+        self.connected.get() && self.takes_compact_requests.get()
+    }
+
+    /// Replaces the scripts that the shard should know with their digests. The result must be sent
+    /// next. Returns `None` if the frame, which was routed by `point`, should be sent as it is.
+    #[inline]
+    pub(crate) fn abbreviate(&self, frame: &Bytes, point: Point) -> Option<Bytes> {
+        if frame.len() < *digests::SCRIPT_BYTES.start() || !self.takes_compact_requests() {
+            return None;
+        }
+        let mut sent = self.sent_scripts.borrow_mut();
+        digests::abbreviate(frame, point, |text| {
+            sent.digest_or_insert(text, |digest| self.thread.scripts.text_of(digest))
+        })
     }
 
     /// Queues a command. The connection task runs after the other ready tasks, so commands from
@@ -300,6 +327,8 @@ impl Upstream {
 
     fn on_connected(&self, connection: &ShardConnection) {
         self.connected.set(true);
+        self.takes_compact_requests.set(connection.welcome.takes_compact_requests);
+        self.sent_scripts.take();
         self.tls_failure.take();
         self.timed_out.set(false);
         self.queue.borrow_mut().made_progress(self.thread.now());

@@ -47,7 +47,7 @@ pub(crate) struct State {
     pub(crate) is_loading: bool,
     /// While set, the proxy sends `LEAVING` and accepts no connections.
     pub(crate) leaves: bool,
-    /// Simulates an older release that lacks the OLD option of RINGKV.PUT.
+    /// Simulates an older release that lacks the OLD option of RINGKV.PUT, and compact requests.
     pub(crate) is_old_release: bool,
     /// The commands that the shard has executed, excluding the router's own.
     pub(crate) executed: Vec<String>,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use testkit::Client;
 
+use crate::proxy::Cut;
 use crate::world::{World, key_in, part};
 
 fn eval(client: &mut Client, text: &str) -> String {
@@ -85,4 +86,65 @@ fn a_transaction_may_have_more_arguments_than_a_command() {
     client.expect(["OK"]);
     client.expect(vec!["QUEUED"; N_COMMANDS]);
     assert!(client.reply() == format!("[OK{}]", " nil".repeat(N_COMMANDS - 1)));
+}
+
+/// A script of 60 kB that increments its first key.
+fn long_script(number: usize) -> String {
+    format!("return(redis.call('INCR',KEYS[1]))--{number}{}", "x".repeat(60_000))
+}
+
+/// How many calls of the first shard have carried a script's text since this was last asked.
+fn take_texts(world: &World) -> usize {
+    let executed = std::mem::take(&mut world.shards[0].state().executed);
+    executed.iter().filter(|it| it.contains("EVAL return")).count()
+}
+
+#[test]
+fn a_connection_carries_the_text_of_a_script_once() {
+    let world = World::start(1);
+    let mut client = world.client();
+    let text = long_script(0);
+    let sha = client.call_with(&["SCRIPT", "LOAD", &text]);
+    let by_digest = format!("EVALSHA {sha} 1 n");
+    let by_text = format!("EVAL {text} 2 n other");
+    client.send_all([&by_digest, &by_text, "SELECT 1", "MULTI", &by_digest, &by_digest, "EXEC"]);
+    client.expect(["1", "2", "OK", "OK", "QUEUED", "QUEUED", "[1 2]"]);
+    assert_eq!(take_texts(&world), 1);
+
+    // The shard is rolled back while digests are on their way.
+    world.shards[0].state().is_old_release = true;
+    world.shards[0].cut_at("RINGKV.SCRIPTS", Cut::Bye);
+    for expected in ["3", "4", "5"] {
+        assert_eq!(client.call(&by_digest), expected);
+    }
+    assert_eq!(take_texts(&world), 3);
+}
+
+#[test]
+fn a_script_that_its_shard_has_evicted_runs_once_and_in_order() {
+    let world = World::start(1);
+    let mut client = world.client();
+    let sha = client.call_with(&["SCRIPT", "LOAD", &long_script(0)]);
+    let call = format!("EVALSHA {sha} 1 n");
+    let spanning = format!("EVALSHA {sha} 2 n other");
+    let mut others = (1..).map(long_script);
+    for (request, replies) in [
+        (vec![&*call], vec!["2"]),
+        (vec!["MULTI", "GET n", &call, "EXEC"], vec!["OK", "QUEUED", "QUEUED", "[1 2]"]),
+        (vec![&*spanning], vec!["2"]),
+    ] {
+        client.send_all(["SET n 0", &call]);
+        client.expect(["OK", "1"]);
+        for text in others.by_ref().take(72) {
+            client.call_with(&["EVAL", &text, "1", "other"]);
+        }
+        world.shards[0].state().refusals = 0;
+        client.send_all(request.into_iter().chain(["INCR n", &call]));
+        client.expect(replies.into_iter().chain(["3", "4"]));
+        assert!(world.shards[0].state().refusals > 0, "the script was still cached");
+        assert_eq!(client.call(&call), "5");
+        take_texts(&world);
+        assert_eq!(client.call(&call), "6");
+        assert_eq!(take_texts(&world), 0);
+    }
 }

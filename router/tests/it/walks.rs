@@ -45,7 +45,7 @@ fn the_whole_ring_is_counted_listed_and_emptied() {
     let mut client = world.client();
     let keys = fill(&mut client);
     assert_eq!(client.call("DBSIZE"), KEYS.to_string());
-    for command in ["KEYS *", "SCAN COUNT 7"] {
+    for command in ["KEYS *", "SCAN COUNT 7", "SCAN COUNT 7 TYPE string"] {
         let found = list(&mut client, command);
         assert_eq!(found.len(), KEYS, "without a handoff, each key must be listed once");
         assert_eq!(found.into_iter().collect::<BTreeSet<_>>(), keys);
@@ -96,4 +96,29 @@ fn limits_and_failures_end_a_walk_with_a_clear_error() {
     world.shards[1].cut_at("RINGKV.FLUSH", Cut::Executed);
     let reply = client.call("FLUSHALL");
     assert!(reply.starts_with("-ERR outcome unknown: connection to kv-1"), "{reply}");
+}
+
+#[test]
+fn a_shard_is_asked_once_for_all_its_ranges_unless_it_runs_an_older_release() {
+    let world = World::start(2);
+    let mut client = world.client();
+    let keys = fill(&mut client);
+    world.hand_off(0, 1, part(1, 8), 2);
+    let shard = &world.shards[0];
+    let mut requests = || {
+        shard.state().executed.clear();
+        assert_eq!(client.call("DBSIZE"), KEYS.to_string());
+        shard.executed().iter().filter_map(|it| it.split(' ').next()).collect::<Vec<_>>().join(" ")
+    };
+    testkit::until("the router knows the new ranges", || requests() == "RINGKV.LIST");
+    shard.state().is_old_release = true;
+    shard.cut_at("RINGKV.LIST", Cut::Bye);
+    for _ in 0..2 {
+        assert_eq!(requests(), "RINGKV.COUNT RINGKV.COUNT");
+    }
+    for end in ["", "7", "17"] {
+        let mut found = list(&mut client, &format!("SCAN COUNT 2 MATCH *{end}"));
+        found.sort();
+        assert!(found.iter().eq(keys.iter().filter(|key| key.ends_with(end))), "{found:?}");
+    }
 }

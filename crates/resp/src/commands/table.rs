@@ -351,6 +351,8 @@ commands! {
     RingkvInsert "ringkv.insert" -4 [1 -1 3] Write Sum Write "7.0.0"
         "Writes the strings whose keys are absent, and counts them. An expiry of 0 means none."
         "(key value unix-time-milliseconds)...";
+    RingkvList "ringkv.list" -4 [0 0 0] Internal One Admin "7.0.0"
+        "Lists or counts one chunk of the keys in several ranges." "";
     RingkvLoad "ringkv.load" -6 [1 1 1] Write One Write "7.0.0"
         "Stages a part of a collection, and writes the key with the last part."
         "key load-id offset [REPLACE] [LAST unix-time-milliseconds] DATA piece...";
@@ -365,6 +367,8 @@ commands! {
         "Unblocks a range in which this connection's commands were refused." "";
     RingkvScan "ringkv.scan" -4 [0 0 0] Internal One Admin "7.0.0"
         "Lists one chunk of a range's keys." "";
+    RingkvScripts "ringkv.scripts" -3 [0 0 0] Internal One Admin "7.0.0"
+        "Runs one command whose scripts may be given by their digests." "";
     RingkvTxn "ringkv.txn" -2 [0 0 0] Internal One Admin "7.0.0"
         "Runs one step of a transaction across shards." "";
     RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One Admin "7.0.0"

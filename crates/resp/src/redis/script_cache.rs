@@ -35,7 +35,8 @@ LOAD <script>
 HELP
     Print this help.";
 
-type Sha = [u8; 20];
+/// The SHA-1 of a script.
+pub type Sha = [u8; 20];
 
 #[derive(Clone, Debug)]
 struct CachedScript {
@@ -89,7 +90,7 @@ impl ScriptCache {
             let to_share = parse_sha(word).and_then(|sha| self.take_for_sharing(sha, role));
             return (self.expand(&command).unwrap_or(command), to_share);
         }
-        let sha = Sha::from(Sha1::digest(word));
+        let sha = script_digest(word);
         let to_share = self.take_for_sharing(sha, role);
         self.insert_with_sha(sha, word);
         (command, to_share)
@@ -156,9 +157,14 @@ impl ScriptCache {
         Ok(to_share)
     }
 
+    /// The text of a cached script.
+    pub fn get(&self, sha: &Sha) -> Option<Bytes> {
+        self.texts.get(sha).map(|known| known.text.clone())
+    }
+
     /// Adds a script to the cache.
     pub fn insert(&mut self, text: &[u8]) {
-        self.insert_with_sha(Sha1::digest(text).into(), text);
+        self.insert_with_sha(script_digest(text), text);
     }
 
     fn insert_with_sha(&mut self, sha: Sha, text: &[u8]) {
@@ -244,7 +250,12 @@ pub fn store_script_command(text: &[u8]) -> Command {
     Command::new(&[b"SET", name.as_bytes(), text, b"EX", STORED_TTL_SECONDS.as_bytes()])
 }
 
-/// Returns the SHA-1 that identifies a script, as 40 hexadecimal digits.
+/// Returns the SHA-1 that identifies a script.
+pub fn script_digest(text: &[u8]) -> Sha {
+    Sha1::digest(text).into()
+}
+
+/// Returns [`script_digest`] as 40 hexadecimal digits.
 pub fn script_sha(text: &[u8]) -> String {
-    Sha1::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    script_digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -65,19 +65,26 @@ pub struct Welcome {
     /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
     /// queueing reads behind writes.
     pub replies_after_fsync: bool,
+    /// Whether the shard understands [`super::listing`] and [`super::digests`]. A router of 0.3.0
+    /// must not be told, because it compares the whole reply.
+    pub takes_compact_requests: bool,
 }
 
 impl Welcome {
-    const AFTER_FSYNC: &str = "OK ALWAYS";
-
     /// Builds the reply.
     pub const fn reply(self) -> Reply {
-        if self.replies_after_fsync { Reply::Simple(Self::AFTER_FSYNC) } else { Reply::Ok }
+        match (self.replies_after_fsync, self.takes_compact_requests) {
+            (false, false) => Reply::Ok,
+            (true, false) => Reply::Simple("OK ALWAYS"),
+            (false, true) => Reply::Simple("OK COMPACT"),
+            (true, true) => Reply::Simple("OK ALWAYS COMPACT"),
+        }
     }
 
     /// Parses the reply. Any simple string means that the handshake succeeded.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let text = reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
-        Some(Self { replies_after_fsync: text == Self::AFTER_FSYNC.as_bytes() })
+        let has = |word: &[u8]| text.split(|byte| *byte == b' ').any(|found| found == word);
+        Some(Self { replies_after_fsync: has(b"ALWAYS"), takes_compact_requests: has(b"COMPACT") })
     }
 }

@@ -53,10 +53,15 @@ fn handshakes_round_trip() {
         let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(other.split(' ')).collect();
         assert_eq!(Hello::parse(&Command::new(&args)), None, "{other}");
     }
-    for (replies_after_fsync, expected) in [(false, "+OK\r\n"), (true, "+OK ALWAYS\r\n")] {
-        let reply = sent(&Welcome { replies_after_fsync }.reply());
-        assert_eq!(reply, expected);
-        assert_eq!(Welcome::parse(&reply), Some(Welcome { replies_after_fsync }));
+    for (replies_after_fsync, takes_compact_requests, expected) in [
+        (false, false, "+OK\r\n"),
+        (true, false, "+OK ALWAYS\r\n"),
+        (false, true, "+OK COMPACT\r\n"),
+        (true, true, "+OK ALWAYS COMPACT\r\n"),
+    ] {
+        let welcome = Welcome { replies_after_fsync, takes_compact_requests };
+        assert_eq!(sent(&welcome.reply()), expected);
+        assert_eq!(Welcome::parse(expected.as_bytes()), Some(welcome));
     }
     assert_eq!(Welcome::parse(b"-WRONGNODE this is kv-1\r\n"), None);
 }

@@ -9,6 +9,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
 use runner::{Backend, Call, DISK_FULL, LibrarySource, Limits, Scripts};
+use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::listing;
@@ -145,6 +146,12 @@ impl Backend for ShardBackend<'_, '_> {
         command: &Command,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
+        // A request without keys must not overtake a refused one in its colocated database.
+        if let Some(slot) = self.guards.hash.database_slot()
+            && self.guards.blocked_ranges.is_some_and(|blocked| blocked.contains(slot.start()))
+        {
+            return Err(self.interruption.raise(NotRun::Refused(RangeRefusal::Frozen(slot))));
+        }
         messaging::stage(id, command, self.transaction.broker(), self.guards.range_table, limits)
             .map_err(|reason| self.interruption.raise(reason))
     }

@@ -52,6 +52,6 @@ impl Executor {
         self.add_router_limit(session.client.id(), hello.max_value_bytes);
         session.reads_micros = hello.reads_micros;
         let replies_after_fsync = self.data.writer.store().durability() == Durability::Always;
-        Ok(Welcome { replies_after_fsync }.reply())
+        Ok(Welcome { replies_after_fsync, takes_compact_requests: hello.reads_micros }.reply())
     }
 }

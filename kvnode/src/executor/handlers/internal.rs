@@ -6,8 +6,8 @@ use resp::commands::Id;
 use resp::redis::Reply;
 use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch};
 
-use super::immediate_reply;
 use super::transact::Invocation;
+use super::{digests, immediate_reply};
 use crate::executor::{ChunkResult, CommandOutcome, Executor, NotRun};
 
 impl Executor {
@@ -26,6 +26,7 @@ impl Executor {
             }
             Id::RingkvExec => self.exec(session, invocation, command),
             Id::RingkvHello => immediate_reply(self.hello(session, command)),
+            Id::RingkvList => self.list(session, invocation.database, command),
             Id::RingkvRename => self.rename(session, invocation.database, command),
             Id::RingkvResume => {
                 let range = parse_range(command)?;
@@ -33,6 +34,7 @@ impl Executor {
                 self.locks.unblock(session.client.id(), range);
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
+            Id::RingkvScripts => Ok(digests::refuse(session, command)),
             Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),
             Id::RingkvWatch => Ok(CommandOutcome::WatchView(
                 parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,

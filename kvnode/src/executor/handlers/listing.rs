@@ -1,6 +1,7 @@
 //! Shell. KEYS, SCAN, DBSIZE and RANDOMKEY inside a script or transaction. A shard runs them on a
-//! colocated database. For any other, it lists its own ranges for the router.
+//! colocated database. For any other, and outside scripts, it lists its own ranges for the router.
 
+use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::Command;
 use resp::commands::Id;
@@ -8,19 +9,22 @@ use resp::redis::{
     Glob, LISTING_NEEDS_COLOCATION, Reply, ScanOptions, cursor_at, last_point_with_cursor_of,
     parse_cursor,
 };
-use ring::{Point, RingRange};
+use ring::{HashTags, Point, RingRange};
 use runner::Limits;
+use shard_api::router_protocol::CHUNK_OPTIONS;
+use shard_api::router_protocol::listing::{ListReply, ListRequest};
 use store::{BatchNo, RecordKey};
 use transactions::{List, Listed, MAX_LISTED_BYTES};
 
 use super::range::{MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk};
 use super::reach::Reach;
 use crate::executor::keys::Guards;
-use crate::executor::{Executor, NotRun, Transaction};
+use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
 
 /// RANDOMKEY examines this many records at a time, because the nearest may have expired.
 const RANDOM_KEY_RECORDS: usize = 32;
 const TOO_MANY_KEYS: &str = "ERR the matching keys do not fit into one reply; use SCAN";
+const MALFORMED: &str = "ERR RINGKV.LIST takes ascending ranges, then two limits";
 
 /// The keys that a command has found so far.
 struct Listing<'a, 'data> {
@@ -144,38 +148,92 @@ impl Executor {
         } else {
             ChunkKind::Keys(filter.scan_options()?)
         };
-        let mut chunk = Chunk { range: RingRange::FULL, limit: 0, kind };
-        let mut listed = Listed::default();
-        let mut depends_on = 0;
-        let mut n_records = 0;
+        let request = ListRequest { ranges, max_examined: max_keys, max_found: usize::MAX };
+        let (found, depends_on) = match self.visit_ranges(session, filter.database, &request, kind)
+        {
+            Err(NotRun::Locked(_)) => {
+                let next = request.ranges.first().map(RingRange::start);
+                return Ok((Listed { next, ..Listed::default() }, 0));
+            }
+            result => result?,
+        };
+        let mut listed =
+            Listed { keys: Vec::new(), n_examined: found.n_examined, next: found.next };
         let mut n_bytes = 0;
-        for range in ranges {
-            listed.next = Some(range.start());
-            chunk.range = range;
-            chunk.limit = max_keys.saturating_sub(listed.n_examined);
-            if chunk.limit == 0 || n_records >= MAX_CHUNK_RECORDS {
+        for key in found.keys.iter().flatten().map(|name| RecordKey::of(hash, name)) {
+            if n_bytes >= MAX_LISTED_BYTES {
+                listed.n_examined = listed.keys.len();
+                listed.next = Some(key.point());
                 break;
             }
-            let done = match self.try_chunk(session, filter.database, &chunk) {
-                Err(NotRun::Locked(_)) => break,
+            n_bytes += key.as_bytes().len();
+            listed.keys.push(key);
+        }
+        Ok((listed, depends_on))
+    }
+
+    /// Runs RINGKV.LIST.
+    pub(super) fn list(
+        &mut self,
+        session: &Session,
+        database: u8,
+        command: &Command,
+    ) -> Result<CommandOutcome, NotRun> {
+        let request = ListRequest::parse(command).ok_or(MALFORMED)?;
+        let kind = match request.max_found {
+            0 => ChunkKind::Count,
+            _ => ChunkKind::Keys(ScanOptions::parse(command, CHUNK_OPTIONS)?.0),
+        };
+        let (found, depends_on) = self.visit_ranges(session, database, &request, kind)?;
+        Ok(CommandOutcome::Reply(found.into_reply(), depends_on))
+    }
+
+    /// Does about one chunk's work on several ranges. Only the first can be refused.
+    fn visit_ranges(
+        &mut self,
+        session: &Session,
+        database: u8,
+        request: &ListRequest,
+        kind: ChunkKind,
+    ) -> Result<(ListReply, BatchNo), NotRun> {
+        let hash = self.range_table.key_hash(database);
+        let mut chunk = Chunk { range: RingRange::FULL, limit: 0, kind };
+        let mut found = ListReply::default();
+        let mut depends_on = 0;
+        let mut n_missing = request.max_found.max(1);
+        let mut n_records = 0;
+        let mut n_bytes = 0;
+        for range in &request.ranges {
+            found.next = Some(range.start());
+            chunk.range = *range;
+            chunk.limit = request.max_examined.saturating_sub(found.n_examined);
+            chunk.limit = chunk.limit.min(MAX_CHUNK_RECORDS.saturating_sub(n_records));
+            if chunk.limit == 0 || n_missing == 0 || n_bytes >= MAX_LISTED_BYTES {
+                break;
+            }
+            let mut done = match self.try_chunk(session, database, &chunk) {
+                Err(NotRun::Locked(_) | NotRun::Refused(_)) if !found.keys.is_empty() => break,
                 done => done?,
             };
-            depends_on = done.depends_on.max(depends_on);
-            n_records += SEEK_RECORDS + done.n_records;
-            listed.next = done.next;
-            for key in done.keys.iter().map(|name| RecordKey::of(hash, name)) {
-                if n_bytes >= MAX_LISTED_BYTES {
-                    listed.n_examined = listed.n_examined.max(listed.keys.len());
-                    return Ok((Listed { next: Some(key.point()), ..listed }, depends_on));
-                }
-                n_bytes += key.as_bytes().len();
-                listed.keys.push(key);
+            // While keys migrate to their hash tags, a name does not tell where its record is.
+            if let Some([last, excess, ..]) = done.keys.get(n_missing - 1..)
+                && hash.hash_tags == HashTags::On
+                && hash.point(last) < hash.point(excess)
+            {
+                done.next = Some(hash.point(excess));
+                done.keys.truncate(n_missing);
             }
-            listed.n_examined += done.n_live;
-            if listed.next.is_some() {
+            depends_on = done.depends_on.max(depends_on);
+            n_missing = n_missing.saturating_sub(done.keys.len());
+            n_records += SEEK_RECORDS + done.n_records;
+            n_bytes += done.keys.iter().map(Bytes::len).sum::<usize>();
+            found.n_examined += done.n_live;
+            found.keys.push(done.keys);
+            found.next = done.next;
+            if found.next.is_some() {
                 break;
             }
         }
-        Ok((listed, depends_on))
+        Ok((found, depends_on))
     }
 }

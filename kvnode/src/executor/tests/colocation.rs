@@ -212,3 +212,14 @@ fn renames_across_shards_never_outlast_a_change_of_placement() {
     fixture.call_command(&open(3));
     assert_eq!(fixture.probe(&[2, 3]).0, set(&[3]));
 }
+
+#[test]
+fn a_message_from_a_request_without_keys_does_not_overtake_a_refused_request() {
+    let mut fixture = fixture();
+    let slot = colocated_slot(2).slot();
+    fixture.router.block(slot);
+    let publish = "RINGKV.IN 2 RINGKV.EXEC 0 3 PUBLISH channel message";
+    assert_eq!(fixture.call_as_router(publish), format!("FROZEN {}", range_text(slot)));
+    fixture.router.resume(slot);
+    assert_eq!(fixture.call_as_router(publish), "[0]");
+}

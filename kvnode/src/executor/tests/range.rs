@@ -1,3 +1,5 @@
+use shard_api::router_protocol::listing::ListRequest;
+
 use super::*;
 
 fn fill(fixture: &mut Fixture, n_keys: usize) {
@@ -148,4 +150,27 @@ fn a_chunk_passes_a_bounded_number_of_removed_keys() {
     fill(&mut fixture, 10);
     let counts = run_all_chunks(&mut fixture, "RINGKV.COUNT", "1000");
     assert_eq!((sum(&counts), counts.len()), (10, 2));
+}
+
+/// Lists the ranges of these keys, which are in the order of the ring.
+fn list(fixture: &mut Fixture, keys: &[&str], max_examined: usize, max_found: usize) -> String {
+    let ranges = keys.iter().map(|key| range_of(key)).collect();
+    let list = ListRequest { ranges, max_examined, max_found }.command(&[]);
+    let Fixture { executor, router, .. } = fixture;
+    show(&reply_of(executor.execute(router, &list, Prefetch::NotStarted, ServerInfo::default)).0)
+}
+
+#[test]
+fn a_list_stops_at_its_limits_and_refuses_only_its_first_range() {
+    let mut fixture = Fixture::new();
+    fixture.call("MSET a 1 b 1 c 1");
+    let keys = ["a", "c", "b"];
+    assert!(list(&mut fixture, &keys, 9, 9).starts_with(r#"[(nil), ["a", "c", "b"], 3"#));
+    assert!(list(&mut fixture, &keys, 9, 0).starts_with("[(nil), [], 3"));
+    let stopped = format!(r#"["{}", ["a"], 1"#, range_of("c").start());
+    assert!(list(&mut fixture, &keys, 1, 9).starts_with(&stopped));
+    assert!(list(&mut fixture, &keys, 9, 1).starts_with(&stopped));
+    fixture.publish(&without("c"));
+    assert!(list(&mut fixture, &keys, 9, 9).starts_with(&stopped));
+    assert!(list(&mut fixture, &keys[1..], 9, 9).starts_with("MOVED"));
 }

@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use resp::{CommandDecoder, Decoded, ProtocolError};
+use shard_api::router_protocol::digests;
 use tokio::time::Instant;
 
 use super::super::memory::{
@@ -28,10 +29,17 @@ impl Connection {
     #[inline]
     pub(super) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
         let n_before = self.input.len();
-        let decoded = self.decoder.decode(&mut self.input);
+        let mut decoded = self.decoder.decode(&mut self.input);
         if n_before - self.input.len() > UNCOUNTED_BYTES {
             self.input = BytesMut::from(&self.input[..]);
             self.memory.end_request();
+        }
+        if let Ok(Some(Decoded::Command(command))) = &mut decoded
+            && command.name_is(digests::NAME)
+            && self.session.is_router
+        {
+            let max_bytes = self.thread.config.decoder_limits().max_command_bytes;
+            self.thread.executor.borrow_mut().restore_scripts(command, max_bytes);
         }
         decoded
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use resp::Protocol;
 use resp::redis::{Reply, Session};
-use ring::{Feature, Point, RingRange};
+use ring::{Feature, Point};
 use runner::{Body, Request};
 use shard_api::router_protocol::alone;
 use shard_api::router_protocol::attempt::{self, Mode};
@@ -17,7 +17,7 @@ use crate::commands::blocking::{BlockingCommand, Path};
 use crate::commands::merge::Gather;
 use crate::commands::request::ClientRequest;
 use crate::commands::spanning::Stage;
-use crate::commands::walk::Walk;
+use crate::commands::walk::{Target, Walk};
 use crate::data::client::{
     DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
     tag_with_database,
@@ -25,7 +25,6 @@ use crate::data::client::{
 use crate::data::transactions::{Submission, Track};
 use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::{ResolvedOwner, Worker};
-use crate::routing::table::ShardIndex;
 use crate::routing::wait_reason::WaitReason;
 
 /// Sends the requests of one command, and counts them as in flight. Its caller has established that
@@ -82,6 +81,11 @@ impl<'a> Sender<'a> {
                     let mut frame = worker.thread.scripts.frame_with_libraries(request);
                     tag_with_database(&mut frame, *database);
                     upstream.send(&frame, self.start_request(0), *writes, now);
+                } else if let Scope::Script(_) | Scope::Trial(_) = scope
+                    && !wait.as_ref().is_some_and(|wait| may_have_missed(&wait.reason))
+                    && let Some(frame) = upstream.abbreviate(frame, *point)
+                {
+                    upstream.send(&frame, self.start_request(0), *writes, now);
                 } else {
                     upstream.send(frame, self.start_request(0), *writes, now);
                 }
@@ -95,7 +99,8 @@ impl<'a> Sender<'a> {
                 self.send_keys(gather, groups, *database);
                 result?;
             }
-            Work::Walk(walk) => self.send_chunks(walk, *database, trust_table, for_reads)?,
+            Work::Walk(walk) if walk.writes() => self.send_flushes(walk, *database, trust_table)?,
+            Work::Walk(walk) => self.send_round(walk, *database, trust_table, for_reads)?,
         }
         Ok(())
     }
@@ -118,21 +123,52 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Sends the chunks of a walk that are ready.
-    fn send_chunks(
+    /// Sends the next round of a walk that reads.
+    fn send_round(
         mut self,
         walk: &mut Walk,
         database: u8,
         trust_table: bool,
         for_reads: bool,
     ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = self.ctx;
+        let mut upstreams = BTreeMap::new();
+        let round = walk.take_round(now, |point| {
+            let ResolvedOwner { shard, upstream, range } = worker.owner(point, trust_table)?;
+            let upstream = upstream.connection_for(for_reads);
+            upstream.check_range(range, client)?;
+            // The ranges before those of an unreachable shard may have enough keys.
+            if !upstream.is_connected() && !upstreams.is_empty() {
+                return Err(WaitReason::ConnectionLost);
+            }
+            let target = Target { shard, takes_lists: upstream.takes_compact_requests() };
+            upstreams.insert(shard, upstream);
+            Ok((target, range.last()))
+        })?;
+        for (shard, part, mut frame) in round {
+            tag_with_database(&mut frame, database);
+            upstreams[&shard].send(&frame, self.start_request(part), false, now);
+        }
+        Ok(())
+    }
+
+    /// Sends the chunks of a flush that are ready.
+    fn send_flushes(
+        mut self,
+        walk: &mut Walk,
+        database: u8,
+        trust_table: bool,
+    ) -> Result<(), WaitReason> {
+        let &DispatchContext { client, worker, now } = self.ctx;
         while let Some(start) = walk.next_start() {
-            let owner = self.ctx.worker.owner(start, trust_table)?;
-            let upstream = owner.upstream.connection_for(for_reads);
-            let chunk = take_chunk(walk, self.ctx, owner.shard, owner.range, &upstream)?;
-            if let Some((part, mut frame)) = chunk {
+            let ResolvedOwner { shard, upstream, range } = worker.owner(start, trust_table)?;
+            let owned = worker.flushable_ranges(shard);
+            let takes_several = owned.is_some();
+            let owned = owned.unwrap_or_else(|| range.into());
+            owned.iter().try_for_each(|range| upstream.check_range(range, client))?;
+            if let Some((part, mut frame)) = walk.take_flush(&owned, takes_several) {
                 tag_with_database(&mut frame, database);
-                upstream.send(&frame, self.start_request(part), walk.writes(), self.ctx.now);
+                upstream.send(&frame, self.start_request(part), true, now);
             }
         }
         Ok(())
@@ -186,7 +222,11 @@ impl<'a> Sender<'a> {
         } else {
             spanning.request.frame()
         };
-        let frame = alone::frame(&frame, entry.database);
+        let mut frame = alone::frame(&frame, entry.database);
+        // After a miss, the request runs as a transaction, so it must not be too large for one.
+        if spanning.script.is_some() && spanning.too_large.is_none() {
+            frame = upstream.abbreviate(&frame, point).unwrap_or(frame);
+        }
         upstream.mark_independent();
         upstream.send(&frame, self.start_request(0), spanning.writes, self.ctx.now);
         spanning.stage = Stage::AtShard;
@@ -271,22 +311,10 @@ pub(super) async fn complete_later(reply: DeferredReply, protocol: Protocol, to:
     }
 }
 
-/// Takes the walk's next chunk, which starts in `range` and is for `shard`.
-fn take_chunk(
-    walk: &mut Walk,
-    ctx: &DispatchContext,
-    shard: ShardIndex,
-    range: RingRange,
-    upstream: &Upstream,
-) -> Result<Option<(u32, Bytes)>, WaitReason> {
-    if walk.writes()
-        && let Some(owned) = ctx.worker.flushable_ranges(shard)
-    {
-        owned.iter().try_for_each(|range| upstream.check_range(range, ctx.client))?;
-        return Ok(walk.take_flush(&owned));
-    }
-    upstream.check_range(range, ctx.client)?;
-    Ok(walk.take_chunk(range.last()))
+/// Whether a retry may be due to a script that its shard lacks. It then carries the text, so that
+/// it cannot miss again.
+fn may_have_missed(reason: &WaitReason) -> bool {
+    *reason != WaitReason::Locked
 }
 
 type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use resp::redis::SLOW_THRESHOLD;
 use resp::{PIECE_BYTES, ReplyDecoder};
 use shard_api::router_protocol::wakeup::Wakeup;
-use shard_api::router_protocol::{BYE, RangeRefusal, overtaking};
+use shard_api::router_protocol::{BYE, RangeRefusal, digests, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};
@@ -95,6 +95,7 @@ impl Upstream {
                 match refusal {
                     RangeRefusal::Locked(slot) => waiters.add_refused(slot, &to.client),
                     RangeRefusal::Escaped(slot) => waiters.block(slot),
+                    _ if digests::is_miss(start) => drop(self.sent_scripts.take()),
                     _ => self.thread.counters.refusals(&refusal).add(1),
                 }
                 outcome = RequestOutcome::Retry(refusal.into());

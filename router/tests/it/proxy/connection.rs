@@ -120,7 +120,10 @@ impl Connection<'_> {
         } else if proxy.state().is_old_release && text.ends_with(" OLD") {
             encode::error(&mut self.to_router, SYNTAX_ERROR);
         } else {
-            let reply = self.forward(command).await?;
+            let mut reply = self.forward(command).await?;
+            if spec.id == Id::RingkvHello && proxy.state().is_old_release {
+                reply = "+OK\r\n".into();
+            }
             self.record(spec.id, command, text, &reply);
             if cut == Some(Cut::Executed) {
                 return None;
