@@ -3990,6 +3990,10 @@ spec:
                   The committed ring document. Only the operator writes it, using
                   compare-and-swap.
                 nullable: true
+                properties:
+                  format:
+                    description: The number from which the cluster version follows.
+                    type: integer
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               selector:
@@ -4175,7 +4179,7 @@ spec:
         - message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
         - message: "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\""
-          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || has(spec.networkPolicy.enabled) && !spec.networkPolicy.enabled) || has(spec.router) && has(spec.router.service) && (has(spec.router.service.loadBalancerClass) || has(spec.router.service.loadBalancerSourceRanges) && size(spec.router.service.loadBalancerSourceRanges) > 0 || has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != [false, true] || (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : !has(self.status) || !has(self.status.version) || self.status.version.current == '0.4')"
+          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || has(spec.networkPolicy.enabled) && !spec.networkPolicy.enabled) || has(spec.router) && has(spec.router.service) && (has(spec.router.service.loadBalancerClass) || has(spec.router.service.loadBalancerSourceRanges) && size(spec.router.service.loadBalancerSourceRanges) > 0 || has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != [false, true] || (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 15)"
         - message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
           rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
         - message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"

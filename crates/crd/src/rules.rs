@@ -131,6 +131,9 @@ pub(crate) const PLACEMENT_IMMUTABLE: Rule = (
 
 /// A rollback to 0.3.0 would erase these fields, which opens access or blocks the Service.
 /// A spec that already has one passes, so this never rejects a status update.
+///
+/// The ring's format is 15 from cluster version 0.4 on. Unlike `status.version`, it is also present
+/// before this release has first reconciled the cluster.
 pub(crate) const RESTRICTIONS_NEED_FINALIZATION: Rule = (
     "[oldSelf.spec, self.spec].map(spec, \
      has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || \
@@ -142,7 +145,8 @@ pub(crate) const RESTRICTIONS_NEED_FINALIZATION: Rule = (
      has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != \
      [false, true] || \
      (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : \
-     !has(self.status) || !has(self.status.version) || self.status.version.current == '0.4')",
+     !has(self.status) || !has(self.status.ring) || \
+     has(self.status.ring.format) && self.status.ring.format >= 15)",
     "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and \
      loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\"",
 );

@@ -228,5 +228,12 @@ pub(crate) fn ring(_: &mut SchemaGenerator) -> Schema {
         "type": "object",
         "nullable": true,
         "x-kubernetes-preserve-unknown-fields": true,
+        // Validation rules can read only declared fields.
+        "properties": {
+            "format": {
+                "type": "integer",
+                "description": "The number from which the cluster version follows.",
+            },
+        },
     })
 }

@@ -1,7 +1,8 @@
 //! Shell. Runs the CEL rules and the schema constraints against the test manifests.
 
-use kube::core::cel::Validator;
-use serde_json::Value;
+use kube::core::cel::{Validator, apply_defaults};
+use ring::{ClusterVersion, Mode};
+use serde_json::{Value, json};
 
 use super::constraints;
 use super::manifests::{Manifest, find, manifests, schema};
@@ -55,5 +56,30 @@ fn every_rule_has_a_bad_manifest() {
         let message = rule["message"].as_str().expect("a message");
         assert!(bad.iter().any(|manifest| message.contains(&manifest.expected)), "{message}");
         assert!(!message.contains('\n'), "the API server rejects line breaks: {message}");
+    }
+}
+
+/// These cases cannot be manifests, because `kubectl apply` does not write a status.
+#[test]
+fn restrictions_wait_for_finalization_even_before_the_first_reconcile() {
+    let schema = schema();
+    let status = |mode: Mode, version| json!({ "ring": { "format": mode.format(version) } });
+    let unpinned = json!({ "networkPolicy": { "clients": [] } });
+    let finalizing = json!({ "networkPolicy": { "clients": [] }, "clusterVersion": "0.4" });
+    for (status, spec, is_accepted) in [
+        (status(Mode::Serving, ClusterVersion::V0_3), &unpinned, false),
+        (status(Mode::Restoring, ClusterVersion::V0_3), &unpinned, false),
+        (status(Mode::Serving, ClusterVersion::V0_3), &finalizing, true),
+        (status(Mode::Serving, ClusterVersion::V0_4), &unpinned, true),
+        (json!({ "observedGeneration": -1 }), &unpinned, true),
+    ] {
+        let documents = [&json!({}), spec].map(|spec| {
+            let cluster = json!({ "metadata": { "name": "demo" }, "spec": spec, "status": status });
+            apply_defaults(&schema, &cluster)
+        });
+        let manifest =
+            Manifest { file: String::new(), expected: String::new(), documents: documents.into() };
+        let expected = (!is_accepted).then_some(crate::rules::RESTRICTIONS_NEED_FINALIZATION.1);
+        assert_eq!(rejections(&schema, &manifest).concat(), expected.as_slice(), "{status}");
     }
 }
