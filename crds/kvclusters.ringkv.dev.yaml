@@ -3057,6 +3057,15 @@ spec:
                       caches, but is not atomic. Defaults to false.
                     nullable: true
                     type: boolean
+                  threads:
+                    description: |-
+                      Number of worker threads per router. Defaults to one for each CPU of its limit, or of its
+                      node if it has no limit.
+                    format: int32
+                    maximum: 256.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   tolerations:
                     description: Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
                     items:

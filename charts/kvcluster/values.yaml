@@ -165,6 +165,9 @@ router:
         stabilizationWindowSeconds: 900
   # Leaves the number of routers to an autoscaler of your own.
   autoscaled: false
+  # Number of worker threads per router. Defaults to one for each CPU of its limit, or of its node if
+  # it has no limit.
+  threads: null
   # Maximum number of concurrent Redis clients per router. Defaults to 10000.
   maxClients: null
   # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of

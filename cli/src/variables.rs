@@ -165,7 +165,7 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
     match command.get_name() {
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
         "router" if matches!(long, "max-script-ms" | "pipeline-order" | "split-multi-key") => true,
-        "router" if matches!(long, "announce" | "discovery" | "sentinel-names") => true,
+        "router" if matches!(long, "announce" | "discovery" | "sentinel-names" | "threads") => true,
         "node" | "router" if long == "max-value-bytes" => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")
@@ -242,6 +242,8 @@ mod tests {
                 "router --split-multi-key=true --max-script-ms=900 --coordinator c",
             ),
             ("ANNOUNCE=kv:1", "router --coordinator c", "router --announce=kv:1 --coordinator c"),
+            ("THREADS=4", "router --coordinator c", "router --threads=4 --coordinator c"),
+            ("ROUTER_THREADS=4", "local", "local --router-threads=4"),
             ("TOKEN_FILE=t", "router --coordinator c", "router --token-file=t --coordinator c"),
         ] {
             assert_eq!(apply(variables, line).as_deref(), Ok(expected));

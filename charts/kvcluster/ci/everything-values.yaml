@@ -95,6 +95,7 @@ router:
   splitMultiKey: true
   autoscaled: true
   pipelineOrder: strict
+  threads: 4
   discovery: "off"
   service:
     type: LoadBalancer

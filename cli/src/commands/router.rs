@@ -40,7 +40,7 @@ pub(crate) struct RouterArgs {
     instance: Option<String>,
     #[command(flatten)]
     discovery: DiscoveryOptions,
-    /// Number of worker threads [default: one per CPU]
+    /// Number of worker threads [default: one per CPU] [env: RINGKV_THREADS]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     /// Maximum number of connected Redis clients

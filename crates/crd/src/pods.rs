@@ -58,6 +58,11 @@ pub struct RouterSettings {
     /// applies only when there is no router, as in a new cluster or after hibernation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscaled: Option<bool>,
+    /// Number of worker threads per router. Defaults to one for each CPU of its limit, or of its
+    /// node if it has no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub threads: Option<i32>,
     /// Maximum number of concurrent Redis clients per router. Defaults to 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
@@ -95,6 +100,7 @@ impl Default for RouterSettings {
         Self {
             replicas: default_router_replicas(),
             autoscaled: None,
+            threads: None,
             max_clients: None,
             max_clients_bytes: None,
             split_multi_key: None,

@@ -58,6 +58,7 @@ fn variables(cluster: &ValidCluster) -> Vec<Value> {
         ("RINGKV_MAX_SCRIPT_MS", json!(spec.node.max_script_milliseconds)),
         ("RINGKV_SPLIT_MULTI_KEY", json!(spec.router.split_multi_key)),
         ("RINGKV_PIPELINE_ORDER", json!(spec.router.pipeline_order)),
+        ("RINGKV_THREADS", json!(spec.router.threads)),
         ("RINGKV_DISCOVERY", json!(spec.router.discovery)),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
     ];

@@ -81,6 +81,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("router.replicas", json!(2), json!(1)),
         ("router.maxClientsBytes", json!(512 << 20), null()),
         ("router.splitMultiKey", json!(true), null()),
+        ("router.threads", json!(2), null()),
         ("router.autoscaled", json!(true), null()),
         ("router.pipelineOrder", json!("strict"), null()),
         ("router.discovery", json!("off"), null()),

@@ -29,5 +29,6 @@ spec:
       publishHttp: false
     discovery: "off"
     pipelineOrder: strict
+    threads: 4
     labels:
       app.kubernetes.io/part-of: shop
