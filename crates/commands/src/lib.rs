@@ -2,6 +2,7 @@
 //! and returns its reply. The executor decides whether a command may run and when its reply may be
 //! sent.
 
+mod available;
 mod bit_field;
 mod bits;
 mod chunk;
@@ -38,6 +39,7 @@ use store::{Kind, RecordHeader, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
+pub use available::count_available;
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
 pub use dump::Elements;

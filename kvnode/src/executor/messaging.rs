@@ -6,10 +6,10 @@ mod relay;
 pub(super) mod trackers;
 pub(super) mod waiters;
 
-use commands::{CommandError, Session};
+use commands::{CommandError, Session, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{Reply, Subscriptions};
+use resp::redis::{Awaited, Reply, Subscriptions};
 use ring::{Feature, RingRange};
 use runner::Limits;
 use shard_api::router_protocol::RangeRefusal;
@@ -17,7 +17,7 @@ use shard_api::router_protocol::attempt::WaiterId;
 use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
 use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::clock::since_boot;
-use store::{BatchNo, MetaKey, ReadMode, Store};
+use store::{BatchNo, MetaKey, ReadMode, RecordKey, Store, Writer};
 
 use super::check::check_unblocked;
 use super::{Admission, CommandOutcome, Executor, NotRun, RangeTable};
@@ -163,11 +163,23 @@ impl Executor {
             return;
         }
         let writer = &mut self.data.writer;
-        let wakeups = waiters
-            .take_wakeups(|key| !matches!(writer.header(key, ReadMode::Blocking), Ok((None, _))));
+        let wakeups = waiters.take_wakeups(|key, awaited| n_available(writer, key, awaited));
         for waiter in wakeups {
             self.data.broker.send(waiter.feed, writer.last_batch(), &Event::Wake(waiter.number));
         }
+    }
+}
+
+/// The number of elements that waiters can take from a key. If they cannot be counted, it is 1, so
+/// that a waiter finds out whether its command fails.
+fn n_available(writer: &mut Writer, key: &RecordKey, awaited: &Awaited) -> u64 {
+    match writer.header(key, ReadMode::Blocking) {
+        Ok((None, _)) => 0,
+        Ok((Some(header), _)) => {
+            let read = |key: &RecordKey| writer.get(key).ok()?.0?.value;
+            count_available(key, header.kind, awaited, read).unwrap_or(1)
+        }
+        Err(_) => 1,
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{parse_timeout_ms, parse_timeout_seconds};
+use super::{parse_integer, parse_timeout_ms, parse_timeout_seconds};
 use crate::Command;
 use crate::commands::{CommandSpec, Id};
 
@@ -27,6 +27,8 @@ pub enum Awaited {
 pub struct Blocking {
     /// What the command waits for.
     pub awaited: Awaited,
+    /// The most elements that the command takes from one key. At least 1.
+    pub max_elements: u64,
     /// `None` waits forever.
     pub timeout: Option<Duration>,
 }
@@ -48,11 +50,18 @@ impl Blocking {
             Id::XRead | Id::XReadGroup => return Self::of_stream_read(command),
             _ => return None,
         };
-        Some(Self::new(awaited, parse_timeout_seconds(command.arg(timeout_position)?).ok()?))
+        let timeout = parse_timeout_seconds(command.arg(timeout_position)?).ok()?;
+        // Without COUNT, the last argument of these commands is a direction, never a number.
+        let count = match id {
+            Id::BLMPop | Id::BZMPop => command.args().last().and_then(parse_positive),
+            _ => None,
+        };
+        Some(Self::new(awaited, count.unwrap_or(1), timeout))
     }
 
     fn of_stream_read(command: &Command) -> Option<Self> {
         let (mut awaited, mut timeout, mut position) = (Awaited::StreamEntry, None, 1);
+        let mut count = None;
         while position < command.len() && !command.arg_is(position, "STREAMS") {
             let value = command.arg(position + 1)?;
             position += match command.arg(position)?.to_ascii_uppercase().as_slice() {
@@ -64,16 +73,23 @@ impl Blocking {
                     awaited = Awaited::GroupEntry(Bytes::copy_from_slice(value));
                     3
                 }
-                b"COUNT" => 2,
+                b"COUNT" => {
+                    count = parse_positive(value);
+                    2
+                }
                 _ => 1,
             };
         }
-        Some(Self::new(awaited, timeout?))
+        Some(Self::new(awaited, count.unwrap_or(u64::MAX), timeout?))
     }
 
-    fn new(awaited: Awaited, timeout: Duration) -> Self {
-        Self { awaited, timeout: (!timeout.is_zero()).then_some(timeout) }
+    fn new(awaited: Awaited, max_elements: u64, timeout: Duration) -> Self {
+        Self { awaited, max_elements, timeout: (!timeout.is_zero()).then_some(timeout) }
     }
+}
+
+fn parse_positive(text: &[u8]) -> Option<u64> {
+    u64::try_from(parse_integer(text)?).ok().filter(|count| *count > 0)
 }
 
 /// For each `$` among the IDs of an XREAD, the index of its key and its position in the command.

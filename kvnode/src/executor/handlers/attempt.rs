@@ -25,7 +25,8 @@ impl Executor {
         let (waiter, mode, command) = attempt::parse(command).ok_or(MALFORMED)?;
         let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
         let spec = spec.ok_or(MALFORMED)?;
-        let Blocking { awaited, .. } = Blocking::of(spec.id, &command).ok_or(MALFORMED)?;
+        let Blocking { awaited, max_elements, .. } =
+            Blocking::of(spec.id, &command).ok_or(MALFORMED)?;
         self.check_admission(session)?;
         let mut keys = Vec::new();
         let hash = self.range_table.key_hash(invocation.database);
@@ -62,7 +63,7 @@ impl Executor {
             self.data.waiters.expire(now);
             // Earlier writes are for the waiters that were there before this one.
             self.wake_waiters();
-            self.data.waiters.register(waiter, keys, awaited, now);
+            self.data.waiters.register(waiter, keys, awaited, max_elements, now);
         } else if mode != Mode::Peek {
             self.data.waiters.remove(waiter);
             self.wake_waiters();

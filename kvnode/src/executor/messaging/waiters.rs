@@ -1,8 +1,8 @@
 //! Pure. The blocked clients that wait for a shard's keys, and which of them a write wakes.
 //!
-//! A write wakes the oldest of the waiters that compete for an element. Once that waiter is done,
-//! the wake-up passes to its next competitor if the key still exists. Wake-ups are only hints:
-//! routers also poll, so a lost one costs time but no element.
+//! A write wakes the oldest waiters, until they would take all that the key holds. Elements are
+//! *allotted* to a woken waiter until it answers, so that they wake nobody else. Wake-ups are only
+//! hints: routers also poll, so a lost one costs time but no element.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,23 +14,29 @@ use store::RecordKey;
 /// A waiter whose router has not polled for this long is dropped.
 const MAX_SILENCE: Duration = POLL_INTERVAL.saturating_mul(3);
 
-/// Waiters by their order of arrival.
-type Queue = BTreeMap<u64, WaiterId>;
+/// The waiters that wait for the same thing on one key.
+#[derive(Default)]
+struct Queue {
+    /// Those that have not been woken, by their order of arrival.
+    sleeping: BTreeMap<u64, WaiterId>,
+    /// The number of elements that are allotted to the others.
+    n_allotted: u64,
+}
 
 struct Waiter {
     keys: Vec<RecordKey>,
     awaited: Awaited,
+    max_elements: u64,
     arrival: u64,
     polled_at: Duration,
-    /// The key of the wake-up that the waiter has not answered yet.
-    woken_by: Option<RecordKey>,
+    /// The key of the wake-up that it has not answered yet, and the number of allotted elements.
+    allotment: Option<(RecordKey, u64)>,
 }
 
 /// The waiters of one shard.
 #[derive(Default)]
 pub(crate) struct Waiters {
     all: BTreeMap<WaiterId, Waiter>,
-    /// The waiters that have not been woken.
     queues: BTreeMap<RecordKey, BTreeMap<Awaited, Queue>>,
     /// A key for each write that may wake a waiter. A wake-up that is passed on names its queue.
     written: Vec<(RecordKey, Option<Awaited>)>,
@@ -58,6 +64,7 @@ impl Waiters {
         id: WaiterId,
         keys: Vec<RecordKey>,
         awaited: Awaited,
+        max_elements: u64,
         now: Duration,
     ) {
         self.dequeue(id);
@@ -65,18 +72,17 @@ impl Waiters {
         let arrival = self.all.get(&id).map_or(self.n_arrivals, |known| known.arrival);
         for key in &keys {
             let queues = self.queues.entry(key.clone()).or_default();
-            queues.entry(awaited.clone()).or_default().insert(arrival, id);
+            queues.entry(awaited.clone()).or_default().sleeping.insert(arrival, id);
         }
-        self.all.insert(id, Waiter { keys, awaited, arrival, polled_at: now, woken_by: None });
+        let waiter =
+            Waiter { keys, awaited, max_elements, arrival, polled_at: now, allotment: None };
+        self.all.insert(id, waiter);
     }
 
-    /// Removes a waiter. If it was woken, it may have left the element, so the wake-up passes on.
+    /// Removes a waiter. If it was woken, it may have left its elements, so the wake-up passes on.
     pub(crate) fn remove(&mut self, id: WaiterId) {
         self.dequeue(id);
-        if let Some(Waiter { woken_by: Some(key), awaited, .. }) = self.all.remove(&id)
-            && awaited != Awaited::StreamEntry
-            && !self.written.iter().any(|(written, only)| *written == key && only.is_none())
-        {
+        if let Some(Waiter { allotment: Some((key, _)), awaited, .. }) = self.all.remove(&id) {
             self.written.push((key, Some(awaited)));
         }
     }
@@ -92,38 +98,69 @@ impl Waiters {
         silent.into_iter().for_each(|id| self.remove(id));
     }
 
-    /// Returns the waiters to wake for the recorded writes to keys that still exist.
+    /// Returns the waiters to wake for the recorded writes, oldest first for each key.
+    /// `n_available` counts the elements that a key offers, and is 0 for a missing key.
     pub(crate) fn take_wakeups(
         &mut self,
-        mut exists: impl FnMut(&RecordKey) -> bool,
+        mut n_available: impl FnMut(&RecordKey, &Awaited) -> u64,
     ) -> Vec<WaiterId> {
         let mut woken = Vec::new();
-        for (key, only) in std::mem::take(&mut self.written) {
-            let Some(queues) = self.queues.get(&key).filter(|_| exists(&key)) else { continue };
+        let mut written = std::mem::take(&mut self.written);
+        written.dedup();
+        for (key, only) in written {
+            let Some(queues) = self.queues.get(&key) else { continue };
             let queues = match &only {
                 Some(awaited) => queues.range::<Awaited, _>(awaited..=awaited),
                 None => queues.range::<Awaited, _>(..),
             };
-            let chosen = queues.flat_map(|(awaited, queue)| {
-                queue.values().take(if *awaited == Awaited::StreamEntry { usize::MAX } else { 1 })
-            });
-            for id in chosen.copied().collect::<Vec<_>>() {
+            let chosen = queues
+                .filter(|(_, queue)| !queue.sleeping.is_empty())
+                .flat_map(|(awaited, queue)| self.choose(queue, n_available(&key, awaited)));
+            for (id, n_elements) in chosen.collect::<Vec<_>>() {
                 self.dequeue(id);
-                self.all.entry(id).and_modify(|waiter| waiter.woken_by = Some(key.clone()));
+                self.allot(id, &key, n_elements);
                 woken.push(id);
             }
         }
         woken
     }
 
+    /// Divides the elements that are not allotted yet among the oldest waiters of a queue.
+    fn choose(&self, queue: &Queue, n_available: u64) -> impl Iterator<Item = (WaiterId, u64)> {
+        let mut n_left = n_available.saturating_sub(queue.n_allotted);
+        queue.sleeping.values().map_while(move |id| {
+            let waiter = self.all.get(id).filter(|_| n_left > 0)?;
+            let n_taken = match waiter.awaited {
+                Awaited::StreamEntry => 0,
+                _ => waiter.max_elements.min(n_left),
+            };
+            n_left -= n_taken;
+            Some((*id, n_taken))
+        })
+    }
+
+    fn allot(&mut self, id: WaiterId, key: &RecordKey, n_elements: u64) {
+        let Some(waiter) = self.all.get_mut(&id).filter(|_| n_elements > 0) else { return };
+        waiter.allotment = Some((key.clone(), n_elements));
+        let queues = self.queues.entry(key.clone()).or_default();
+        queues.entry(waiter.awaited.clone()).or_default().n_allotted += n_elements;
+    }
+
+    /// Takes a waiter and its allotment out of the queues.
     fn dequeue(&mut self, id: WaiterId) {
-        let Some(Waiter { keys, awaited, arrival, .. }) = self.all.get(&id) else { return };
+        let Some(Waiter { keys, awaited, arrival, allotment, .. }) = self.all.get(&id) else {
+            return;
+        };
+        // A command may name a key twice, but its allotment must be returned only once.
+        let mut allotment = allotment.as_ref();
         for key in keys {
             let Some(queues) = self.queues.get_mut(key) else { continue };
-            if let Some(queue) = queues.get_mut(awaited)
-                && queue.remove(arrival).is_some()
-                && queue.is_empty()
-            {
+            let Some(queue) = queues.get_mut(awaited) else { continue };
+            queue.sleeping.remove(arrival);
+            if let Some((_, n_elements)) = allotment.take_if(|(source, _)| source == key) {
+                queue.n_allotted -= n_elements;
+            }
+            if queue.sleeping.is_empty() && queue.n_allotted == 0 {
                 queues.remove(awaited);
             }
             if queues.is_empty() {

@@ -1,8 +1,30 @@
 //! Tests of single attempts at blocking commands.
 
+use shard_api::router_protocol::feed::{Event, Request};
+
 use super::*;
+use crate::executor::messaging::broker::FeedEvents;
 
 impl Fixture {
+    /// Blocks the waiters 1 to 6 in this command, and returns their feed.
+    pub(super) fn block_six(&mut self, line: &str) -> FeedEvents {
+        for number in 1..=6 {
+            let attempt = format!("RINGKV.ATTEMPT 1 {number} FIRST {line}");
+            assert!(self.call_as_router(&attempt).starts_with("WAITING"), "{line}");
+        }
+        let feed = self.executor.open_feed(1).unwrap();
+        self.executor.handle_feed_request(1, Request::Start(None));
+        feed
+    }
+
+    /// Returns the waiters that have been woken since the last call.
+    pub(super) fn woken(&mut self, feed: &mut FeedEvents) -> Vec<u64> {
+        self.executor.wake_waiters();
+        let events = std::iter::from_fn(|| Event::parse(&feed.try_recv().ok()?.1));
+        let waiter = |event| if let Event::Wake(number) = event { Some(number) } else { None };
+        events.filter_map(waiter).collect()
+    }
+
     fn attempt(&mut self, mode: &str, line: &str) -> String {
         self.call_as_router(&format!("RINGKV.ATTEMPT 1 1 {mode} {line}"))
     }
@@ -72,4 +94,56 @@ fn the_consumers_of_one_group_do_not_wake_another_group() {
         shard.call(line);
         assert_eq!(shard.executor.data.waiters.has_writes(), wakes, "{line}");
     }
+}
+
+#[test]
+fn a_bulk_write_wakes_the_waiters_that_it_can_serve_and_their_pops_wake_no_more() {
+    for (line, write, n_woken) in [
+        ("BRPOP q 0", "LPUSH q a b c d", 4),
+        ("BRPOP q 0", "LPUSH q a b c d e f g", 6),
+        ("BLMOVE q {q}active LEFT LEFT 0", "LPUSH q a b c", 3),
+        ("BLMPOP 0 1 q LEFT", "LPUSH q a b c", 3),
+        ("BLMPOP 0 1 q LEFT COUNT 2", "LPUSH q a b c d e", 3),
+        ("BZPOPMIN q 0", "ZADD q 1 a 2 b 3 c", 3),
+        ("BZMPOP 0 1 q MIN COUNT 10", "ZADD q 1 a 2 b 3 c", 1),
+    ] {
+        let mut shard = Fixture::new();
+        let mut feed = shard.block_six(line);
+        shard.call(write);
+        assert_eq!(shard.woken(&mut feed), Vec::from_iter(1..=n_woken), "{line}");
+        for number in 1..=n_woken {
+            let reply = shard.call_as_router(&format!("RINGKV.ATTEMPT 1 {number} RETRY {line}"));
+            assert_ne!(reply, "WAITING", "{line}");
+            assert!(shard.woken(&mut feed).is_empty(), "{line}");
+        }
+    }
+}
+
+#[test]
+fn only_the_entries_that_a_group_has_not_received_wake_its_consumers() {
+    for (count, n_woken) in [("COUNT 1", 4), ("COUNT 3", 2), ("COUNT 0", 1), ("NOACK", 1)] {
+        let mut shard = Fixture::new();
+        // The entries are large enough to be stored in pages.
+        let add = format!("XADD s * field {}", "x".repeat(900));
+        (0..20).for_each(|_| drop(shard.call(&add)));
+        shard.call("XGROUP CREATE s g $");
+        let mut feed =
+            shard.block_six(&format!("XREADGROUP GROUP g c {count} BLOCK 0 STREAMS s >"));
+        (0..4).for_each(|_| drop(shard.call(&add)));
+        assert_eq!(shard.woken(&mut feed), Vec::from_iter(1..=n_woken), "{count}");
+        shard.call(&add);
+        assert_eq!(shard.woken(&mut feed), [n_woken + 1], "a slow waiter holds up no new entry");
+    }
+}
+
+#[test]
+fn the_consumers_of_a_destroyed_group_are_woken_for_their_error() {
+    let mut shard = Fixture::new();
+    let read = "XREADGROUP GROUP g c BLOCK 0 STREAMS s >";
+    shard.call("XGROUP CREATE s g $ MKSTREAM");
+    let mut feed = shard.block_six(read);
+    shard.call("XGROUP DESTROY s g");
+    assert_eq!(shard.woken(&mut feed), [1]);
+    assert!(shard.attempt("RETRY", read).contains("NOGROUP"));
+    assert_eq!(shard.woken(&mut feed), [2]);
 }

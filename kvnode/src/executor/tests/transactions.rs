@@ -3,6 +3,7 @@
 mod exclusion;
 mod persistence;
 mod steps;
+mod waiters;
 
 use ::transactions::{
     Extent, Fetched, Grant, Lock, LockMode, LockOptions, Outcome, Priority, Request, Response,

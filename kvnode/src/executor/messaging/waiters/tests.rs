@@ -10,28 +10,27 @@ const fn id(number: u64) -> WaiterId {
 
 impl Waiters {
     fn add(&mut self, number: u64, keys: &str, awaited: Awaited) {
-        self.register(id(number), keys.split(' ').map(key).collect(), awaited, Duration::ZERO);
+        self.register(id(number), keys.split(' ').map(key).collect(), awaited, 1, Duration::ZERO);
     }
 
-    fn woken(&mut self) -> Vec<u64> {
-        self.take_wakeups(|_| true).iter().map(|id| id.number).collect()
+    fn woken(&mut self, n_available: u64) -> Vec<u64> {
+        self.take_wakeups(|_, _| n_available).iter().map(|id| id.number).collect()
     }
 
-    fn write(&mut self, name: &str) -> Vec<u64> {
+    fn write(&mut self, name: &str, n_available: u64) -> Vec<u64> {
         self.on_write(&key(name));
-        self.woken()
+        self.woken(n_available)
     }
 }
 
 #[test]
-fn each_write_wakes_the_oldest_waiter_which_keeps_its_place() {
+fn each_element_wakes_the_oldest_waiter_which_keeps_its_place() {
     let mut waiters = Waiters::default();
     [9, 3, 5].into_iter().for_each(|number| waiters.add(number, "q", Awaited::ListElement));
-    assert_eq!((waiters.write("q"), waiters.write("q")), (vec![9], vec![3]));
+    assert_eq!((waiters.write("q", 1), waiters.write("q", 2)), (vec![9], vec![3]));
     waiters.add(9, "q", Awaited::ListElement);
-    assert_eq!((waiters.write("q"), waiters.write("other")), (vec![9], vec![]));
-    waiters.on_write(&key("q"));
-    assert_eq!(waiters.take_wakeups(|_| false), [], "a removal wakes nobody");
+    assert_eq!((waiters.write("q", 2), waiters.write("other", 1)), (vec![9], vec![]));
+    assert!(waiters.write("q", 0).is_empty(), "a removal wakes nobody");
 }
 
 #[test]
@@ -42,31 +41,31 @@ fn a_stream_wakes_all_readers_and_one_consumer_of_each_group() {
             if group.is_empty() { Awaited::StreamEntry } else { Awaited::GroupEntry(group.into()) };
         waiters.add(number, "s", awaited);
     }
-    assert_eq!(waiters.write("s"), [1, 2, 3, 5]);
+    assert_eq!(waiters.write("s", 1), [1, 2, 3, 5]);
     waiters.add(6, "s", Awaited::GroupEntry("b".into()));
     waiters.add(7, "s", Awaited::StreamEntry);
     waiters.remove(id(1));
     waiters.remove(id(3));
-    assert_eq!(waiters.woken(), [4], "a wake-up passes on only within its group");
+    assert_eq!(waiters.woken(1), [4], "a wake-up passes on only within its group");
 }
 
 #[test]
 fn an_unused_wake_up_passes_to_the_next_waiter() {
     let mut waiters = Waiters::default();
-    waiters.add(1, "a b a", Awaited::ListElement);
+    waiters.add(1, "a b a b", Awaited::ListElement);
     waiters.add(2, "b", Awaited::ListElement);
-    assert_eq!((waiters.write("b"), waiters.write("a")), (vec![1], vec![]));
+    assert_eq!((waiters.write("b", 1), waiters.write("a", 1)), (vec![1], vec![]));
     waiters.remove(id(1));
-    assert_eq!(waiters.woken(), [2]);
+    assert_eq!(waiters.woken(1), [2]);
 }
 
 #[test]
 fn waiters_expire_unless_their_router_polls() {
     let mut waiters = Waiters::default();
     waiters.add(1, "q", Awaited::ListElement);
-    waiters.register(id(2), vec![key("q")], Awaited::ListElement, POLL_INTERVAL);
+    waiters.register(id(2), vec![key("q")], Awaited::ListElement, 1, POLL_INTERVAL);
     waiters.expire(MAX_SILENCE);
-    assert_eq!(waiters.write("q"), [2]);
+    assert_eq!(waiters.write("q", 1), [2]);
     waiters.expire(MAX_SILENCE + POLL_INTERVAL);
     assert!(waiters.all.is_empty() && waiters.queues.is_empty());
 }
