@@ -11,7 +11,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{DefaultBodyLimit, Query, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
@@ -22,7 +22,7 @@ use net::TcpListener;
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
 use shard_api::{
-    Accepted, Access, Change, CountRequest, CountResponse, ShardState, TagRequest, TagResponse,
+    Accepted, Access, Change, CountRequest, CountResponse, DeltaQuery, TagRequest, TagResponse,
     Token,
 };
 use shell::drain::DrainToken;
@@ -145,8 +145,11 @@ pub(crate) fn encode_metrics(registry: &Registry) -> String {
     text
 }
 
-async fn state(State(api): State<Api>) -> Result<Json<ShardState>, ApiError> {
-    Ok(Json(api.ownership.request(Message::State).await?))
+async fn state(
+    State(api): State<Api>,
+    Query(delta): Query<DeltaQuery>,
+) -> Result<Response, ApiError> {
+    Ok(delta.respond(&api.ownership.request(Message::State).await?))
 }
 
 async fn ring_document(State(api): State<Api>) -> Result<Json<RingDocument>, ApiError> {

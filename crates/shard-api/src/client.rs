@@ -2,6 +2,8 @@
 
 mod snapshot;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Method, Response, StatusCode};
@@ -11,7 +13,9 @@ use net::http::{HttpClient, HttpError, url_of};
 use ring::{RangeSet, RingDocument};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
 
+use crate::delta::{Polled, Revision};
 use crate::token::{Token, TokenRole};
 use crate::types::{
     Accepted, Count, CountRequest, CountResponse, HostAddresses, HostCommand, HostState,
@@ -24,6 +28,9 @@ const COUNT_BATCH_RECORDS: u64 = 50_000;
 
 /// The minimum timeout for requests that transfer keys and values, which can be large.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The number of polled addresses at which a client forgets them all, since many must be obsolete.
+const MAX_POLLED_ADDRESSES: usize = 2 * ring::MAX_MEMBERS;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -61,12 +68,14 @@ pub struct ShardClient {
     http: HttpClient,
     timeout: Duration,
     token: Option<Token>,
+    /// The result of the latest poll of each address. Clones share it.
+    polled: Arc<Mutex<BTreeMap<String, Revision>>>,
 }
 
 impl ShardClient {
     /// Creates a client with the given request timeout.
     pub fn new(timeout: Duration) -> Self {
-        Self { http: HttpClient::new(timeout), timeout, token: None }
+        Self { http: HttpClient::new(timeout), timeout, token: None, polled: Arc::default() }
     }
 
     /// Makes the client send this bearer token, if any, with every request.
@@ -94,7 +103,7 @@ impl ShardClient {
 
     /// Fetches a shard's state (`GET /state`).
     pub async fn state(&self, address: &str) -> Result<ShardState, ClientError> {
-        self.send(address, Method::GET, "admin/v1/state", Bytes::new()).await
+        self.poll(address, "admin/v1/state").await
     }
 
     /// Asks whether a shard is working on a long command, such as a script (`GET /busy`).
@@ -189,7 +198,7 @@ impl ShardClient {
         // Only a poll that follows a response shows that traffic flows in both directions.
         let marker = if is_for_router && known.is_some() { "&router=true" } else { "" };
         let path = format!("admin/v1/host{}{marker}", long_poll_query(known));
-        self.send(address, Method::GET, &path, Bytes::new()).await
+        self.poll(address, &path).await
     }
 
     /// Sends a command to a host (`POST /host`).
@@ -211,7 +220,7 @@ impl ShardClient {
         known: Option<u64>,
     ) -> Result<RingMembership, ClientError> {
         let query = long_poll_query(known);
-        self.send(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
+        self.poll(coordinator, &format!("membership{query}")).await
     }
 
     /// Fetches the addresses of all hosts from the `ringkv local` supervisor (`POST /hosts`).
@@ -231,6 +240,29 @@ impl ShardClient {
         request: &PortRequest,
     ) -> Result<ReplicaPorts, ClientError> {
         self.send(supervisor, Method::POST, "replica-ports", encode(supervisor, request)?).await
+    }
+
+    /// Fetches a value, of which only the changes since the previous poll are transferred.
+    async fn poll<T: Polled>(&self, address: &str, path: &str) -> Result<T, ClientError> {
+        let mut revision = self.polled.lock().await.get(address).cloned().unwrap_or_default();
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let path = format!("{path}{separator}known={}", revision.tag());
+        let response = self.exchange(address, Method::GET, &path, Bytes::new()).await?;
+        if !response.status().is_success() {
+            return Err(refusal(address, response.status(), response.body()));
+        }
+        revision.update::<T>(response.body()).map_err(|error| protocol_error(address, &error))?;
+        let value = decode(address, response.status(), revision.json());
+        self.remember(address, revision).await;
+        value
+    }
+
+    async fn remember(&self, address: &str, revision: Revision) {
+        let mut polled = self.polled.lock().await;
+        if polled.len() >= MAX_POLLED_ADDRESSES {
+            polled.clear();
+        }
+        polled.insert(address.to_owned(), revision);
     }
 
     async fn send<A: DeserializeOwned>(

@@ -4,6 +4,7 @@
 
 mod access;
 mod client;
+pub mod delta;
 pub mod health;
 mod host_watch;
 mod hosts;
@@ -34,7 +35,7 @@ pub use ring::MIN_LARGE_KEY_BYTES;
 pub use router_contact::RouterContact;
 pub use router_protocol::{RangeClaim, ShardView};
 pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
-pub use server::{serve, serve_with_half_close};
+pub use server::{DeltaQuery, serve, serve_with_half_close};
 pub use standalone::{STANDALONE_DATABASES, STANDALONE_KEY};
 pub use statistics::{
     Activity, CollectionSize, EvictionUsage, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES,

@@ -7,8 +7,10 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use net::TcpListener;
 use net::http::Security;
+use serde::Deserialize;
 use shell::drain::DrainToken;
 
+use crate::delta::{Polled, Revision, Tag};
 use crate::{KEYS_HEADER, NEXT_HEADER, OFFSET_HEADER, Problem, SnapshotPage, check_origin};
 
 /// Runs [`net::http::serve`] behind [`check_origin`] until the drain starts.
@@ -31,6 +33,26 @@ pub async fn serve_with_half_close(
 async fn reject_cross_origin(request: Request, next: Next) -> Result<Response, Problem> {
     check_origin(request.method(), request.uri(), request.headers())?;
     Ok(next.run(request).await)
+}
+
+/// The query parameter with which a poller asks only for [changes](crate::delta).
+#[derive(Debug, Deserialize)]
+pub struct DeltaQuery {
+    known: Option<String>,
+}
+
+impl DeltaQuery {
+    /// Responds with the parts of `value` that the poller lacks. Without a valid tag, that is all.
+    pub fn respond(&self, value: &impl Polled) -> Response {
+        let known = self.known.as_ref().and_then(|text| Tag::parse(text.as_bytes()));
+        match Revision::of(value) {
+            Ok(revision) => {
+                let body = revision.reply(known.unwrap_or_default());
+                ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+            }
+            Err(error) => Problem::new(500, "cannot serialize", error.to_string()).into_response(),
+        }
+    }
 }
 
 /// Encodes the problem as `application/problem+json` (RFC 9457).

@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use snapshot::*;
 pub use tag_migration::{TagRequest, TagResponse, TagStep, TaggedRecord};
 
+use crate::delta::Polled;
 use crate::statistics::{EvictionUsage, Usage};
 
 /// The response to `GET /state`: everything that the planner needs to know about a shard.
@@ -98,6 +99,10 @@ pub struct ShardState {
     /// Whether a backup or export is reading from a snapshot, which would end with the process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_open_snapshot: bool,
+}
+
+impl Polled for ShardState {
+    const VOLATILE: &[&str] = &["disk_free_bytes", "usage", "volumes", "eviction"];
 }
 
 /// The default for older shards that do not report a format.
@@ -406,6 +411,10 @@ pub struct RingMembership {
     /// Addresses by shard name, for members and for leaving shards that still own ranges.
     #[serde(rename = "servers")]
     pub shards: BTreeMap<String, ShardAddresses>,
+}
+
+impl Polled for RingMembership {
+    const VOLATILE: &[&str] = &[];
 }
 
 #[cfg(test)]

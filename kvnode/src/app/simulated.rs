@@ -30,7 +30,8 @@ impl Probe {
         if !self.0.has_changed().unwrap_or(false) {
             return None;
         }
-        let view: ShardView = serde_json::from_slice(&self.0.borrow_and_update().json).ok()?;
+        let view: ShardView =
+            serde_json::from_slice(self.0.borrow_and_update().revision.json()).ok()?;
         let serves = |claim: &RangeClaim| view.admitted && !claim.frozen;
         Some(view.ranges.ranges_where(serves))
     }

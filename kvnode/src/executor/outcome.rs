@@ -9,6 +9,7 @@ use engine::Lease;
 use resp::commands::Id;
 use resp::redis::Reply;
 use ring::{Point, RingRange};
+use shard_api::delta::Tag;
 use shard_api::router_protocol::RangeRefusal;
 use store::BatchNo;
 
@@ -34,8 +35,9 @@ pub(crate) enum CommandOutcome {
     Hold(Hold),
     /// A cluster-wide command, which the connection must run in chunks.
     RunInChunks(Id),
-    /// Reply once the view number differs from this one, or after a timeout.
-    WatchView(u64),
+    /// Reply once the view number differs from this one, or after a timeout. The tag identifies
+    /// what the router already has.
+    WatchView(u64, Tag),
     /// Turn the connection into the feed with this ID.
     OpenFeed(u64),
 }

@@ -1,11 +1,11 @@
 //! Pure. The ranges that a shard owns and may serve. Commands are checked against this table, and
 //! routers receive a view of it.
 
-use bytes::Bytes;
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
+use shard_api::delta::Revision;
 use shard_api::router_protocol::notifications::NotificationSetting;
 use shard_api::router_protocol::{
     AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
@@ -100,6 +100,7 @@ impl RangeTable {
     pub(crate) fn view(&self, shard: &Shard, view: u64, stats: &Stats) -> ShardView {
         ShardView {
             supports_databases: true,
+            supports_deltas: true,
             colocated: self.colocated,
             stored: stats.stored.clone(),
             lookups: stats.lookups,
@@ -143,14 +144,12 @@ pub(crate) struct Stats {
 pub(crate) struct PublishedView {
     /// Incremented on every change.
     pub(crate) number: u64,
-    /// The JSON of a `ShardView`.
-    pub(crate) json: Bytes,
+    pub(crate) revision: Revision,
 }
 
 impl PublishedView {
     pub(super) fn new(view: &ShardView) -> Self {
         // A view contains only numbers and strings, so serialization cannot fail.
-        let json = serde_json::to_vec(view).unwrap_or_default();
-        Self { number: view.view, json: json.into() }
+        Self { number: view.view, revision: Revision::of(view).unwrap_or_default() }
     }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use axum::extract::{Query, State};
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
-use shard_api::{Accepted, HostCommand, HostState, HostedReplica, RouterContact};
+use shard_api::{Accepted, DeltaQuery, HostCommand, HostState, HostedReplica, RouterContact};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -127,11 +128,12 @@ async fn state(
     State(api): State<HostApi>,
     Query(known): Query<LongPollQuery>,
     Query(poller): Query<PollerQuery>,
-) -> Json<HostState> {
+    Query(delta): Query<DeltaQuery>,
+) -> Response {
     if poller.is_router {
         api.routers.record();
     }
-    Json(known.wait_for_change(&api.state, |state| state.generation).await)
+    delta.respond(&known.wait_for_change(&api.state, |state| state.generation).await)
 }
 
 async fn command(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use resp::{Limits, Value};
+use shard_api::delta::Revision;
 use shard_api::{ShardClient, ShardView, router_protocol};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -72,10 +73,11 @@ pub(super) async fn watch(
 ) {
     let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
     while !updates.is_closed() {
-        let mut view = None;
+        let mut has_view = false;
         let end =
-            follow(&dialer, &shard, &admin_address, &cluster, &updates, &config, &mut view).await;
-        if view.is_some() {
+            follow(&dialer, &shard, &admin_address, &cluster, &updates, &config, &mut has_view)
+                .await;
+        if has_view {
             dialer.reset();
         }
         let Err(error) = end else { continue };
@@ -98,15 +100,15 @@ async fn follow(
     cluster: &str,
     updates: &mpsc::Sender<Update>,
     config: &Config,
-    view: &mut Option<ShardView>,
+    has_view: &mut bool,
 ) -> io::Result<()> {
     let shard_timeout = ShardTimeout { shard, admin_address, updates, config };
     let connecting = dialer.dial_without_timeout(shard, cluster);
     let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
+    let mut known = Revision::default();
+    let mut request = router_protocol::watch(0);
     loop {
-        let known = view.as_ref().map_or(0, |view| view.view);
         // The shard replies within a second even if nothing has changed.
-        let request = router_protocol::watch(known);
         let reply = shard_timeout.run(connection.call(&request)).await?;
         if reply.starts_with(b">") {
             if connection.awaits_upgrade(&config.access.tls) {
@@ -116,16 +118,22 @@ async fn follow(
         }
         let value = Value::parse(&reply).map_err(io::Error::other)?;
         let Value::Bulk(Some(json)) = &value else { return Err(unexpected_reply(&reply)) };
-        let new: ShardView = serde_json::from_slice(json).map_err(io::Error::other)?;
+        if !known.update::<ShardView>(json).map_err(io::Error::other)? {
+            continue;
+        }
+        let new: ShardView = serde_json::from_slice(known.json()).map_err(io::Error::other)?;
         if *new.shard.name != *shard.name || Some(new.shard.incarnation) != shard.incarnation {
             return Err(io::Error::other("a different shard is listening at its address"));
         }
-        if view.as_ref() != Some(&new) {
-            *view = Some(new.clone());
-            let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
-            if updates.send(update).await.is_err() {
-                return Ok(());
-            }
+        *has_view = true;
+        request = if new.supports_deltas {
+            router_protocol::watch_changes(new.view, known.tag())
+        } else {
+            router_protocol::watch(new.view)
+        };
+        let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
+        if updates.send(update).await.is_err() {
+            return Ok(());
         }
     }
 }

@@ -33,6 +33,14 @@ pub(super) struct Check {
 #[derive(Default)]
 pub(super) struct Cache(Mutex<Option<(Instant, Arc<Check>)>>);
 
+impl Cache {
+    /// Returns `None` if the latest check has reached that age already.
+    async fn time_until_older_than(&self, age: Duration) -> Option<Duration> {
+        let elapsed = self.0.lock().await.as_ref()?.0.elapsed();
+        age.checked_sub(elapsed).filter(|remaining| !remaining.is_zero())
+    }
+}
+
 /// Returns a recent check.
 pub(super) async fn check(api: &Api) -> Arc<Check> {
     let mut cached = api.0.health.0.lock().await;
@@ -55,6 +63,10 @@ pub(crate) async fn monitor(api: Api, interval: Duration, drain: DrainToken) {
     let round = async || {
         check(&api).await;
         sleep(interval).await;
+        // A check polls every shard, so one that a request has caused postpones the next.
+        while let Some(remaining) = api.0.health.time_until_older_than(interval).await {
+            sleep(remaining).await;
+        }
         Some(())
     };
     while drain.until_signaled(round()).await.is_some() {}

@@ -221,9 +221,9 @@ async fn status() -> impl IntoResponse {
 
 async fn poll(
     State(memberships): State<watch::Sender<RingMembership>>,
-    Query(query): Query<BTreeMap<String, u64>>,
+    Query(query): Query<BTreeMap<String, String>>,
 ) -> impl IntoResponse {
-    let known = query.get("after").copied();
+    let known = query.get("after").map(|it| it.parse().expect("a generation"));
     let mut current = memberships.subscribe();
     let newer = current.wait_for(|membership| Some(membership.generation) != known);
     let _ = tokio::time::timeout(Duration::from_secs(1), newer).await;

@@ -17,9 +17,7 @@ use rebalance::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shard_api::{
-    Accepted, HostAddresses, PortRequest, Problem, ReplicaPorts, RingMembership, Token,
-};
+use shard_api::{Accepted, DeltaQuery, HostAddresses, PortRequest, Problem, ReplicaPorts, Token};
 use shell::rng::{OsRng, Rng as _};
 
 use super::MAX_SHARDS;
@@ -214,7 +212,8 @@ struct MembershipQuery {
 async fn membership(
     State(api): State<Api>,
     query: Result<Query<MembershipQuery>, QueryRejection>,
-) -> ApiResult<RingMembership> {
+    Query(delta): Query<DeltaQuery>,
+) -> Result<Response, ApiError> {
     let after = query.map_err(|error| ApiError::bad_request(error.body_text()))?.0.after;
     // Shards also read the membership, but only routers wait for changes.
     if after.is_some() {
@@ -228,7 +227,7 @@ async fn membership(
     let _ = tokio::time::timeout(LONG_POLL_TIMEOUT, changed).await.is_ok();
     let membership = api.coordinator.watch_membership().borrow().clone();
     match membership {
-        Some(membership) => Ok((StatusCode::OK, Json(RingMembership::clone(&membership)))),
+        Some(membership) => Ok(delta.respond(&*membership)),
         None => Err(ChangeError::Starting.into()),
     }
 }

@@ -371,7 +371,7 @@ commands! {
         "Runs one command whose scripts may be given by their digests." "";
     RingkvTxn "ringkv.txn" -2 [0 0 0] Internal One Admin "7.0.0"
         "Runs one step of a transaction across shards." "";
-    RingkvWatch "ringkv.watch" 2 [0 0 0] Internal One Admin "7.0.0"
+    RingkvWatch "ringkv.watch" -2 [0 0 0] Internal One Admin "7.0.0"
         "Waits until the shard's ranges differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One Read "2.8.12" "Always replies with the role master." "";
     RPop "rpop" -2 [1 1 1] Write One Write "1.0.0" "Takes elements off the end of a list."

@@ -1,8 +1,16 @@
-use handoff::Incarnation;
+use std::future::{pending, ready};
+
+use axum::Router;
+use axum::body::HttpBody as _;
+use axum::extract::Query;
+use handoff::{ClusterId, Incarnation};
+use net::http::Security;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use super::*;
+use crate::DeltaQuery;
 use crate::types::Change;
 
 /// Only a test that has failed waits this long.
@@ -116,4 +124,37 @@ async fn only_the_tls_reports_are_open_to_a_plaintext_client() {
         let error = client.state(&address).await.unwrap_err();
         assert!(matches!(&error, ClientError::Refused(it) if it.title == title), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_repeated_poll_transfers_nothing_but_returns_everything() {
+    let state = HostState {
+        generation: 1,
+        cluster: ClusterId(1),
+        name: "kv-0".into(),
+        replicas: BTreeMap::new(),
+        volume: None,
+    };
+    let (sizes, last_size) = watch::channel(0);
+    let served = state.clone();
+    let routes = Router::new().fallback(move |Query(query): Query<DeltaQuery>| {
+        let response = query.respond(&served);
+        sizes.send_replace(response.body().size_hint().lower());
+        ready(response)
+    });
+    let listener = net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(net::http::serve(listener, routes, Security::default(), pending()));
+    let client = ShardClient::new(TIMEOUT);
+    let is_sent = async |generation| {
+        assert_eq!(client.host(&address, generation, true).await.unwrap(), state);
+        *last_size.borrow() > 2
+    };
+    assert!(is_sent(None).await);
+    assert!(!is_sent(None).await);
+    assert!(!is_sent(Some(1)).await);
+    for other in 0..MAX_POLLED_ADDRESSES {
+        client.remember(&other.to_string(), Revision::default()).await;
+    }
+    assert!(is_sent(Some(1)).await);
 }

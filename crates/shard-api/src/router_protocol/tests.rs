@@ -1,11 +1,14 @@
 //! Checks that messages round-trip and that their wire format matches other releases.
 
 use bytes::BytesMut;
-use handoff::Incarnation;
+use handoff::{Incarnation, Shard};
 use resp::Protocol;
+use ring::RangeMap;
+use serde::Deserialize as _;
 use serde_json::json;
 
 use super::*;
+use crate::Activity;
 
 const LOW: &str = "00000000000000000000000000000010";
 const HIGH: &str = "000000000000000000000000000000ff";
@@ -135,6 +138,7 @@ fn the_view_has_a_stable_wire_format() {
         admitted: true,
         ranges,
         supports_databases: true,
+        supports_deltas: false,
         colocated: ring::DatabaseSet::EMPTY,
         stored: Stored::default(),
         lookups: Lookups::default(),

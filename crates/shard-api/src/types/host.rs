@@ -9,6 +9,7 @@ use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
 use super::replica::{ExitedLeader, ReplicaState};
+use crate::delta::Polled;
 
 /// The response to `GET /host`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,10 @@ pub struct HostState {
     /// The space on its volume, in replicated mode. A change does not start a new generation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
+}
+
+impl Polled for HostState {
+    const VOLATILE: &[&str] = &["volume"];
 }
 
 /// One replica on a host.

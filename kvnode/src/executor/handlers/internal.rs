@@ -4,7 +4,7 @@ use commands::{Chunk, Session};
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::Reply;
-use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch};
+use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch, parse_watch_tag};
 
 use super::transact::Invocation;
 use super::{digests, immediate_reply};
@@ -38,6 +38,7 @@ impl Executor {
             Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),
             Id::RingkvWatch => Ok(CommandOutcome::WatchView(
                 parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
+                parse_watch_tag(command),
             )),
             _ => {
                 let done =

@@ -9,7 +9,7 @@ fn range(start: u128, last: u128) -> RingRange {
 
 impl Fixture {
     fn view(&self) -> ShardView {
-        serde_json::from_slice(&self.executor.watch_view().borrow().json).expect("a view")
+        serde_json::from_slice(self.executor.watch_view().borrow().revision.json()).expect("a view")
     }
 
     /// Samples at `second`, with a follower `b` that has the given lag. Returns the view.
@@ -51,7 +51,8 @@ fn publish_returns_the_newest_batch_with_a_write() {
 fn the_view_number_changes_only_with_the_content() {
     let mut fixture = Fixture::new();
     let view = fixture.executor.watch_view();
-    let seen = || -> ShardView { serde_json::from_slice(&view.borrow().json).expect("a view") };
+    let seen =
+        || -> ShardView { serde_json::from_slice(view.borrow().revision.json()).expect("a view") };
     let before = seen();
     assert!(before.admitted && before.view == view.borrow().number);
     fixture.publish(&serving());
@@ -137,7 +138,10 @@ fn counts_wait_for_the_next_sample_unless_ranges_have_moved() {
     let published_after = |fixture: &mut Fixture, bytes| {
         let stored = Stored { bytes, ..Stored::default() };
         fixture.executor.control(ControlRequest::Stored { stored, large_keys: Vec::new() });
-        serde_json::from_slice::<ShardView>(&view.borrow().json).expect("a view").stored.bytes
+        serde_json::from_slice::<ShardView>(view.borrow().revision.json())
+            .expect("a view")
+            .stored
+            .bytes
     };
     assert_eq!(published_after(&mut fixture, 1), 1);
     assert_eq!(published_after(&mut fixture, 2), 1);

@@ -79,7 +79,7 @@ fn abandoned_renames_are_reported_and_finished_ones_are_pruned() {
     let (mut fixture, _) = locked();
     let abandoned = |fixture: &mut Fixture| {
         fixture.control(|reported| ControlRequest::ReportAbandoned { reported });
-        let json = fixture.executor.watch_view().borrow().json.clone();
+        let json = fixture.executor.watch_view().borrow().revision.json().clone();
         let view: ShardView = serde_json::from_slice(&json).expect("a view");
         view.abandoned_renames.iter().map(|rename| rename.id).collect::<Vec<_>>()
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use resp::commands::Id;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
+use shard_api::delta::Tag;
 use shard_api::router_protocol::exec;
 use store::BatchNo;
 use tokio::time::Instant;
@@ -190,7 +191,7 @@ impl Connection {
                     self.push_reply(reply, batch);
                 }
             }
-            CommandOutcome::WatchView(number) => self.reply_with_view(number).await,
+            CommandOutcome::WatchView(number, known) => self.reply_with_view(number, known).await,
             CommandOutcome::OpenFeed(id) => self.feed = Some(id),
         }
     }
@@ -228,15 +229,15 @@ impl Connection {
         self.handle_outcome(outcome, command, prefetch, Some(deadline)).await;
     }
 
-    async fn reply_with_view(&mut self, number: u64) {
+    async fn reply_with_view(&mut self, number: u64, known: Tag) {
         let changed = self.view.wait_for(|view| view.number != number);
         let drain = self.drain.clone();
         let view = tokio::select! {
-            view = changed => view.ok().map(|view| view.json.clone()),
+            view = changed => view.ok().map(|view| view.revision.reply(known)),
             () = tokio::time::sleep(WATCH_HEARTBEAT) => None,
             () = drain.signaled() => None,
         };
-        let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
+        let view = view.unwrap_or_else(|| self.view.borrow().revision.reply(known));
         self.push_reply(Reply::Bulk(view), 0);
     }
 }

@@ -223,6 +223,24 @@ fn ringkv_watch_replies_when_the_view_changes() {
 }
 
 #[test]
+fn ringkv_watch_repeats_the_ranges_only_if_they_have_changed() {
+    with_server(config(), async |server| {
+        let mut client = server.connect().await;
+        let mut known = shard_api::delta::Revision::default();
+        let mut sends_ranges = async || {
+            let reply = client.call(&format!("RINGKV.WATCH 0 {}", known.tag())).await;
+            let reply = reply.as_bytes().expect("text");
+            known.update::<shard_api::ShardView>(reply).expect("a view");
+            String::from_utf8_lossy(reply).contains("arcs")
+        };
+        assert!(sends_ranges().await);
+        assert!(!sends_ranges().await);
+        server.publish(without("k")).await;
+        assert!(sends_ranges().await);
+    });
+}
+
+#[test]
 fn commands_run_after_their_client_closes_without_reading() {
     with_server(config(), async |server| {
         server.publish(frozen("held")).await;

@@ -46,6 +46,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             admitted: true,
             ranges,
             supports_databases: true,
+            supports_deltas: true,
             colocated: ring::DatabaseSet::EMPTY,
             stored: Stored::default(),
             lookups: Lookups::default(),

@@ -98,7 +98,7 @@ fn old_records_are_reported_to_routers() {
     start_both(&mut shard);
     let reported = |shard: &mut Fixture, now| {
         shard.executor.report_transactions(now);
-        let json = shard.executor.watch_view().borrow().json.clone();
+        let json = shard.executor.watch_view().borrow().revision.json().clone();
         let view: ShardView = serde_json::from_slice(&json).unwrap();
         Vec::from_iter(view.abandoned_transactions.iter().map(|it| (it.id, it.home)))
     };
