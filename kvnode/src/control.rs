@@ -113,10 +113,7 @@ pub(crate) async fn run(
     let access = config.access;
     let ring = Arc::new(RingReader::new(config.addresses.ring_source, &access));
     let read_ring = Arc::new(Notify::new());
-    let (peers, known_peers) = watch::channel(Peers::default());
-    if let Some(replica) = &replica {
-        shell::task::spawn(replica.relay_peers(peers.clone()));
-    }
+    let (peers, known_peers) = peer_channel(replica.as_ref());
     let rate_limit = replica.as_ref().map(|replica| replica.rate_limit.clone()).unwrap_or_default();
     let scan_pauses = config.scan_pauses.handoffs;
     let (ownership, mailbox) = Ownership::new();
@@ -130,6 +127,7 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
+        n_sources: replica.as_ref().map(|it| it.outgoing_handoffs.clone()).unwrap_or_default(),
         throttle: Throttle::new(Arc::clone(&client_metrics), scan_pauses, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
@@ -171,6 +169,15 @@ pub(crate) async fn run(
     actor.await.context("the ownership actor")?;
     serving.abort();
     Ok(())
+}
+
+/// Creates the channel for the addresses of other shards, which a replica's host also supplies.
+fn peer_channel(replica: Option<&ReplicaApi>) -> (watch::Sender<Peers>, watch::Receiver<Peers>) {
+    let (sender, receiver) = watch::channel(Peers::default());
+    if let Some(replica) = replica {
+        shell::task::spawn(replica.relay_peers(sender.clone()));
+    }
+    (sender, receiver)
 }
 
 /// Returns the gauge that counts the open snapshots.

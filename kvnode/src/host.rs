@@ -9,6 +9,7 @@ mod discovery;
 mod membership;
 mod metrics;
 mod monitoring;
+mod neighbors;
 mod platform;
 mod process;
 mod rebuild;

@@ -20,6 +20,7 @@ use std::time::Duration;
 use handoff::{Handoff, HandoffId, Side};
 use net::link::Link;
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use shard_api::{Access, Peers};
 use shell::drain::DrainToken;
 use shell::memory::MemoryBudget;
@@ -84,6 +85,8 @@ pub(crate) struct Context {
     pub(crate) clock: HybridClock,
     pub(crate) control: ControlSender,
     pub(crate) peers: watch::Receiver<Peers>,
+    /// The number of source drivers. A host keeps `peers` current only while there are any.
+    pub(crate) n_sources: Gauge,
     pub(crate) throttle: Throttle,
     pub(crate) metrics: HandoffMetrics,
     pub(crate) limits: HandoffLimits,

@@ -1,4 +1,4 @@
-//! Shell. Long-polls every host, so that routers, the operator and other hosts find out about a new
+//! Shell. Long-polls hosts, so that routers, the operator and other hosts find out about a new
 //! leader directly from that leader's host, as soon as it is elected.
 
 use std::collections::BTreeMap;

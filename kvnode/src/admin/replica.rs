@@ -44,6 +44,8 @@ pub(crate) struct ReplicaApi {
     pub(crate) rate_limit: RateLimit,
     /// The number of snapshots open for backups or exports, which a leadership transfer would end.
     pub(crate) open_snapshots: Gauge,
+    /// The number of unfinished handoffs from this shard.
+    pub(crate) outgoing_handoffs: Gauge,
     /// Set while the shard owns ranges, but hears from no router.
     pub(crate) lacks_routers: Arc<AtomicBool>,
 }
@@ -59,6 +61,7 @@ impl ReplicaApi {
             metrics,
             rate_limit,
             open_snapshots,
+            outgoing_handoffs: Gauge::default(),
             lacks_routers: Arc::default(),
         }
     }

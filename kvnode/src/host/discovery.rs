@@ -11,8 +11,9 @@ use futures_util::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
-use shard_api::HostWatch;
+use shard_api::HostAddresses;
 use shell::durable_file::replace;
+use tokio::sync::watch;
 
 const FILE: &str = "neighbours.json";
 
@@ -20,11 +21,11 @@ const FILE: &str = "neighbours.json";
 pub(super) async fn watch_endpoints(
     cluster: &ClusterName,
     dir: PathBuf,
-    mut hosts: HostWatch,
+    hosts: &watch::Sender<HostAddresses>,
 ) -> Result<(), kube::Error> {
     let json = std::fs::read(dir.join(FILE)).unwrap_or_default();
     let mut known: BTreeMap<String, SocketAddr> = serde_json::from_slice(&json).unwrap_or_default();
-    hosts.follow(&known);
+    hosts.send_replace(known.clone());
     let client = LazyClient::default().get().await?.clone();
     let api: Api<EndpointSlice> = Api::namespaced(client, &cluster.namespace);
     let watch_config = watcher::Config::default().labels(&Names(&cluster.name).slice_selector());
@@ -39,7 +40,7 @@ pub(super) async fn watch_endpoints(
             pods.map(|(name, pod)| (name, (pod.address, STORAGE_HTTP_PORT).into())).collect();
         // The set is empty before the initial list completes, and if the Service has been deleted.
         if !found.is_empty() && found != known {
-            hosts.follow(&found);
+            hosts.send_replace(found.clone());
             known.clone_from(&found);
             let path = dir.join(FILE);
             let persist = move || replace(&path, &serde_json::to_vec(&found)?);

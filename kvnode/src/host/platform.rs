@@ -5,7 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use net::http::without_scheme;
-use shard_api::{HostAddresses, HostWatch, PortRequest, ReplicaPorts, ShardClient};
+use shard_api::{HostAddresses, PortRequest, ReplicaPorts, ShardClient};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::config::Config;
@@ -17,7 +18,10 @@ const MAX_RESPONSE_TIME: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Keeps `hosts` supplied with the addresses of all hosts. Returns only on a permanent failure.
-pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<(), RunError> {
+pub(super) async fn discover(
+    config: &Config,
+    hosts: &watch::Sender<HostAddresses>,
+) -> Result<(), RunError> {
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]
         RingSource::Kubernetes(cluster) => {
@@ -32,7 +36,7 @@ pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<()
                     Ok(current) => known = current,
                     Err(_) => sleep(RETRY_AFTER).await,
                 }
-                hosts.follow(&known);
+                hosts.send_replace(known.clone());
             }
         }
     }

@@ -2,6 +2,7 @@
 //! commands. It makes no placement decisions, and keeps its replicas running without the operator.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
@@ -11,14 +12,16 @@ use futures_util::future::join_all;
 use net::TcpListener;
 use parking_lot::Mutex;
 use shard_api::{
-    DesiredMembership, HostCommand, HostOperation, HostWatch, HostedReplica, Hosts, ReplicaPorts,
+    DesiredMembership, HostAddresses, HostCommand, HostOperation, HostState, HostWatch,
+    HostedReplica, Hosts, ReplicaPorts,
 };
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::api::{CommandQueue, HostApi, outdated};
+use super::neighbors::PollScope;
 use super::process::Process;
 use super::volume::{Entries, Entry, Volume};
 use super::{membership, monitoring, platform};
@@ -32,6 +35,8 @@ use crate::run_error::RunError;
 const MAX_STOP_TIME: Duration = Duration::from_secs(15);
 /// Delay before retrying a failed bootstrap.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// How often the timers of the [`PollScope`] are checked.
+const SCOPE_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Supervisor<'a> {
     config: &'a Config,
@@ -67,11 +72,37 @@ pub(super) async fn run(
     host.entries.keys().for_each(|shard| host.publish(shard));
     tracing::info!(shards = ?host.entries.keys(), "hosting replicas");
     let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
+    let addresses = watch::Sender::default();
+    let polling = poll_hosts(watch, addresses.subscribe(), host.api.state.subscribe());
     tokio::select! {
+        never = polling => match never {},
         never = host.api.clone().measure_volume(config) => match never {},
         () = host.supervise(commands) => Ok(()),
         () = shard_api::serve(listener, routes, config.access.tls.clone().into(), never) => Ok(()),
-        Err(error) = platform::discover(config, watch) => Err(error),
+        Err(error) = platform::discover(config, &addresses) => Err(error),
+    }
+}
+
+/// Keeps polling those hosts whose reports this host's replicas need.
+async fn poll_hosts(
+    mut polls: HostWatch,
+    mut addresses: watch::Receiver<HostAddresses>,
+    mut own: watch::Receiver<HostState>,
+) -> Infallible {
+    let started = Instant::now();
+    let mut reports = polls.subscribe();
+    let mut scope = PollScope::default();
+    loop {
+        scope.observe(&own.borrow_and_update(), &reports.borrow_and_update(), started.elapsed());
+        let mut selected = addresses.borrow_and_update().clone();
+        selected.retain(|host, _| scope.includes(host));
+        polls.follow(&selected);
+        tokio::select! {
+            Ok(()) = addresses.changed() => {}
+            Ok(()) = own.changed() => {}
+            Ok(()) = reports.changed() => {}
+            () = sleep(SCOPE_INTERVAL) => {}
+        }
     }
 }
 

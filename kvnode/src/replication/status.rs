@@ -73,6 +73,7 @@ impl Status {
                 error: error_message,
                 followers: states.collect(),
                 has_slow_disk: replica.log().fsyncs.latency.is_suspect(now),
+                is_handing_off: api.outgoing_handoffs.get() > 0,
                 leader_change: is_serving.then(|| self.leader_change()).flatten(),
             };
             let is_new = state != *known;

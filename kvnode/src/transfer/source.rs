@@ -88,6 +88,7 @@ impl Driver {
             let estimate = estimate::run(context, self.terms.ranges.clone(), progress);
             AbortOnDropHandle::new(shell::task::spawn(estimate))
         });
+        self.context.n_sources.inc();
         while !self.should_exit() {
             let Err(error) = self.run_session().await else { continue };
             if self.progress.lock().record_error(status_text(&error), Instant::now()) {
@@ -100,6 +101,7 @@ impl Driver {
             }
             self.wait(delay).await;
         }
+        self.context.n_sources.dec();
         self.progress.lock().error = None;
         tracing::info!(%id, peer, state = ?self.state, "handoff source stopped");
     }

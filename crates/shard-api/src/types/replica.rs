@@ -19,7 +19,7 @@ pub struct Membership {
     /// leaves the group unchanged.
     #[serde(rename = "wanted")]
     pub desired_voters: Vec<String>,
-    /// The handoff address of each shard's leader, by shard name. With these, a new leader can
+    /// The handoff address of each known leader, by shard name. With these, a new leader can
     /// resolve a handoff that left a range frozen, without waiting for a coordinator.
     #[serde(default)]
     pub peers: BTreeMap<String, String>,
@@ -48,6 +48,7 @@ pub struct ExitedLeader {
 
 /// The state of a replica, returned in response to a [`Membership`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ReplicaState {
     /// Changes whenever the state changes.
     pub generation: u64,
@@ -81,6 +82,9 @@ pub struct ReplicaState {
     /// replace the replica.
     #[serde(default)]
     pub has_slow_disk: bool,
+    /// Whether it is the source of a handoff, and so needs the address of another shard's leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_handing_off: bool,
     /// On a leader, how it took over. `None` if it found no leader when it started.
     pub leader_change: Option<LeaderChange>,
 }
