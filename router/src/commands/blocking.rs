@@ -137,12 +137,19 @@ impl BlockingCommand {
         let select =
             |start: usize| indexes.iter().filter_map(move |it| self.command.arg(start + it));
         let pop = |name: &'static [u8]| [name].into_iter().chain(select(first)).chain([&b"0"[..]]);
+        let n_keys = indexes.len().to_string();
         let args: Vec<&[u8]> = match self.spec.id {
             Id::XRead | Id::XReadGroup => {
                 let options = self.command.args().take(first);
                 options.chain(select(first)).chain(select(first + self.points.len())).collect()
             }
-            Id::BZPopMin | Id::BZPopMax | Id::BZMPop => pop(b"BZPOPMIN").collect(),
+            // A shard wakes as many waiters as their counts need.
+            Id::BLMPop | Id::BZMPop => {
+                let options = self.command.args().skip(first + self.points.len());
+                let start = [self.command.name(), b"0", n_keys.as_bytes()];
+                start.into_iter().chain(select(first)).chain(options).collect()
+            }
+            Id::BZPopMin | Id::BZPopMax => pop(b"BZPOPMIN").collect(),
             _ => pop(b"BLPOP").collect(),
         };
         Command::new(&args)

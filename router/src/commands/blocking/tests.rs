@@ -91,7 +91,7 @@ fn a_shard_peeks_only_at_its_own_keys() {
     for (line, indexes, expected) in [
         ("BRPOP a b c 5", &[0, 2][..], "BLPOP a c 0"),
         ("BLMOVE a b LEFT RIGHT 5", &[0], "BLPOP a 0"),
-        ("BZMPOP 5 2 a b MAX COUNT 3", &[1], "BZPOPMIN b 0"),
+        ("BZMPOP 5 2 a b MAX COUNT 3", &[1], "BZMPOP 0 1 b MAX COUNT 3"),
         ("XREAD BLOCK 5 STREAMS a b c 1 2 3", &[0, 2], "XREAD BLOCK 5 STREAMS a c 1 3"),
     ] {
         assert_eq!(started(line, None).0.restricted_to(indexes), command(expected));
