@@ -7,12 +7,10 @@ use resp::Command;
 use resp::redis::{Transaction, WatchedKey, script_sha};
 use runner::Body;
 use shard_api::router_protocol::attempt::Mode;
+use shard_api::router_protocol::digests::SCRIPT_BYTES;
 use transactions::forwarding::{Form, Forwarded, Run};
 
 use crate::data::transactions::job::Job;
-
-/// A shorter script travels as text, since it may well have been generated for one call.
-const MIN_ABBREVIATED_BYTES: usize = 512;
 
 /// Returns a run that includes the texts of its scripts.
 pub(super) fn pack<'a>(jobs: impl Iterator<Item = &'a Job>) -> Run {
@@ -41,7 +39,7 @@ pub(super) fn pack<'a>(jobs: impl Iterator<Item = &'a Job>) -> Run {
 fn abbreviate(command: &Command, digests: &mut BTreeMap<Bytes, String>) -> Command {
     let names = [("EVAL", "EVALSHA"), ("EVAL_RO", "EVALSHA_RO")];
     let name = names.into_iter().find(|(name, _)| command.name_is(name));
-    let text = command.arg_bytes(1).filter(|text| text.len() >= MIN_ABBREVIATED_BYTES);
+    let text = command.arg_bytes(1).filter(|text| SCRIPT_BYTES.contains(&text.len()));
     let Some(((_, name), text)) = name.zip(text) else { return command.clone() };
     let digest = digests.entry(text).or_insert_with_key(|text| script_sha(text));
     let words = [name.as_bytes(), digest.as_bytes()].into_iter().chain(command.args().skip(2));
