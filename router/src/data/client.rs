@@ -109,6 +109,8 @@ pub(crate) struct ClientState {
     pub(super) activity: Activity,
     /// Set while CLIENT TRACKING is on.
     pub(super) tracking: Option<Box<Tracking>>,
+    /// Whether a reply has arrived that the client caches, although its keys are not tracked.
+    pub(super) has_untracked_reply: bool,
     pub(super) reply_mode: ReplyMode,
 }
 
@@ -143,6 +145,7 @@ impl Client {
             waiter: None,
             memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
             tracking: None,
+            has_untracked_reply: false,
             activity: Activity::new(thread.now()),
             reply_mode: ReplyMode::On,
         };

@@ -1,6 +1,6 @@
 //! The limits of client tracking.
 
-use testkit::Value;
+use testkit::{Client, Command, Value};
 
 use crate::world::World;
 
@@ -15,10 +15,7 @@ fn a_client_that_reads_more_keys_than_fit_is_told_to_drop_its_cache() {
     let keys = Vec::from_iter((0..9_000).map(|number| number.to_string()));
     client.send_all(keys.chunks(1_000).map(|keys| format!("EXISTS {}", keys.join(" "))));
     let message = std::iter::repeat_with(|| client.value()).find(|it| *it != Value::Integer(0));
-    assert_eq!(
-        message,
-        Some(Value::Push(vec![Value::Bulk(Some("invalidate".into())), Value::Null]))
-    );
+    assert_eq!(message, Some(flush()));
 }
 
 #[test]
@@ -62,4 +59,41 @@ fn the_undeclared_keys_of_a_cached_script_are_tracked() {
         let keys = Value::Array(Some(vec![Value::Bulk(Some(key.into()))]));
         assert_eq!(reader.value(), Value::Push(vec![Value::Bulk(Some("invalidate".into())), keys]));
     }
+}
+
+/// A tracking client, and the client that receives its invalidations.
+fn redirected_clients(world: &World) -> [Client; 2] {
+    world.bypass_proxies();
+    let [mut reader, mut listener] = [(); 2].map(|()| world.client());
+    listener.call("HELLO 3");
+    let id = listener.call("CLIENT ID");
+    assert_eq!(reader.call(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
+    [reader, listener]
+}
+
+fn flush() -> Value {
+    Value::Push(vec![Value::Bulk(Some("invalidate".into())), Value::Null])
+}
+
+#[test]
+fn a_redirected_flush_follows_the_reply_of_a_script_that_cannot_be_tracked() {
+    let world = World::start(1);
+    let [mut reader, mut listener] = redirected_clients(&world);
+    // The script is slow, and its argument is too long for a transaction.
+    let script = "for _ = 1, 3e7 do end return redis.call('GET', KEYS[1])";
+    reader.send_raw(Command::new(&["EVAL_RO", script, "1", "key", &"x".repeat(200_000)]).raw());
+    assert_eq!(listener.value(), flush());
+    reader.stream().set_nonblocking(true).unwrap();
+    assert!(reader.try_value().is_ok(), "the flush has overtaken the reply");
+}
+
+#[test]
+fn a_redirected_flush_is_repeated_after_the_replies_that_it_has_overtaken() {
+    let world = World::start(1);
+    let [mut reader, mut listener] = redirected_clients(&world);
+    reader.send_all([&format!("EVAL_RO return(1) 1 key {}", "x".repeat(200_000)), "BLPOP list 0"]);
+    assert_eq!(listener.value(), flush());
+    world.client().call("LPUSH list element");
+    reader.expect(["1", "[list element]"]);
+    assert_eq!(listener.value(), flush());
 }

@@ -6,6 +6,7 @@ use ring::{Point, RingRange};
 use super::entry::{PipelineEntry, Scope, Work};
 use super::in_flight::InFlight;
 use super::routing::Routing;
+use crate::commands::spanning::Stage;
 
 /// After this many refusals for a lock, a command queues for it as a transaction.
 const MAX_LOCK_REFUSALS: u32 = 3;
@@ -89,6 +90,7 @@ impl PipelineEntry {
 
     /// Whether this is a read-only script whose client caches the result. Only a transaction tells
     /// the router which keys it reads.
+    #[inline]
     pub(crate) fn is_cached_script(&self) -> bool {
         self.is_tracked
             && match &self.work {
@@ -96,5 +98,14 @@ impl PipelineEntry {
                 Work::Spanning(spanning) => spanning.script.is_some() && !spanning.writes,
                 _ => false,
             }
+    }
+
+    /// Whether this cached script, which is in flight, went to its shard instead of a transaction.
+    #[cold]
+    pub(super) fn is_at_shard(&self, routing: &Routing) -> bool {
+        match &self.work {
+            Work::Spanning(spanning) => spanning.stage == Stage::AtShard,
+            _ => !self.needs_transaction(routing, |_| false),
+        }
     }
 }

@@ -92,6 +92,9 @@ impl ClientState {
             *bytes = Bytes::copy_from_slice(bytes);
         }
         let Some(entry) = self.pipeline.entry(position) else { return };
+        if entry.is_cached_script() && entry.is_at_shard(&self.routing) {
+            self.has_untracked_reply = true;
+        }
         let writes = entry.writes();
         let is_kept = matches!(entry.work, Work::Gather(_) | Work::Walk(_))
             && reply.n_bytes() > SHORT_REPLY_BYTES;

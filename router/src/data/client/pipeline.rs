@@ -1,6 +1,7 @@
 //! Pure. The queue of a client's commands, which releases their replies in command order.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use invariant::invariant;
 use planted::Bug;
@@ -84,6 +85,11 @@ impl Pipeline {
 
     pub(crate) fn sequence_of(&self, position: usize) -> u64 {
         self.first_sequence + position as u64
+    }
+
+    /// The sequence numbers of the commands in the queue.
+    pub(crate) fn sequences(&self) -> Range<u64> {
+        self.first_sequence..self.sequence_of(self.len())
     }
 
     /// The command at this position, which must be in the queue. For one that may have left it, use

@@ -121,9 +121,6 @@ impl ClientState {
         let is_task = matches!(entry.work, Work::Task(_));
         let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
         let is_strict = entry.is_strict;
-        if entry.is_cached_script() && !needs_transaction {
-            ctx.worker.messaging.caches.flush_soon(self.session.id());
-        }
         if self.in_flight.count() > 0
             && (is_exclusive
                 || entry.has_conflict(&self.in_flight)
@@ -347,9 +344,6 @@ impl ClientState {
             (_, Some(error)) => {
                 // A shard fetches nothing, so it can run more than a router.
                 let request = request_of(entry, &self.routing, ctx.worker)?;
-                if entry.is_cached_script() {
-                    ctx.worker.messaging.caches.flush_soon(self.session.id());
-                }
                 if self.pipeline.overtakers().is_empty()
                     && let Some((mut sender, entry)) = self.sender(position, ctx)
                     && sender.offer_to_shard(entry, &request)

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -25,6 +26,23 @@ struct Cache {
     is_confirmed: Cell<bool>,
     /// Whether the client may hold a key that it would not hear of.
     must_flush: Cell<bool>,
+    /// The sequence numbers of the commands whose replies a redirected flush has overtaken.
+    overtaken: Cell<Range<u64>>,
+}
+
+impl Cache {
+    /// Whether the client may have received an untracked key since the previous call. A redirected
+    /// flush does not wait for the pending replies, so another one is due after them.
+    fn take_due_flush(&self) -> bool {
+        let is_redirected = redirect_of(&self.client).is_some();
+        let state = &mut *self.client.state.borrow_mut();
+        let is_new = self.must_flush.take() | std::mem::take(&mut state.has_untracked_reply);
+        let pending = state.pipeline.sequences();
+        let overtaken = self.overtaken.take();
+        let end = if is_new && is_redirected { pending.end } else { overtaken.end };
+        self.overtaken.set(pending.start..end);
+        is_new || !overtaken.is_empty() && overtaken.start < pending.start
+    }
 }
 
 /// The methods that take a client's ID are called while that client is borrowed, and so touch no
@@ -70,6 +88,7 @@ impl Caches {
                 is_broadcast: !prefixes.is_empty(),
                 is_confirmed: Cell::new(false),
                 must_flush: Cell::new(false),
+                overtaken: Cell::default(),
             })
         });
         self.update_usage();
@@ -101,7 +120,7 @@ impl Caches {
     }
 
     /// Has a client drop its cache, because it reads keys that cannot be tracked.
-    pub(crate) fn flush_soon(&self, id: u64) {
+    fn flush_soon(&self, id: u64) {
         if let Some(cache) = self.cache(id) {
             cache.must_flush.set(true);
         }
@@ -138,14 +157,13 @@ impl Caches {
         let is_crowded = interests.n_entries() > self.max_entries(&interests) / 8 * 7;
         let largest = is_crowded.then(|| interests.largest()).flatten();
         drop(interests);
-        self.flush_where(|id, cache| cache.must_flush.get() || Some(id) == largest);
+        self.flush_where(|id, cache| cache.take_due_flush() || Some(id) == largest);
         self.update_usage();
     }
 
     fn flush_where(&self, is_due: impl Fn(u64, &Cache) -> bool) {
         for (id, cache) in self.caches.borrow().iter() {
             if cache.is_confirmed.get() && is_due(*id, cache) {
-                cache.must_flush.set(false);
                 // A redirected message can overtake replies, whose keys must then stay tracked.
                 let awaits_replies = !cache.client.state.borrow().pipeline.is_empty();
                 if !awaits_replies || redirect_of(&cache.client).is_none() {
