@@ -66,8 +66,13 @@ impl ClientRequest {
         /// The arguments of the commands that wrap a transaction, and some to spare.
         const WRAPPER_ARGUMENTS: usize = 8;
         let Self::Transaction(Transaction { watched, commands, .. }) = self else { return false };
+        let max_args = Limits::default().max_args;
+        // A byte adds at most two arguments. The size is 0 unless a session has measured it.
+        if (1..max_args / 4).contains(&self.n_bytes()) {
+            return false;
+        }
         let n_queued: usize = commands.iter().map(|command| 1 + command.len()).sum();
-        WRAPPER_ARGUMENTS + 2 * watched.len() + n_queued > Limits::default().max_args
+        WRAPPER_ARGUMENTS + 2 * watched.len() + n_queued > max_args
     }
 
     /// Whether the request is or contains an FCALL.

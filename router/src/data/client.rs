@@ -250,6 +250,12 @@ impl Client {
         self.wake();
     }
 
+    /// Applies a changed limit on values.
+    pub(crate) fn update_limits(&self) {
+        let state = &mut *self.state.borrow_mut();
+        state.connection.set_limits(state.thread.limits_for(&state.session));
+    }
+
     /// Applies a changed users file. If the client's user was removed, the connection closes after
     /// the replies to the commands that have started.
     pub(crate) fn apply_users(&self, users: &Users) {

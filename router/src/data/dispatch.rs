@@ -56,8 +56,6 @@ impl ClientState {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(&mut self, ctx: &DispatchContext) {
         self.memory.start_round();
-        // The limit on values may have changed.
-        self.connection.set_limits(self.thread.limits_for(&self.session));
         loop {
             self.accept_input(ctx);
             if !self.retry.is_collecting() {

@@ -156,7 +156,10 @@ impl Worker {
         self.thread.version.set(document.map_or(ClusterVersion::NEWEST, |ring| ring.version()));
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
-        self.thread.max_value_bytes.set(ValueLimit::of(&self.thread.config).for_clients(&table));
+        let max_value_bytes = ValueLimit::of(&self.thread.config).for_clients(&table);
+        if self.thread.max_value_bytes.replace(max_value_bytes) != max_value_bytes {
+            self.clients.borrow().values().for_each(|client| client.update_limits());
+        }
         self.messaging.install(&table);
         self.transactions.install(&table);
         if self.table.borrow().has_same_routes(&table) {

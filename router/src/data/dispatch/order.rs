@@ -1,6 +1,7 @@
 //! Shell. Decides when each command in a client's pipeline may start, so that the commands take
 //! effect in order, and retries or fails those that cannot be sent.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -21,6 +22,9 @@ use crate::data::worker::Worker;
 use crate::error_replies::crossslot;
 use crate::memory::RETRY_DELAY;
 use crate::routing::wait_reason::WaitReason;
+
+/// The positions of the commands that are submitted to the transaction service together.
+type Run = RangeInclusive<usize>;
 
 /// The result of trying to send one command of a pipeline.
 pub(super) enum SendResult {
@@ -129,8 +133,10 @@ impl ClientState {
         {
             return SendResult::Stalled;
         }
-        let sent = if needs_transaction || is_strict && self.starts_strict_run(position, ctx) {
-            self.start_run(position, ctx)
+        let sent = if needs_transaction {
+            self.start_run(self.run_from(position, ctx), ctx)
+        } else if is_strict && let Some(run) = self.strict_run(position, ctx) {
+            self.start_run(run, ctx)
         } else if is_task {
             self.start_task(position, ctx)
         } else {
@@ -139,17 +145,20 @@ impl ClientState {
         sent.unwrap_or_else(|reason| self.postpone(position, reason, ctx))
     }
 
-    /// Whether the plain command at this position should share a transaction with later ones, which
-    /// would otherwise have to wait for it. One that has waited may have come back from a
+    /// The run in which the plain command at this position shares a transaction with later ones,
+    /// which would otherwise have to wait for it. One that has waited may have come back from a
     /// transaction, so it goes to its shard.
-    fn starts_strict_run(&mut self, position: usize, ctx: &DispatchContext) -> bool {
-        let may_join = |entry: &mut PipelineEntry| {
-            entry.wait.is_none() && entry.may_join_transaction(&self.routing)
-        };
-        self.in_flight.count() == 0
+    fn strict_run(&mut self, position: usize, ctx: &DispatchContext) -> Option<Run> {
+        let entry = self.pipeline.entry(position)?;
+        let may_start = self.in_flight.count() == 0
             && self.thread.allows(Feature::Transactions)
-            && self.pipeline.entry(position).is_some_and(may_join)
-            && *run_from(&self.pipeline, position, &self.routing, ctx.worker).end() > position
+            && entry.wait.is_none()
+            && entry.may_join_transaction(&self.routing);
+        may_start.then(|| self.run_from(position, ctx)).filter(|run| *run.end() > position)
+    }
+
+    fn run_from(&self, first: usize, ctx: &DispatchContext) -> Run {
+        run_from(&self.pipeline, first, &self.routing, ctx.worker)
     }
 
     /// Leaves the command at this position unsent, because it may belong to a run.
@@ -286,8 +295,8 @@ impl ClientState {
         Ok(SendResult::Stalled)
     }
 
-    /// Starts the run at this position. Nothing is in flight.
-    fn start_run(&mut self, first: usize, ctx: &DispatchContext) -> Result<SendResult, WaitReason> {
+    /// Starts a run. Nothing is in flight.
+    fn start_run(&mut self, run: Run, ctx: &DispatchContext) -> Result<SendResult, WaitReason> {
         if !ctx.worker.knows_shards() {
             return Err(WaitReason::Unowned(None));
         }
@@ -297,10 +306,9 @@ impl ClientState {
         if must_read {
             return Ok(SendResult::Stalled);
         }
-        if let Some(result) = self.fall_back(first, ctx) {
+        if let Some(result) = self.fall_back(*run.start(), ctx) {
             return Ok(result);
         }
-        let run = run_from(&self.pipeline, first, &self.routing, ctx.worker);
         let is_single = run.start() == run.end();
         let overtakers = self.pipeline.overtakers();
         for position in run {
