@@ -184,8 +184,10 @@ impl Client {
         }
         let has_room = was_full && !state.buffers().is_at_limit();
         let has_output = !state.connection.output.is_empty();
+        let may_send = state.retry.is_stalled()
+            && (state.in_flight.count() == 0 || state.pipeline.starts_with_held_message());
         // After a dropped reply there is no flush, which would notice that the client is finished.
-        if state.may_retry() || has_room || (!has_output && state.pipeline.is_empty()) {
+        if may_send || has_room || (!has_output && state.pipeline.is_empty()) {
             self.wake();
         }
         has_output && !self.is_flush_queued.replace(true)

@@ -58,10 +58,10 @@ impl ClientState {
         self.memory.start_round();
         loop {
             self.accept_input(ctx);
-            if !self.retry.is_collecting() {
+            if !self.retry.is_deferring() {
                 break;
             }
-            self.retry.stop_collecting();
+            self.retry.stop_deferring();
         }
         self.connection.awaits_exec = self.connection.awaits_exec && self.may_hold_back_output();
     }

@@ -27,6 +27,7 @@ mod loss;
 mod memory;
 mod pipeline;
 mod pressure;
+mod publishing;
 mod restoring;
 mod scripts;
 mod spanning;

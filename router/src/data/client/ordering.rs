@@ -1,10 +1,14 @@
 //! Pure. Which commands of a pipeline run in a transaction, and which must wait for earlier ones.
 
-use resp::commands::{COMMANDS, Id, Kind};
+use std::ops::RangeInclusive;
+
+use resp::Command;
+use resp::commands::{COMMANDS, Id, Kind, lookup};
 use ring::{Point, RingRange};
 
 use super::entry::{PipelineEntry, Scope, Work};
 use super::in_flight::InFlight;
+use super::pipeline::Pipeline;
 use super::routing::Routing;
 use crate::commands::spanning::Stage;
 
@@ -12,8 +16,70 @@ use crate::commands::spanning::Stage;
 const MAX_LOCK_REFUSALS: u32 = 3;
 /// A longer command for one shard never joins a transaction.
 const MAX_JOINING_BYTES: usize = 128 << 10;
+/// A longer series of plain commands ends a run, because it would fill a batch of its own.
+const MAX_PLAIN_COMMANDS: usize = 256;
+
+impl Pipeline {
+    /// The positions of the run that starts at `first`. Messages among them stay out of its
+    /// transactions. `is_held` tells whether this thread's transactions hold a key.
+    pub(crate) fn run_from(
+        &self,
+        first: usize,
+        routing: &Routing,
+        is_held: impl Fn(Point) -> bool,
+    ) -> RangeInclusive<usize> {
+        let mut last = first;
+        let mut n_plain = 0;
+        let mut has_message = false;
+        let first_slot = self.find(self.sequence_of(first)).and_then(PipelineEntry::slot);
+        for (position, entry) in self.behind(first) {
+            if matches!(entry.work, Work::Done(_)) {
+                continue;
+            }
+            let leaves_slot = || last > first || first_slot.is_none() || entry.slot() != first_slot;
+            if entry.is_passable_message() {
+                has_message = true;
+            } else if has_message && !entry.may_pass_message() {
+                break;
+            } else if entry.needs_transaction(routing, &is_held)
+                || entry.is_strict && leaves_slot() && entry.may_join_transaction(routing)
+            {
+                last = position;
+                n_plain = 0;
+            } else if n_plain < MAX_PLAIN_COMMANDS && entry.may_join_transaction(routing) {
+                n_plain += 1;
+            } else {
+                break;
+            }
+        }
+        first..=last
+    }
+}
 
 impl PipelineEntry {
+    /// Whether this is a PUBLISH or SPUBLISH outside any script or transaction.
+    pub(super) const fn is_message(&self) -> bool {
+        matches!(self.timing.command, Some(Id::Publish | Id::SPublish))
+    }
+
+    /// Whether this is a message that later commands may pass while it waits for earlier ones.
+    pub(crate) const fn is_passable_message(&self) -> bool {
+        self.is_message() && !self.is_strict
+    }
+
+    /// Whether this is such a message, and nothing but the order has kept it from being sent.
+    pub(crate) fn is_held_message(&self) -> bool {
+        self.is_passable_message() && self.has_unsent_parts() && self.wait.is_none()
+    }
+
+    /// Whether the command may be sent before an earlier message. It must not publish, and its
+    /// reply must be short. Long replies could fill the memory while they wait for that of the
+    /// message, which may arrive behind them on the same connection.
+    #[cold]
+    pub(crate) fn may_pass_message(&self) -> bool {
+        self.request().is_some_and(|request| request.commands().iter().all(returns_no_values))
+    }
+
     /// Whether the command spans slots, is a cached script, or should queue for its key: because
     /// this thread's transactions hold that key, or because the command keeps meeting locks.
     #[inline]
@@ -108,4 +174,27 @@ impl PipelineEntry {
             _ => !self.needs_transaction(routing, |_| false),
         }
     }
+}
+
+/// Whether this is a common command on keys whose reply holds only a status or numbers.
+fn returns_no_values(command: &Command) -> bool {
+    #[rustfmt::skip]
+    const ALWAYS: &[Id] = &[
+        Id::Append, Id::Decr, Id::DecrBy, Id::Incr, Id::IncrBy, Id::IncrByFloat,
+        Id::MSet, Id::MSetNx, Id::PSetEx, Id::SetEx, Id::SetNx, Id::SetRange, Id::StrLen,
+        Id::BitCount, Id::BitOp, Id::GetBit, Id::SetBit, Id::PfAdd, Id::PfCount, Id::PfMerge,
+        Id::Copy, Id::Del, Id::Exists, Id::Rename, Id::RenameNx, Id::Restore, Id::Type, Id::Unlink,
+        Id::Expire, Id::ExpireAt, Id::PExpire, Id::PExpireAt, Id::Persist, Id::PTtl, Id::Ttl,
+        Id::HDel, Id::HIncrBy, Id::HIncrByFloat, Id::HMSet, Id::HSet, Id::HSetEx, Id::HSetNx,
+        Id::HExpire, Id::HExpireAt, Id::HPExpire, Id::HPExpireAt, Id::HPersist,
+        Id::HExists, Id::HLen, Id::LLen, Id::SCard, Id::SIsMember, Id::XLen, Id::ZCard, Id::ZScore,
+        Id::LInsert, Id::LPush, Id::LPushX, Id::LRem, Id::LSet, Id::LTrim, Id::RPush, Id::RPushX,
+        Id::SAdd, Id::SMove, Id::SRem, Id::XAck, Id::XAdd, Id::XDel, Id::XTrim,
+        Id::GeoAdd, Id::ZAdd, Id::ZIncrBy, Id::ZRem,
+        Id::ZRemRangeByLex, Id::ZRemRangeByRank, Id::ZRemRangeByScore,
+    ];
+    lookup(command.name()).is_some_and(|spec| match spec.id {
+        Id::Set => !(3..command.len()).any(|position| command.arg_is(position, "GET")),
+        id => ALWAYS.contains(&id),
+    })
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use invariant::invariant;
 use planted::Bug;
-use resp::commands::Id;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
 
@@ -129,14 +128,17 @@ impl Pipeline {
     /// the shard executes first. The exception is a plain PUBLISH behind a script or transaction:
     /// the shard sends its message at once, without waiting for their writes to be committed.
     pub(crate) fn delays_publishing(&self, position: usize) -> bool {
-        let publisher = |position: usize| {
-            let entry = self.entries.get(position)?;
-            let is_plain = matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
-            Some((entry.publishing_point()?.slot(), is_plain))
-        };
-        let Some((slot, is_plain)) = publisher(position) else { return false };
-        let previous = position.checked_sub(1).and_then(publisher);
-        previous.is_none_or(|(other, was_plain)| other != slot || is_plain && !was_plain)
+        let Some(entry) = self.entries.get(position) else { return false };
+        let Some(point) = entry.publishing_point() else { return false };
+        let mut earlier = self.entries.range(..position);
+        earlier.rfind(|it| !matches!(it.work, Work::Done(_))).is_some_and(|previous| {
+            entry.is_message() && !previous.is_message()
+                || previous.publishing_point().is_none_or(|other| other.slot() != point.slot())
+        })
+    }
+
+    pub(super) fn starts_with_held_message(&self) -> bool {
+        self.entries.front().is_some_and(PipelineEntry::is_held_message)
     }
 
     /// Whether the command at this position has the same slot as the unfinished one before it.
@@ -291,6 +293,8 @@ fn report_missing_entry(position: usize, len: usize) {
 
 #[cfg(test)]
 mod tests {
+    use resp::commands::Id;
+
     use super::super::entry::Scope;
     use super::*;
 

@@ -14,7 +14,7 @@ use tokio::task::spawn_local;
 use super::DispatchContext;
 use super::pubsub::check_messaging;
 use super::send::{Sender, complete_later};
-use super::spanning::{request_of, run_from};
+use super::spanning::request_of;
 use super::transaction::split;
 use crate::commands::blocking::Step;
 use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
@@ -28,7 +28,7 @@ type Run = RangeInclusive<usize>;
 
 /// The result of trying to send one command of a pipeline.
 pub(super) enum SendResult {
-    /// The command has nothing left to send.
+    /// The command has nothing left to send, or is a message that later commands may pass.
     Sent,
     /// The command failed or finished its script lookup, so the pipeline has changed.
     Advanced,
@@ -43,6 +43,7 @@ impl ClientState {
         let routing_changed = self.routing.is_behind(generation);
         if (self.retry.is_stalled() || routing_changed) && self.in_flight.count() > 0 {
             self.retry.stall();
+            self.release_messages(ctx);
             return false;
         }
         if routing_changed {
@@ -75,6 +76,19 @@ impl ClientState {
         self.stop_waiting(ctx.worker);
         self.retry.resume();
         true
+    }
+
+    /// Sends the messages at the front, which need not wait for the commands that have passed them.
+    /// No other message is in flight then, so a change of routing cannot reorder them.
+    fn release_messages(&mut self, ctx: &DispatchContext) {
+        let mut position = 0;
+        while let Some(entry) = self.pipeline.find(self.pipeline.sequence_of(position))
+            && (matches!(entry.work, Work::Done(_)) || entry.is_held_message())
+            && !self.pipeline.delays_publishing(position)
+            && let SendResult::Sent = self.try_send(position, ctx)
+        {
+            position += 1;
+        }
     }
 
     /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
@@ -125,13 +139,20 @@ impl ClientState {
         let is_task = matches!(entry.work, Work::Task(_));
         let may_publish = matches!(entry.work, Work::One { scope, .. } if scope != Scope::Key);
         let is_strict = entry.is_strict;
-        if self.in_flight.count() > 0
-            && (is_exclusive
+        if self.in_flight.count() > 0 {
+            if may_publish && entry.is_passable_message() {
+                if self.retry.holds_message() || self.pipeline.delays_publishing(position) {
+                    self.retry.hold_message();
+                    return SendResult::Sent;
+                }
+            } else if is_exclusive
                 || entry.has_conflict(&self.in_flight)
+                || self.retry.holds_message() && !entry.may_pass_message()
                 || is_strict && !self.pipeline.continues_slot(position)
-                || may_publish && self.pipeline.delays_publishing(position))
-        {
-            return SendResult::Stalled;
+                || may_publish && self.pipeline.delays_publishing(position)
+            {
+                return SendResult::Stalled;
+            }
         }
         let sent = if needs_transaction {
             self.start_run(self.run_from(position, ctx), ctx)
@@ -158,7 +179,8 @@ impl ClientState {
     }
 
     fn run_from(&self, first: usize, ctx: &DispatchContext) -> Run {
-        run_from(&self.pipeline, first, &self.routing, ctx.worker)
+        let is_held = |point| ctx.worker.transactions.is_queued(point);
+        self.pipeline.run_from(first, &self.routing, is_held)
     }
 
     /// Leaves the command at this position unsent, because it may belong to a run.
@@ -167,7 +189,7 @@ impl ClientState {
         match entry.work {
             Work::Spanning(_) => {}
             // The meaning of the next command may depend on its reply, as after WATCH.
-            _ if entry.is_exclusive() => self.retry.stop_collecting(),
+            _ if entry.is_exclusive() => self.retry.stop_deferring(),
             _ if planted::is(Bug::PipelinePassesTransaction) => drop(self.send(position, ctx)),
             _ => {}
         }
@@ -315,6 +337,9 @@ impl ClientState {
             let sequence = self.pipeline.sequence_of(position);
             let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
             let Some(entry) = self.pipeline.entry(position) else { continue };
+            if entry.is_passable_message() {
+                continue;
+            }
             let Some(mut request) = request_of(entry, &self.routing, ctx.worker) else { continue };
             let later = overtakers.iter().filter(|(other, _)| *other > position);
             let mut slots: Vec<_> = later.map(|(_, slot)| *slot).collect();
