@@ -95,15 +95,7 @@ impl ClientState {
     /// command instead if it has waited too long, or if the cluster is being restored.
     pub(super) fn try_send(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
         let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
-        if let Work::Gather(gather) = &entry.work
-            && gather.is_atomic()
-            && gather.in_flight() == 0
-            // A dropped read has a place in the queue for memory, which only `repeat` gives up.
-            && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
-            && !ctx.worker.table().has_one_owner(gather.points())
-        {
-            entry.widen(None);
-        }
+        widen_if_scattered(entry, ctx.worker);
         let needs_transaction = entry
             .needs_transaction(&self.routing, |point| ctx.worker.transactions.is_queued(point));
         let is_exclusive = needs_transaction || entry.is_exclusive();
@@ -456,5 +448,19 @@ impl ClientState {
         worker.messaging.remove_waiter(waiter.id());
         waiter.shards().iter().for_each(|shard| worker.messaging.cancel(waiter.id(), shard));
         self.thread.router.blocked_clients.remove(self.session.id());
+    }
+}
+
+/// Turns an atomic command into a transaction if its keys no longer have one owner.
+#[inline]
+fn widen_if_scattered(entry: &mut PipelineEntry, worker: &Worker) {
+    if let Work::Gather(gather) = &entry.work
+        && gather.is_atomic()
+        && gather.in_flight() == 0
+        // A dropped read has a place in the queue for memory, which only `repeat` gives up.
+        && entry.wait.as_ref().is_none_or(|wait| wait.dropped_bytes == 0)
+        && !worker.table().has_one_owner(gather.points())
+    {
+        entry.widen(None);
     }
 }
