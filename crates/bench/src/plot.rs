@@ -6,6 +6,7 @@ mod font;
 mod frame;
 mod ratios;
 mod render;
+mod scaling;
 mod scene;
 mod sheet;
 mod sweep;
@@ -24,6 +25,7 @@ use crate::timeline::IntervalRow;
 
 use distribution::{DistributionRow, MAX_SERIES};
 use ratios::{MAX_RATIOS, RatioRow};
+use scaling::ScalingRow;
 use sheet::Sheet;
 
 /// The type of a chart.
@@ -38,6 +40,9 @@ pub enum Kind {
     /// Ratios to other systems, with intervals. Only `cargo xtask bench release` writes such a CSV.
     #[value(skip)]
     Ratios,
+    /// Throughput by the number of shards or routers. Only `cargo xtask bench` writes such a CSV.
+    #[value(skip)]
+    Scaling,
 }
 
 /// The file format of a chart.
@@ -108,6 +113,13 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
             rows.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
             Ok(timeline::draw(&rows, &sheet.caption, title))
         }
+        Kind::Scaling => {
+            let rows: Vec<ScalingRow> = sheet.read()?;
+            validate_numbers(rows.iter().flat_map(ScalingRow::numbers))?;
+            let fits = scaling::lines(&rows).count() <= MAX_SERIES;
+            ensure!(fits, "a chart can show {MAX_SERIES} lines: sort by work, or remove some");
+            Ok(scaling::draw(&rows, &sheet.caption, title))
+        }
         Kind::Ratios => {
             let rows: Vec<RatioRow> = sheet.read()?;
             validate_numbers(rows.iter().flat_map(RatioRow::numbers))?;
@@ -124,6 +136,7 @@ fn infer_kind(columns: &[String]) -> Option<Kind> {
         (Kind::Sweep, &["sweep", "point"]),
         (Kind::Timeline, &["seconds", "handoffs"]),
         (Kind::Ratios, &["work", "peer", "ratio"]),
+        (Kind::Scaling, &["work", "variable", "count"]),
     ];
     let has = |name: &&str| columns.iter().any(|column| column == name);
     kinds.into_iter().find(|(_, names)| names.iter().all(has)).map(|(kind, _)| kind)

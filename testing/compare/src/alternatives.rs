@@ -3,6 +3,7 @@
 
 mod backup;
 mod cached;
+mod chart_files;
 mod collections;
 mod cross_shard;
 mod dataset;
@@ -62,8 +63,8 @@ pub(crate) enum Comparison {
     /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
-    /// Transactions across shards, against hash tags, colocated databases, split commands and etcd,
-    /// and through more routers in the production profile; takes about ten minutes
+    /// Transactions across shards, job queues and the strict order in the production profile, and
+    /// throughput by the number of routers and shards; takes about 20 minutes
     Transactions(cross_shard::CrossShardBenchmark),
     /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(rebalance::RebalanceBenchmark),
@@ -189,7 +190,10 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     let result = match comparison {
         Comparison::Path(path) => path.run(&setup, &mut report),
         Comparison::Copies(copies) => copies.run(&setup, &mut report),
-        Comparison::Transactions(transactions) => transactions.run(&setup, &mut report),
+        Comparison::Transactions(transactions) => {
+            transactions.run(&setup, &mut report);
+            Ok(())
+        }
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),

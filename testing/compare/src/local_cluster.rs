@@ -104,8 +104,13 @@ impl LocalCluster {
         self.testbed.as_ref().context("the cluster has no profile")
     }
 
-    pub(crate) fn start_routers(&self, count: u16, threads: u16) -> anyhow::Result<Vec<Router>> {
-        self.testbed()?.start_routers(self.supervisor(), count, threads)
+    pub(crate) fn start_routers(
+        &self,
+        count: u16,
+        threads: u16,
+        options: &str,
+    ) -> anyhow::Result<Vec<Router>> {
+        self.testbed()?.start_routers(self.supervisor(), count, threads, options)
     }
 
     /// Changes the shard count and waits for the rebalance to finish.

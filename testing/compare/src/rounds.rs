@@ -51,6 +51,17 @@ impl<T> Rounds<T> {
         Spread::of(self.ratios(side, figure))
     }
 
+    /// Summarizes the per-round ratios of the metric of `side` to that of `baseline`.
+    pub(crate) fn ratio_between(
+        &self,
+        side: usize,
+        baseline: usize,
+        figure: impl Fn(&T) -> f64,
+    ) -> Spread {
+        let pairs = self.of_side(side).zip(self.of_side(baseline));
+        Spread::of(pairs.map(|(one, other)| figure(one) / figure(other)))
+    }
+
     /// Iterates over the per-round ratios of ringkv's metric to that of `side`.
     pub(crate) fn ratios(
         &self,
@@ -146,5 +157,6 @@ mod tests {
         assert_eq!(rounds.median(1, |rate| *rate), 15.0);
         let ratio = Spread { min: 1.0, median: 5.0 / 3.0, max: 8.0 / 3.0 };
         assert_eq!(rounds.ratio(1, |rate| *rate), ratio);
+        assert_eq!(rounds.ratio_between(1, 0, |rate| *rate).median, 0.6);
     }
 }

@@ -184,8 +184,12 @@ impl LocalCluster {
         {
             let supervisor = self.process_of(&Party::Coordinator)?;
             let count = profile.routers.saturating_sub(1);
-            self.extra_routers =
-                self.testbed()?.start_routers(supervisor, count, self.options.router_threads)?;
+            self.extra_routers = self.testbed()?.start_routers(
+                supervisor,
+                count,
+                self.options.router_threads,
+                "",
+            )?;
         }
         Ok(status)
     }

@@ -5,7 +5,6 @@
 //! to compute the expected owner of each key, and the product's types for the shards' admin API.
 
 pub mod canonical;
-mod cgroup;
 pub mod cli;
 pub mod clients;
 pub mod cluster;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use testkit::cgroup::Cgroup;
 use tokio::task::JoinSet;
 
-use crate::cgroup::Cgroup;
 use crate::cli::Ringkv;
 use clients::Load;
 use pods::Pods;

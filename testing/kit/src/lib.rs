@@ -2,6 +2,7 @@
 //!
 //! Where a function panics for the convenience of tests, a `try_` variant returns the error.
 
+pub mod cgroup;
 mod client;
 #[cfg(feature = "profile")]
 pub mod disk;

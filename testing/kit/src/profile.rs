@@ -161,6 +161,7 @@ impl Testbed {
     }
 
     /// Starts routers like the one under this `ringkv local` process, and waits until they serve.
+    /// See [`Router::spawn_beside`] for the `options`.
     ///
     /// # Errors
     /// Fails if the cluster is not running, or a router does not become ready.
@@ -169,9 +170,10 @@ impl Testbed {
         supervisor: u32,
         count: u16,
         threads: u16,
+        options: &str,
     ) -> anyhow::Result<Vec<Router>> {
         let start = |_| {
-            let mut router = Router::spawn_beside(supervisor, threads, &self.logs)?;
+            let mut router = Router::spawn_beside(supervisor, threads, options, &self.logs)?;
             self.network.add_router(router.id());
             router.wait_until_ready()?;
             Ok(router)

@@ -9,15 +9,15 @@ use crate::caption;
 use crate::row::Row;
 
 /// The margin between the outermost points and the panel's sides, as a fraction of its width.
-const INSET: f64 = 0.05;
+pub(super) const INSET: f64 = 0.05;
 /// The horizontal offset between series in pixels, which keeps their whiskers from overlapping.
 const SERIES_OFFSET: f64 = 5.0;
 
 /// One metric, with its minimum, median and maximum at each point.
-struct Series {
-    name: &'static str,
-    colour: Colour,
-    points: Vec<[f64; 3]>,
+pub(super) struct Series<'a> {
+    pub(super) name: &'a str,
+    pub(super) colour: Colour,
+    pub(super) points: Vec<[f64; 3]>,
 }
 
 /// The points of a sweep: sorted if they are numeric, otherwise in order of appearance.
@@ -40,7 +40,7 @@ pub(crate) fn draw(rows: &[Row], variable: &str, title: Option<&str>) -> Scene {
         colour,
         points: points.rows.iter().map(|rows| spread(rows, value)).collect(),
     });
-    let entry = |one: &Series| {
+    let entry = |one: &Series<'_>| {
         let side = if one.name == "throughput" { "right" } else { "left" };
         Entry { text: format!("{} ({side})", one.name), colour: one.colour, mark: Mark::Line }
     };
@@ -57,7 +57,7 @@ fn draw_series(
     panel: &Panel,
     points: &Points<'_>,
     variable: &str,
-    series: &[Series; 3],
+    series: &[Series<'_>; 3],
 ) {
     let latencies: Vec<f64> = series[..2].iter().flat_map(|one| one.points.concat()).collect();
     let highest = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
@@ -96,10 +96,10 @@ fn draw_x_axis(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64
     positions
 }
 
-fn line(
+pub(super) fn line(
     scene: &mut Scene,
     panel: &Panel,
-    series: &Series,
+    series: &Series<'_>,
     positions: &[f64],
     scale: &Scale,
     shift: f64,

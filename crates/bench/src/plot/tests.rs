@@ -78,6 +78,12 @@ fn ratios(count: usize) -> String {
     format!("work,peer,ratio,low,high\n{}", row.repeat(count))
 }
 
+/// Returns a CSV with this many lines of two points.
+fn scaling(count: usize) -> String {
+    let line = |work| format!("work {work},shards,1,5,4,6\nwork {work},shards,8,40,30,50\n");
+    format!("work,variable,count,throughput,low,high\n{}", String::from_iter((0..count).map(line)))
+}
+
 #[test]
 fn labels_do_not_overlap_or_overflow() {
     let mut tables: Vec<(String, String)> =
@@ -91,6 +97,7 @@ fn labels_do_not_overlap_or_overflow() {
         tables.push((format!("{count} points"), table::write(&rows).expect("csv")));
     }
     tables.push(("ratios".into(), ratios(MAX_RATIOS)));
+    tables.push(("scaling".into(), scaling(6)));
     for (name, csv) in tables {
         let scene = scene(&csv, None, None).expect(&name);
         let boxes = text_boxes(&scene);
@@ -121,6 +128,7 @@ fn invalid_input_is_rejected() {
         ("series,server,keys\na,b,-1\n", "negative"),
         ("series,server,keys\na,b,NaN\n", "invalid number"),
         (&format!("series,server,keys\n{many}"), "7 series"),
+        (&scaling(7), "6 lines"),
         (&ratios(MAX_RATIOS + 1), "ratios: remove some"),
         (&ratios(1).replace("40", "inf"), "invalid number"),
     ] {

@@ -1,19 +1,24 @@
-//! Shell. The cost of transactions across shards, on three shards with three replicas each.
+//! Shell. The cost of transactions across shards, and throughput by the size of a cluster.
 
-mod contention;
+pub(super) mod curves;
+pub(super) mod load;
+pub(super) mod production;
 mod queues;
+pub(super) mod quotas;
 mod transfers;
 mod undeclared;
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use clap::{Args, ValueEnum, value_parser};
+use stages::root;
 use testkit::profile::Profile;
 
 use super::workload::Kind;
-use super::{Report, Setup, etcd, redis_benchmark};
+use super::{Report, Setup, chart_files, etcd, redis_benchmark};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, output_of};
@@ -21,6 +26,9 @@ use crate::redis_client::protocol::{self, Owners};
 use crate::redis_client::{Connection, write_all};
 use crate::rounds::Rounds;
 use crate::table::number;
+use curves::Curves;
+use load::Sampling;
+use production::Production;
 use queues::Queue;
 use transfers::{Bank, CONNECTIONS};
 
@@ -31,20 +39,32 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
-    /// GET, SET and a script within one slot, against --before
-    FastPath,
-    /// Transfers between two random keys, against the same within a hash tag and against etcd
+    /// Transfers between two random keys, against the same within a hash tag
     Transfers,
     /// MGET of ten keys, against splitting it
     Mget,
+    /// MGET with a popular key that is written once a second, against no writes
+    PopularKey,
     /// Jobs a second, against a colocated database
     Bullmq,
     /// Jobs a second in two queues, against a colocated database
     Sidekiq,
-    /// Requests that share a key in the production profile, against fewer routers and threads
+    /// Jobs a second, against a colocated database
+    Rq,
+    /// A shared queue and counter through 3 routers of 8 threads and 8 of 2, against one thread
     Contention,
-    /// Keys a second of a script over 50,000 undeclared keys, against one over 5,000
+    /// Pipelines in the strict order, against per-key
+    Order,
+    /// Throughput through 1 to 8 routers
+    Routers,
+    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root and cgroup v1
+    Shards,
+    /// Without delays: transfers against etcd
+    Etcd,
+    /// Without delays: a script over 50,000 undeclared keys, against one over 5,000
     Undeclared,
+    /// Without delays: GET, SET and a script within one slot, against --before
+    FastPath,
 }
 
 #[derive(Debug, Args)]
@@ -62,6 +82,20 @@ pub(crate) struct CrossShardBenchmark {
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = value_parser!(u32).range(1..=40))]
     stretch: u32,
+    /// How long a side is sampled in each round of the production profile
+    #[arg(long, value_name = "S", default_value = "2")]
+    seconds: NonZeroU32,
+    /// The number of shards in the production profile
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = value_parser!(u16).range(3..))]
+    shards: u16,
+    /// The share of a core that each shard gets in the case `shards`
+    #[arg(long, value_name = "N", default_value_t = quotas::DEFAULT_CPU_PERCENT)]
+    #[arg(value_parser = value_parser!(u64).range(1..))]
+    cpu_percent: u64,
+    /// Directory for figures/by-{routers,shards}.{csv,svg}, relative to the repository root
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 }
 
 /// A side to compare with: its name, the goal for the ratio, and what is measured.
@@ -75,43 +109,78 @@ impl CrossShardBenchmark {
     /// The programs that the selected cases need, each with its Debian package.
     pub(crate) fn programs(&self) -> Vec<(&'static str, &'static str)> {
         let programs = self.cases().iter().filter_map(|case| match case {
-            Case::FastPath | Case::Mget => Some(("redis-benchmark", "redis-tools")),
-            Case::Transfers => Some(("etcd", "etcd-server")),
-            Case::Contention => Some(("strace", "strace")),
-            Case::Bullmq | Case::Sidekiq | Case::Undeclared => None,
+            Case::FastPath => Some(("redis-benchmark", "redis-tools")),
+            Case::Etcd => Some(("etcd", "etcd-server")),
+            Case::Undeclared => None,
+            _ => Some(("strace", "strace")),
         });
         programs.chain([("setpriv", "util-linux")]).collect()
     }
 
-    pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) {
+        let mut shared = None;
         for case in self.cases() {
-            let directory = tempfile::tempdir_in(setup.directory)?;
-            let setup = &Setup { directory: directory.path(), ..*setup };
-            let figures = match (case, &self.before) {
-                (Case::FastPath, None) => continue,
-                (Case::FastPath, Some(before)) => self.fast_path(setup, before),
-                (Case::Transfers, _) => self.transfers(setup),
-                (Case::Undeclared, _) => self.undeclared(setup),
-                (Case::Mget, _) => self.mget(setup),
-                (Case::Bullmq, _) => self.jobs(setup, Queue::Bullmq),
-                (Case::Sidekiq, _) => self.jobs(setup, Queue::Sidekiq),
-                (Case::Contention, _) => contention::run(
-                    setup,
-                    &Profile::PRODUCTION.stretched(self.stretch),
-                    self.rounds,
-                ),
-            };
-            match figures {
+            let started = Instant::now();
+            match self.measure(*case, setup, &mut shared) {
                 Ok(figures) => report.figures.extend(figures),
                 Err(error) => report.failures.push(format!("{case:?}: {error:#}")),
             }
+            println!("{case:?} took {} s", started.elapsed().as_secs());
         }
-        Ok(())
+    }
+
+    /// Consecutive cases in the production profile use the `shared` cluster. Any other case stops
+    /// it, because even an idle cluster takes CPU time.
+    fn measure(
+        &self,
+        case: Case,
+        setup: &Setup<'_>,
+        shared: &mut Option<Production>,
+    ) -> anyhow::Result<Vec<Figure>> {
+        let profile = Profile::PRODUCTION.stretched(self.stretch);
+        let window = Duration::from_secs(self.seconds.get().into());
+        let sampling = Sampling { rounds: self.rounds, window };
+        if matches!(case, Case::Shards | Case::Etcd | Case::Undeclared | Case::FastPath) {
+            *shared = None;
+        } else if shared.is_none() {
+            *shared = Some(Production::start(setup, profile, self.shards, sampling)?);
+        }
+        let production = shared.as_ref().context("the case has no cluster");
+        let directory = tempfile::tempdir_in(setup.directory)?;
+        let setup = &Setup { directory: directory.path(), ..*setup };
+        match case {
+            Case::Transfers => production?.transfers(),
+            Case::Mget => production?.mget(),
+            Case::PopularKey => production?.popular_key(),
+            Case::Bullmq => production?.jobs(Queue::Bullmq),
+            Case::Sidekiq => production?.jobs(Queue::Sidekiq),
+            Case::Rq => production?.jobs(Queue::Rq),
+            Case::Contention => production?.contention(),
+            Case::Order => production?.order(),
+            Case::Routers => self.chart(&production?.by_routers()?).map(|()| Vec::new()),
+            Case::Shards => {
+                let (curves, figures) =
+                    quotas::by_shards(setup, profile, self.cpu_percent, sampling)?;
+                self.chart(&curves).map(|()| figures)
+            }
+            Case::Etcd => self.etcd(setup),
+            Case::Undeclared => self.undeclared(setup),
+            Case::FastPath => match &self.before {
+                Some(before) => self.fast_path(setup, before),
+                None => Ok(Vec::new()),
+            },
+        }
+    }
+
+    fn chart(&self, curves: &Curves) -> anyhow::Result<()> {
+        println!("\n{}", curves.table());
+        let Some(out) = &self.out else { return Ok(()) };
+        chart_files::write_chart(&root().join(out).join(curves.chart()), &curves.csv())
     }
 
     fn fast_path(&self, setup: &Setup<'_>, before: &Path) -> anyhow::Result<Vec<Figure>> {
-        let current = start_with_keys(setup, "current", "")?;
-        let before = start_with_keys(&Setup { program: before, ..*setup }, "before", "")?;
+        let current = start_with_keys(setup, "current")?;
+        let before = start_with_keys(&Setup { program: before, ..*setup }, "before")?;
         let (script, arguments) = Kind::Bucket.script().unwrap_or_default();
         load_script(before.port, script)?;
         let evalsha = format!("EVALSHA {} 1 {arguments}", load_script(current.port, script)?);
@@ -124,27 +193,18 @@ impl CrossShardBenchmark {
         Ok(figures)
     }
 
-    fn transfers(&self, setup: &Setup<'_>) -> anyhow::Result<Vec<Figure>> {
-        let cluster = start(setup, "ringkv", "")?;
+    fn etcd(&self, setup: &Setup<'_>) -> anyhow::Result<Vec<Figure>> {
+        let cluster = start(setup, "ringkv")?;
         let members = etcd::members(setup.directory)?;
         let leader = etcd::leader(&Vec::from_iter(members.iter().map(|member| member.port)))?;
-        let others =
-            [("a hash tag", 0.35, Bank::Tagged(cluster.port)), ("etcd", 1.2, Bank::Etcd(leader))];
+        let others = [("etcd", 1.2, Bank::Etcd(leader))];
         let measure = |bank: Bank| bank.transfers_per_second(setup.keys);
-        self.compare("transfers", Bank::Spread(cluster.port), &others, measure)
-    }
-
-    fn mget(&self, setup: &Setup<'_>) -> anyhow::Result<Vec<Figure>> {
-        let atomic = start_with_keys(setup, "atomic", "")?;
-        let split = start_with_keys(setup, "split", "--split-multi-key")?;
-        let request = format!("MGET{}", " key:__rand_int__".repeat(10));
-        let measure = |port| requests_per_second(port, setup.keys, &request);
-        self.compare("MGET", atomic.port, &[("splitting", 0.5, split.port)], measure)
+        self.compare("transfers", Bank::Ringkv(cluster.port), &others, measure)
     }
 
     fn undeclared(&self, setup: &Setup<'_>) -> anyhow::Result<Vec<Figure>> {
         const N_KEYS: u32 = 50_000;
-        let cluster = start(setup, "ringkv", "")?;
+        let cluster = start(setup, "ringkv")?;
         undeclared::fill(cluster.port, N_KEYS)?;
         // Ten times the keys may take twelve times as long.
         let others = [("a tenth of the keys", 10.0 / 12.0, N_KEYS / 10)];
@@ -154,12 +214,6 @@ impl CrossShardBenchmark {
             figures.extend(self.compare(name, N_KEYS, &others, measure)?);
         }
         Ok(figures)
-    }
-
-    fn jobs(&self, setup: &Setup<'_>, queue: Queue) -> anyhow::Result<Vec<Figure>> {
-        let cluster = start(setup, "ringkv", "--colocate-db 1")?;
-        let measure = |database| queue.jobs_per_second(cluster.port, database);
-        self.compare(queue.name(), 0, &[("a colocated database", 0.3, 1)], measure)
     }
 
     /// Measures the rates of all sides in alternating rounds, and prints their ratios.
@@ -183,13 +237,13 @@ impl CrossShardBenchmark {
     }
 }
 
-fn start(setup: &Setup<'_>, name: &str, extra_flags: &str) -> anyhow::Result<LocalCluster> {
-    let flags = format!("--apart --durability always --copies 3 {extra_flags}");
-    LocalCluster::start(setup.program, setup.directory, name, 3, flags.trim_end())
+fn start(setup: &Setup<'_>, name: &str) -> anyhow::Result<LocalCluster> {
+    let flags = "--apart --durability always --copies 3";
+    LocalCluster::start(setup.program, setup.directory, name, 3, flags)
 }
 
-fn start_with_keys(setup: &Setup<'_>, name: &str, flags: &str) -> anyhow::Result<LocalCluster> {
-    let cluster = start(setup, name, flags)?;
+fn start_with_keys(setup: &Setup<'_>, name: &str) -> anyhow::Result<LocalCluster> {
+    let cluster = start(setup, name)?;
     write_all(&Owners::of(&[cluster.port]), setup.keys, VALUE_BYTES)?;
     Ok(cluster)
 }

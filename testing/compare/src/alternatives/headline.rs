@@ -8,16 +8,16 @@ mod results;
 mod tests;
 
 use std::ffi::OsStr;
-use std::fs;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Context;
-use bench::plot::{self, Format};
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, value_parser};
 use stages::{conda, packages, release, root};
+use testkit::cgroup::Cgroup;
 
+use super::chart_files::{write, write_chart};
 use super::programs::kvrocks_environment;
 use super::{COMMAND_TIMEOUT, PROGRAMS, Setup};
 use crate::GlobalOptions;
@@ -30,14 +30,18 @@ pub(crate) struct Options {
     /// Measure only these parts, print their results, and write no files
     #[arg(long, value_name = "PART", value_delimiter = ',', conflicts_with = "out")]
     only: Vec<Part>,
-    /// Rounds per workload; a confidence interval needs 6; scaling runs at most 2, and shards 3
+    /// Rounds per workload; a confidence interval needs 6; scaling runs at most 2, and shards,
+    /// by-shards and by-routers 3
     #[arg(long, value_name = "N", default_value = "9")]
     rounds: NonZeroU32,
     /// Approximate duration of a round on one side
     #[arg(long, value_name = "S", default_value = "1")]
     seconds: NonZeroU32,
-    /// Directory for reference/performance.md and figures/release.{csv,svg}, relative to the
-    /// repository root
+    /// Multiply the delays of by-routers, so that the CPUs are not the limit
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    #[arg(value_parser = value_parser!(u32).range(1..=40))]
+    stretch: u32,
+    /// Directory for reference/performance.md and its figures, relative to the repository root
     #[arg(long, value_name = "DIR", default_value = "docs")]
     out: PathBuf,
 }
@@ -48,7 +52,7 @@ pub(crate) struct Options {
 /// Fails if setup or a measurement fails, in which case no file is written.
 pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<()> {
     packages::ensure_installed(&PROGRAMS, global.install)?;
-    packages::ensure_installed(&[("etcd", "etcd-server")], global.install)?;
+    packages::ensure_installed(&[("etcd", "etcd-server"), ("strace", "strace")], global.install)?;
     kvrocks_environment().install(global.install)?;
     conda::test_servers().install(global.install)?;
     let program = release::given_or_built(global.program.as_deref())?;
@@ -57,12 +61,24 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
     let parts = if options.only.is_empty() { Part::value_variants() } else { &options.only };
     let mut sections = Vec::new();
     for part in parts {
+        if matches!(part, Part::ByShards)
+            && options.only.is_empty()
+            && let Err(error) = Cgroup::with_cpu_quota("probe", 1)
+        {
+            println!("\nskipping {part}, which requires root and cgroup v1: {error:#}");
+            continue;
+        }
         println!("\n==> {part}");
         let started = Instant::now();
         let directory = data_directory("compare")?;
         let keys = global.keys.map_or(part.default_keys(), NonZeroU64::get);
         let setup = Setup { program: &program, directory: directory.path(), keys };
-        let run = Run { setup, rounds: options.rounds, seconds: options.seconds };
+        let run = Run {
+            setup,
+            rounds: options.rounds,
+            seconds: options.seconds,
+            stretch: options.stretch,
+        };
         let section = run.part(*part).context(*part)?;
         println!("\n{section}\n{part} took {} s", started.elapsed().as_secs());
         sections.push(section);
@@ -73,16 +89,10 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
     let out = root().join(&options.out);
     let csv = page::csv(&conditions, &sections)?;
     write(&out.join(PAGE), page::markdown(&conditions, &sections).as_bytes())?;
-    write(&out.join(CHART).with_extension("csv"), csv.as_bytes())?;
-    write(&out.join(CHART), &plot::draw(&csv, None, None, Format::Svg)?)
-}
-
-fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
-    let created = path.parent().map_or(Ok(()), fs::create_dir_all);
-    let written = created.and_then(|()| fs::write(path, contents));
-    written.with_context(|| format!("cannot write {}", path.display()))?;
-    println!("wrote {}", path.display());
-    Ok(())
+    for curves in sections.iter().filter_map(|section| section.curves.as_ref()) {
+        write_chart(&out.join(curves.chart()), &curves.csv())?;
+    }
+    write_chart(&out.join(CHART), &csv)
 }
 
 fn conditions(

@@ -53,7 +53,7 @@ fn pytest(
         let supervisor = cluster.process_of(&Party::Coordinator)?;
         let logs = cluster.data.join("logs");
         for _ in 1..ROUTERS {
-            let mut router = Router::spawn_beside(supervisor, ROUTER_THREADS, &logs)?;
+            let mut router = Router::spawn_beside(supervisor, ROUTER_THREADS, "", &logs)?;
             router.wait_until_ready()?;
             cluster.extra_routers.push(router);
         }

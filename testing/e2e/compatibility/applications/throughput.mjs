@@ -1,34 +1,23 @@
-// Sends empty jobs through BullMQ for `cargo xtask bench transactions`, and prints how many were
-// completed per second. Each producer and each worker has connections of its own.
+// Sends empty jobs through BullMQ for `cargo xtask bench transactions`, and prints a line for each
+// completed one. Producers and workers have connections of their own, spread over REDIS_URLS.
 
 import assert from "node:assert/strict";
 
 import { Queue, Worker } from "bullmq";
 
-const PRODUCERS = 25;
 const WORKERS = 25;
-const JOBS_PER_PRODUCER = 160;
-const JOBS = PRODUCERS * JOBS_PER_PRODUCER;
+const JOBS_PER_WORKER = 4;
 
-const name = `jobs-${process.pid}`;
-const options = { connection: { url: process.env.REDIS_URL } };
-const queues = Array.from({ length: PRODUCERS }, () => new Queue(name, options));
-const workers = Array.from({ length: WORKERS }, () => new Worker(name, async () => {}, options));
-await Promise.all([...queues, ...workers].map((client) => client.waitUntilReady()));
-
-/** @param {Queue} queue */
-async function produce(queue) {
-  for (let number = 0; number < JOBS_PER_PRODUCER; number++) await queue.add("job", { number });
-}
-
-const started = performance.now();
-let completed = 0;
-for (const worker of workers) {
+const urls = (process.env.REDIS_URLS ?? "").split(" ");
+for (let number = 0; number < WORKERS; number++) {
+  const options = { connection: { url: urls[number % urls.length] } };
+  const queue = new Queue("jobs", options);
+  const worker = new Worker("jobs", async () => {}, options);
+  const produce = () => queue.add("job", { number });
   worker.on("error", assert.fail);
-  worker.on("completed", () => {
-    if (++completed < JOBS) return;
-    console.log(String((JOBS * 1000) / (performance.now() - started)));
-    process.exit();
+  worker.on("completed", async () => {
+    console.log("completed");
+    await produce();
   });
+  for (let job = 0; job < JOBS_PER_WORKER; job++) produce().catch(assert.fail);
 }
-await Promise.all(queues.map(produce));

@@ -8,9 +8,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use testkit::cgroup::Cgroup;
 use tokio::process::{Child, Command};
 
-use crate::cgroup::Cgroup;
 use crate::cli::Ringkv;
 use crate::cluster::{self, LocalCluster, SETTLE_TIMEOUT, binary, free_address};
 use crate::network::Party;

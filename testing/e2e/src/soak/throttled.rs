@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use testkit::cgroup::Cgroup;
 use tokio::task::JoinSet;
 
 use super::Options;
 use super::model::MAX_VALUE_BYTES;
-use crate::cgroup::Cgroup;
 use crate::cluster::{self, LocalCluster, binary};
 use crate::process::{Process, children_of};
 use crate::random::Random;

@@ -12,9 +12,6 @@ use crate::ports::free_port;
 use crate::process::children_of;
 use crate::wait::{TIMEOUT, try_until};
 
-/// The options in which the routers of a cluster differ.
-const OWN_OPTIONS: [&str; 3] = ["--resp", "--http", "--threads"];
-
 /// A router process, which is killed on drop. Nothing restarts it.
 #[derive(Debug)]
 pub struct Router {
@@ -28,26 +25,35 @@ pub struct Router {
 
 impl Router {
     /// Starts a router with the binary, options and environment of the one under this
-    /// `ringkv local --separate-processes`.
+    /// `ringkv local --separate-processes`. The `options`, separated by spaces and written as
+    /// `--name=value`, replace those of the same name.
     ///
     /// # Errors
     /// Fails if that router is not running, or the new one cannot be started.
-    pub fn spawn_beside(supervisor: u32, threads: u16, logs: &Path) -> anyhow::Result<Self> {
+    pub fn spawn_beside(
+        supervisor: u32,
+        threads: u16,
+        options: &str,
+        logs: &Path,
+    ) -> anyhow::Result<Self> {
         let original = children_of(supervisor).into_iter().find(|child| child.is("router", ""));
         let original = original.context("the cluster's router is not running")?;
         let resp = free_port()?;
         let http = free_port()?;
+        let own = format!(
+            "--resp=127.0.0.1:{resp} --http=127.0.0.1:{http} --threads={threads} {options}"
+        );
+        let is_own = |name| own.split(' ').any(|it| it.starts_with(&format!("{name}=")));
         let mut words = original.arguments.iter();
         let mut command = Command::new(words.next().context("the router has exited")?);
         while let Some(word) = words.next() {
-            if OWN_OPTIONS.contains(&word.as_str()) {
+            if is_own(word.as_str()) {
                 words.next();
-            } else if !word.split_once('=').is_some_and(|(name, _)| OWN_OPTIONS.contains(&name)) {
+            } else if !word.split_once('=').is_some_and(|(name, _)| is_own(name)) {
                 command.arg(word);
             }
         }
-        let own = format!("--resp=127.0.0.1:{resp} --http=127.0.0.1:{http} --threads={threads}");
-        command.args(own.split(' ')).env_clear().envs(original.environment());
+        command.args(own.split_whitespace()).env_clear().envs(original.environment());
         let log = logs.join(format!("router-{resp}.log"));
         let output = File::options().create(true).append(true).open(&log)?;
         // The router exits when this pipe closes, so it cannot outlive the test.

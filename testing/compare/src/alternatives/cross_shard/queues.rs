@@ -1,52 +1,84 @@
 //! Shell. Runs the job queues of the compatibility suite at full speed.
 
 use std::fs;
-use std::time::Duration;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::Context as _;
 use stages::{release, root};
+use testkit::profile::Router;
 
-use crate::processes::{command, output_of};
-
-const TIMEOUT: Duration = Duration::from_secs(300);
-const INSTALL: &str = "`cargo xtask test --only compatibility --full --install` installs it";
+use crate::processes::bound_to_parent;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Queue {
     Bullmq,
     Sidekiq,
+    Rq,
 }
+
+/// The process with a queue's producers and workers, which is killed on drop.
+pub(super) struct Program(Child);
 
 impl Queue {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Bullmq => "BullMQ",
             Self::Sidekiq => "Sidekiq",
+            Self::Rq => "RQ",
         }
     }
 
-    pub(super) fn jobs_per_second(self, port: u16, database: u8) -> anyhow::Result<f64> {
+    pub(super) fn failure(self) -> String {
+        let install = "cargo xtask test --only compatibility --full --install";
+        format!("{} has failed; if it is missing, `{install}` installs it", self.name())
+    }
+
+    /// Starts the queue. The iterator yields for each completed job, and ends with the program.
+    pub(super) fn start(
+        self,
+        routers: &[Router],
+        database: u8,
+    ) -> anyhow::Result<(Program, impl Iterator<Item = ()> + use<>)> {
+        let url = |router: &Router| format!("redis://127.0.0.1:{}/{database}", router.resp);
+        let mut command = self.command().with_context(|| self.failure())?;
+        command.env("REDIS_URLS", Vec::from_iter(routers.iter().map(url)).join(" "));
+        let mut program = Program(command.stdout(Stdio::piped()).spawn()?);
+        let output = BufReader::new(program.0.stdout.take().context("the program has no output")?);
+        let lines = output.lines().map_while(Result::ok);
+        Ok((program, lines.filter(|line| line == "completed").map(drop)))
+    }
+
+    fn command(self) -> anyhow::Result<Command> {
         let sources = root().join("testing/e2e/compatibility/applications");
-        let failure = || format!("cannot run {}; {INSTALL}", self.name());
-        let mut program;
+        let installed = release::target_directory().join("compatibility");
+        let mut command;
         match self {
             Self::Bullmq => {
                 // Node.js looks for libraries beside the script.
-                let home = release::target_directory().join("compatibility/node_applications");
-                let script = home.join("throughput.mjs");
-                fs::copy(sources.join("throughput.mjs"), &script).with_context(failure)?;
-                program = command(home.join("node/bin/node"), TIMEOUT);
-                program.arg(script);
+                let script = installed.join("node_applications/throughput.mjs");
+                fs::copy(sources.join("throughput.mjs"), &script)?;
+                command = bound_to_parent(installed.join("node_applications/node/bin/node"));
+                command.arg(script);
             }
             Self::Sidekiq => {
-                program = command("sidekiq", TIMEOUT);
-                program.args("-c 25 -q first -q second -r".split(' '));
-                program.arg(sources.join("throughput.rb"));
+                command = bound_to_parent("sidekiq");
+                command.args("-c 25 -q first -q second -r".split(' '));
+                command.arg(sources.join("throughput.rb"));
+            }
+            Self::Rq => {
+                command = bound_to_parent(installed.join("python_applications/venv/bin/python"));
+                command.arg(sources.join("throughput.py"));
             }
         }
-        program.env("REDIS_URL", format!("redis://127.0.0.1:{port}/{database}"));
-        let output = output_of(&mut program).with_context(failure)?;
-        let rate = output.lines().last().and_then(|line| line.parse().ok());
-        rate.with_context(|| format!("no rate in the output: {output}"))
+        Ok(command)
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        // The process may have exited already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }

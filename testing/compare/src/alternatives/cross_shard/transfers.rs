@@ -17,10 +17,7 @@ const DURATION: Duration = Duration::from_secs(2);
 /// Where the accounts are, with the server's port.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Bank {
-    /// On any shards.
-    Spread(u16),
-    /// In pairs that share a hash tag.
-    Tagged(u16),
+    Ringkv(u16),
     Etcd(u16),
 }
 
@@ -28,6 +25,7 @@ type Transfer = Box<dyn FnMut(&[String; 2]) -> anyhow::Result<()> + Send>;
 
 impl Bank {
     pub(super) fn transfers_per_second(self, n_accounts: u64) -> anyhow::Result<f64> {
+        let n_pairs = n_accounts.div_ceil(2);
         let client = |seed| {
             let mut transfer = self.connect()?;
             let mut random = SplitMix64::new(seed);
@@ -36,7 +34,8 @@ impl Bank {
                 let mut latencies = Vec::new();
                 while Instant::now() < end {
                     let started = Instant::now();
-                    transfer(&self.choose_accounts(&mut random, n_accounts.div_ceil(2)))?;
+                    let choose = |side| format!("{side}:{}", random.next_u64() % n_pairs);
+                    transfer(&["from", "to"].map(choose))?;
                     latencies.push(started.elapsed());
                 }
                 Ok(latencies)
@@ -48,17 +47,9 @@ impl Bank {
         Ok(run_clients(&workload, clients)?.0.per_second)
     }
 
-    fn choose_accounts(self, random: &mut SplitMix64, n_pairs: u64) -> [String; 2] {
-        let tag = random.next_u64() % n_pairs;
-        ["from", "to"].map(|side| match self {
-            Self::Tagged(_) => format!("{side}:{{{tag}}}"),
-            Self::Spread(_) | Self::Etcd(_) => format!("{side}:{}", random.next_u64() % n_pairs),
-        })
-    }
-
     fn connect(self) -> anyhow::Result<Transfer> {
         match self {
-            Self::Spread(port) | Self::Tagged(port) => {
+            Self::Ringkv(port) => {
                 let mut connection = Connection::open(port)?;
                 Ok(Box::new(move |accounts| with_multi(&mut connection, accounts)))
             }

@@ -7,11 +7,15 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::ValueEnum;
+use testkit::profile::Profile;
 
 use super::results::{self, Ratio, Section, grouped};
 use crate::alternatives::cached::{start_kvrocks, start_shard};
 use crate::alternatives::collections::workload::Workload::{Hget, Zadd};
 use crate::alternatives::collections::{Load, client};
+use crate::alternatives::cross_shard::load::Sampling;
+use crate::alternatives::cross_shard::production::Production;
+use crate::alternatives::cross_shard::quotas::{DEFAULT_CPU_PERCENT, by_shards};
 use crate::alternatives::measurement::{MeasureOptions, Side};
 use crate::alternatives::programs::{nutcracker, redis_servers, valkey};
 use crate::alternatives::rebalance::Task;
@@ -61,6 +65,10 @@ pub(super) enum Part {
     Scaling,
     /// CPU time for each request with 1 to 30 shards
     Shards,
+    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root and cgroup v1
+    ByShards,
+    /// Throughput through 1 to 8 routers in the production profile
+    ByRouters,
 }
 
 impl Part {
@@ -69,6 +77,7 @@ impl Part {
             Self::Cached | Self::PageCache | Self::LargeValues => 1_500_000,
             Self::Proxy | Self::Collections | Self::Scaling => 1_000_000,
             Self::Replicated | Self::Shards => 100_000,
+            Self::ByShards | Self::ByRouters => 20_000,
         }
     }
 }
@@ -84,6 +93,7 @@ pub(super) struct Run<'a> {
     pub(super) setup: Setup<'a>,
     pub(super) rounds: NonZeroU32,
     pub(super) seconds: NonZeroU32,
+    pub(super) stretch: u32,
 }
 
 impl Run<'_> {
@@ -97,6 +107,8 @@ impl Run<'_> {
             Part::Replicated => self.replicated(),
             Part::Scaling => self.scaling(),
             Part::Shards => self.shards(),
+            Part::ByShards => self.by_shards(),
+            Part::ByRouters => self.by_routers(),
         }
     }
 
@@ -264,6 +276,24 @@ impl Run<'_> {
         );
         let section = Section::new("CPU time for each request", method, Vec::new());
         Ok(section.with_table(&results::cpu_table(&rows)))
+    }
+
+    fn by_shards(&self) -> anyhow::Result<Section> {
+        let (curves, _) =
+            by_shards(&self.setup, Profile::PRODUCTION, DEFAULT_CPU_PERCENT, self.sampling())?;
+        Ok(Section::of_curves("Throughput by the number of shards", curves))
+    }
+
+    fn by_routers(&self) -> anyhow::Result<Section> {
+        let profile = Profile::PRODUCTION.stretched(self.stretch);
+        let curves = Production::start(&self.setup, profile, 3, self.sampling())?.by_routers()?;
+        Ok(Section::of_curves("Throughput by the number of routers", curves))
+    }
+
+    /// Delays and quotas make requests slow, so their samples are longer.
+    fn sampling(&self) -> Sampling {
+        let rounds = self.rounds.min(MAX_SHARDS_ROUNDS);
+        Sampling { rounds, window: 3 * self.duration() }
     }
 
     /// Writes all keys, and then reads them `passes` times to warm the caches.

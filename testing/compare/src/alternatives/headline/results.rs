@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::alternatives::cross_shard::curves::Curves;
 use crate::alternatives::rebalance::results::Move;
 use crate::alternatives::results::{Row, Sample};
 use crate::alternatives::workload::{Kind, Workload};
@@ -80,12 +81,14 @@ pub(super) struct Section {
     pub(super) headlines: usize,
     /// Further tables, each after an empty line.
     pub(super) tables: String,
+    /// The data of the section's own chart.
+    pub(super) curves: Option<Curves>,
 }
 
 impl Section {
     /// A section in which every ratio is a headline.
     pub(super) const fn new(title: &'static str, method: String, ratios: Vec<Ratio>) -> Self {
-        Self { title, method, headlines: ratios.len(), ratios, tables: String::new() }
+        Self { title, method, headlines: ratios.len(), ratios, tables: String::new(), curves: None }
     }
 
     /// Lists the ratios of `rows` by peer, with the first as the headline. `suffix` follows the
@@ -100,6 +103,18 @@ impl Section {
         });
         let section = Self::new(title, method, ratios.collect());
         Self { headlines: 1, ..section.with_table(&details_table(rows)) }
+    }
+
+    /// A section with a chart of its own, and the same figures as a table.
+    pub(super) fn of_curves(title: &'static str, curves: Curves) -> Self {
+        let method = format!(
+            "{}.\nThe [benchmarks](../benchmarks.md#scaling-out) describe the method.\n\n\
+             ![The figures of the following table](../{})",
+            curves.conditions,
+            curves.chart()
+        );
+        let section = Self::new(title, method, Vec::new()).with_table(&curves.table());
+        Self { curves: Some(curves), ..section }
     }
 
     pub(super) fn with_table(self, table: &str) -> Self {

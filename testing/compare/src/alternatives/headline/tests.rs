@@ -4,6 +4,7 @@ use bench::plot::{self, Format};
 
 use super::page::{self, Conditions};
 use super::results::{Ratio, Section, clients_table, cpu_table, grouped, ratios_table};
+use crate::alternatives::cross_shard::curves::Curves;
 use crate::alternatives::rebalance::results::Move;
 use crate::alternatives::results::{Row, Sample};
 use crate::alternatives::workload::Durability;
@@ -109,6 +110,19 @@ fn the_chart_shows_the_headlines_and_marks_ranges() {
     assert_eq!(csv.lines().skip(2).collect::<Vec<_>>(), expected);
     let svg = plot::draw(&csv, None, None, Format::Svg).unwrap();
     assert_contains(&String::from_utf8(svg).unwrap(), "1.50×");
+}
+
+#[test]
+fn throughput_by_shards_has_a_table_and_a_chart() {
+    let rates = [100.0, 200.0, 390.0, 750.0];
+    let rounds = Rounds::measure(2_u32.try_into().unwrap(), &rates, |rate| Ok(*rate)).unwrap();
+    let mut curves = Curves::new("shards", [1, 2, 4, 8], "Slow, small shards".into());
+    curves.add("GETs", &rounds, |rate| *rate);
+    let svg = plot::draw(&curves.csv(), None, None, Format::Svg).unwrap();
+    assert_contains(&String::from_utf8(svg).unwrap(), "Throughput by the number of shards");
+    let text = page::markdown(&conditions(true), &[Section::of_curves("Shards", curves)]);
+    assert_contains(&text, "(../figures/by-shards.svg)");
+    assert_contains(&text, "| GETs | 100 | 200 | 390 | 750 |");
 }
 
 #[test]

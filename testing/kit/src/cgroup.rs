@@ -9,13 +9,13 @@ use anyhow::Context as _;
 
 /// A cgroup below that of this process. It is removed when dropped, if it is empty by then.
 #[derive(Debug)]
-pub(crate) struct Cgroup {
+pub struct Cgroup {
     path: PathBuf,
 }
 
 impl Cgroup {
     /// Creates a cgroup that may use `limit_mib`, and no swap.
-    pub(crate) fn create(name: &str, limit_mib: u64) -> anyhow::Result<Self> {
+    pub fn create(name: &str, limit_mib: u64) -> anyhow::Result<Self> {
         let group = Self::create_in("memory", name)?;
         group.write("memory.swappiness", 0)?;
         group.set_limit(limit_mib)?;
@@ -23,7 +23,7 @@ impl Cgroup {
     }
 
     /// Creates a cgroup that may use `percent` of one core in every period of 100 ms.
-    pub(crate) fn with_cpu_quota(name: &str, percent: u64) -> anyhow::Result<Self> {
+    pub fn with_cpu_quota(name: &str, percent: u64) -> anyhow::Result<Self> {
         let group = Self::create_in("cpu", name)?;
         group.write("cpu.cfs_period_us", 100_000)?;
         group.write("cpu.cfs_quota_us", percent * 1_000)?;
@@ -42,12 +42,13 @@ impl Cgroup {
         Ok(Self { path: path.into() })
     }
 
-    pub(crate) fn set_limit(&self, limit_mib: u64) -> anyhow::Result<()> {
+    /// Changes the memory limit.
+    pub fn set_limit(&self, limit_mib: u64) -> anyhow::Result<()> {
         self.write("memory.limit_in_bytes", limit_mib << 20)
     }
 
     /// Returns a command that starts `program` inside the cgroup.
-    pub(crate) fn command(&self, program: &Path) -> Command {
+    pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#]);
         command.arg(&self.path).arg(program);
@@ -55,24 +56,24 @@ impl Cgroup {
     }
 
     /// Moves a running process into the cgroup, along with the memory that it has allocated.
-    pub(crate) fn adopt(&self, process: u32) -> anyhow::Result<()> {
+    pub fn adopt(&self, process: u32) -> anyhow::Result<()> {
         // Recent kernels no longer move charges, which leaves out only the first few MiB.
         let _ = self.write("memory.move_charge_at_immigrate", 1);
         self.write("cgroup.procs", process.into())
     }
 
     /// The number of processes that the kernel has killed for exceeding the limit.
-    pub(crate) fn n_kills(&self) -> anyhow::Result<u64> {
+    pub fn n_kills(&self) -> anyhow::Result<u64> {
         self.read("memory.oom_control", "oom_kill ")
     }
 
     /// The anonymous memory in use, which the kernel cannot reclaim.
-    pub(crate) fn anonymous_mib(&self) -> anyhow::Result<u64> {
+    pub fn anonymous_mib(&self) -> anyhow::Result<u64> {
         Ok(self.read("memory.stat", "total_rss ")? >> 20)
     }
 
     /// Describes how often the CPU quota has stopped the processes.
-    pub(crate) fn throttling(&self) -> anyhow::Result<String> {
+    pub fn throttling(&self) -> anyhow::Result<String> {
         Ok(format!(
             "throttled in {} of {} periods, for {} core-seconds",
             self.read("cpu.stat", "nr_throttled ")?,
