@@ -5,20 +5,16 @@
 //! order, a run starts when nothing is in flight, and later commands wait until it has ended.
 //! In a strict pipeline, any commands for different slots form a run.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use resp::redis::SLOW_THRESHOLD;
 use runner::{Body, Request};
 
 use crate::commands::request::ClientRequest;
-use crate::data::client::{Pipeline, PipelineEntry, RequestOutcome, Routing, Timing, Work};
+use crate::data::client::{PipelineEntry, RequestOutcome, Routing, Timing};
 use crate::data::transactions::Completion;
 use crate::data::upstream::Destination;
 use crate::data::worker::Worker;
-
-/// A longer series of plain commands ends a run, because it would fill a batch of its own.
-const MAX_PLAIN_COMMANDS: usize = 256;
 
 /// Passes the result of a submitted request to its client. Returns true if the caller must flush
 /// the client.
@@ -38,35 +34,6 @@ pub(crate) fn deliver(to: &Destination, completion: Completion) -> bool {
     let needs_flush = to.client.complete(to.sequence, to.part, outcome);
     to.client.state.borrow_mut().accounting().charge_replies();
     needs_flush
-}
-
-/// The positions of the run that starts at `first`.
-pub(super) fn run_from(
-    pipeline: &Pipeline,
-    first: usize,
-    routing: &Routing,
-    worker: &Worker,
-) -> RangeInclusive<usize> {
-    let mut last = first;
-    let mut n_plain = 0;
-    let first_slot = pipeline.find(pipeline.sequence_of(first)).and_then(PipelineEntry::slot);
-    for (position, entry) in pipeline.behind(first) {
-        if matches!(entry.work, Work::Done(_)) {
-            continue;
-        }
-        let leaves_slot = || last > first || first_slot.is_none() || entry.slot() != first_slot;
-        if entry.needs_transaction(routing, |point| worker.transactions.is_queued(point))
-            || entry.is_strict && leaves_slot() && entry.may_join_transaction(routing)
-        {
-            last = position;
-            n_plain = 0;
-        } else if n_plain < MAX_PLAIN_COMMANDS && entry.may_join_transaction(routing) {
-            n_plain += 1;
-        } else {
-            break;
-        }
-    }
-    first..=last
 }
 
 /// The command as the transaction service takes it, if a transaction can run it.
