@@ -4,7 +4,7 @@
 //! *allotted* to a woken waiter until it answers, so that they wake nobody else. Wake-ups are only
 //! hints: routers also poll, so a lost one costs time but no element.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resp::redis::Awaited;
@@ -19,7 +19,9 @@ const MAX_SILENCE: Duration = POLL_INTERVAL.saturating_mul(3);
 struct Queue {
     /// Those that have not been woken, by their order of arrival.
     sleeping: BTreeMap<u64, WaiterId>,
-    /// The number of elements that are allotted to the others.
+    /// Those that were woken since the key was last found empty.
+    woken: BTreeSet<WaiterId>,
+    /// The number of elements that are allotted to them.
     n_allotted: u64,
 }
 
@@ -72,7 +74,11 @@ impl Waiters {
         let arrival = self.all.get(&id).map_or(self.n_arrivals, |known| known.arrival);
         for key in &keys {
             let queues = self.queues.entry(key.clone()).or_default();
-            queues.entry(awaited.clone()).or_default().sleeping.insert(arrival, id);
+            let queue = queues.entry(awaited.clone()).or_default();
+            queue.sleeping.insert(arrival, id);
+            // The allotted elements are gone, and their waiters' router may be too.
+            queue.woken.clear();
+            queue.n_allotted = 0;
         }
         let waiter =
             Waiter { keys, awaited, max_elements, arrival, polled_at: now, allotment: None };
@@ -143,7 +149,9 @@ impl Waiters {
         let Some(waiter) = self.all.get_mut(&id).filter(|_| n_elements > 0) else { return };
         waiter.allotment = Some((key.clone(), n_elements));
         let queues = self.queues.entry(key.clone()).or_default();
-        queues.entry(waiter.awaited.clone()).or_default().n_allotted += n_elements;
+        let queue = queues.entry(waiter.awaited.clone()).or_default();
+        queue.woken.insert(id);
+        queue.n_allotted += n_elements;
     }
 
     /// Takes a waiter and its allotment out of the queues.
@@ -151,13 +159,13 @@ impl Waiters {
         let Some(Waiter { keys, awaited, arrival, allotment, .. }) = self.all.get(&id) else {
             return;
         };
-        // A command may name a key twice, but its allotment must be returned only once.
-        let mut allotment = allotment.as_ref();
         for key in keys {
             let Some(queues) = self.queues.get_mut(key) else { continue };
             let Some(queue) = queues.get_mut(awaited) else { continue };
             queue.sleeping.remove(arrival);
-            if let Some((_, n_elements)) = allotment.take_if(|(source, _)| source == key) {
+            if let Some((_, n_elements)) = allotment
+                && queue.woken.remove(&id)
+            {
                 queue.n_allotted -= n_elements;
             }
             if queue.sleeping.is_empty() && queue.n_allotted == 0 {

@@ -29,7 +29,7 @@ fn each_element_wakes_the_oldest_waiter_which_keeps_its_place() {
     [9, 3, 5].into_iter().for_each(|number| waiters.add(number, "q", Awaited::ListElement));
     assert_eq!((waiters.write("q", 1), waiters.write("q", 2)), (vec![9], vec![3]));
     waiters.add(9, "q", Awaited::ListElement);
-    assert_eq!((waiters.write("q", 2), waiters.write("other", 1)), (vec![9], vec![]));
+    assert_eq!((waiters.write("q", 1), waiters.write("other", 1)), (vec![9], vec![]));
     assert!(waiters.write("q", 0).is_empty(), "a removal wakes nobody");
 }
 
@@ -68,4 +68,15 @@ fn waiters_expire_unless_their_router_polls() {
     assert_eq!(waiters.write("q", 1), [2]);
     waiters.expire(MAX_SILENCE + POLL_INTERVAL);
     assert!(waiters.all.is_empty() && waiters.queues.is_empty());
+}
+
+#[test]
+fn a_waiter_that_never_answers_does_not_hold_back_later_elements() {
+    let mut waiters = Waiters::default();
+    waiters.register(id(1), vec![key("q")], Awaited::ListElement, 100, Duration::ZERO);
+    assert_eq!(waiters.write("q", 100), [1]);
+    waiters.add(2, "q", Awaited::ListElement);
+    assert_eq!(waiters.write("q", 1), [2]);
+    [1, 2].into_iter().for_each(|number| waiters.remove(id(number)));
+    assert!(waiters.queues.is_empty());
 }
