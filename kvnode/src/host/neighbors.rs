@@ -11,7 +11,7 @@ use shard_api::{HostState, HostedReplica, Hosts, ReplicaState};
 
 /// How long a group may be disturbed before a search starts. A failover needs only the neighbors,
 /// and should not compete with the handshakes of hundreds of connections.
-const SEARCH_DELAY: Duration = Duration::from_secs(1);
+const SEARCH_DELAY: Duration = Duration::from_secs(3);
 /// How long a search outlasts its reason, so that it spans a series of handoffs.
 const SEARCH_LINGER: Duration = Duration::from_secs(3);
 
@@ -26,7 +26,7 @@ pub(super) struct PollScope {
 /// The condition of a replica's group, by increasing need for a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Condition {
-    /// It has a leader, and all voters are reachable and agree on who they are.
+    /// It has a leader, and the last reports of all voters agree on who they are.
     Settled,
     /// Most likely a replica has failed, but the group may also have moved to other hosts.
     Disturbed,
@@ -75,20 +75,21 @@ impl PollScope {
 
 fn condition(shard: &str, own: &HostedReplica, hosts: &Hosts) -> Condition {
     let Some(state) = &own.state else { return Condition::Disturbed };
-    let group: Vec<&ReplicaState> = hosts
+    let group: Vec<(bool, &ReplicaState)> = hosts
         .replicas_of(shard)
-        .filter(|(_, host, replica)| host.is_reachable && replica.group == own.group)
-        .filter_map(|(.., replica)| replica.state.as_ref())
-        .chain([state])
+        .filter(|(.., replica)| replica.group == own.group)
+        .filter_map(|(_, host, replica)| Some((host.is_reachable, replica.state.as_ref()?)))
+        .chain([(true, state)])
         .collect();
+    let reachable = || group.iter().filter_map(|(is_reachable, it)| is_reachable.then_some(it));
     let agrees =
-        |id: &u64| group.iter().any(|it| it.replica_id == *id && it.voters == state.voters);
+        |id: &u64| group.iter().any(|(_, it)| it.replica_id == *id && it.voters == state.voters);
     // Followers search during a handoff too, so that a new leader can resolve it at once.
-    if !state.has_data || group.iter().any(|it| it.is_handing_off) {
+    if !state.has_data || reachable().any(|it| it.is_handing_off) {
         Condition::NeedsSearch
     } else if state.voters.contains(&state.replica_id)
         && state.voters.iter().all(agrees)
-        && group.iter().any(|it| it.is_leader)
+        && reachable().any(|it| it.is_leader)
     {
         Condition::Settled
     } else {
@@ -182,7 +183,7 @@ mod tests {
             |it| it.state("a").voters.clear(),
             |it| it.replica("a").state = None,
             |it| it.replica("c").group = Some(2),
-            |it| it.hosts.0.get_mut("c").unwrap().is_reachable = false,
+            |it| it.hosts.0.get_mut("b").unwrap().is_reachable = false,
             |it| drop(it.hosts.0.remove("c")),
         ];
         for disturb in disturbances {
@@ -195,6 +196,13 @@ mod tests {
             assert_eq!(cluster.polled_after(Duration::ZERO), ALL);
             assert_eq!(cluster.polled_after(SEARCH_LINGER), "abc");
         }
+    }
+
+    #[test]
+    fn an_unreachable_follower_causes_no_search() {
+        let mut cluster = Cluster::settled();
+        cluster.hosts.0.get_mut("c").unwrap().is_reachable = false;
+        assert_eq!([Duration::ZERO, SEARCH_DELAY].map(|it| cluster.polled_after(it)), ["abc"; 2]);
     }
 
     #[test]
