@@ -243,8 +243,11 @@ impl Walk {
         let (max_examined, max_found, options) = match &self.kind {
             WalkKind::Scan { window, options } => {
                 let earlier = self.keys.range(..ranges[0].start()).map(|(_, keys)| keys.len());
-                let n_missing = window.count.saturating_sub(earlier.sum()).max(1);
-                let may_skip = target.takes_lists && !options.is_empty();
+                let n_earlier: usize = earlier.sum();
+                let n_missing = window.count.saturating_sub(n_earlier).max(1);
+                // A full page only needs the few keys that share its cursor.
+                let may_skip =
+                    target.takes_lists && !options.is_empty() && n_earlier < window.count;
                 (if may_skip { share } else { share.min(n_missing) }, n_missing, &options[..])
             }
             WalkKind::Keys { options, .. } => (KEYS_CHUNK, KEYS_CHUNK, &options[..]),
