@@ -59,6 +59,7 @@ impl InFlight {
         if self.count == 0 {
             self.keys.clear();
             self.script_slot = None;
+            self.on_read_connections = false;
         }
     }
 

@@ -14,12 +14,22 @@ use crate::commands::spanning::Stage;
 
 /// After this many refusals for a lock, a command queues for it as a transaction.
 const MAX_LOCK_REFUSALS: u32 = 3;
-/// A longer command for one shard never joins a transaction.
+/// A longer command for one shard never joins a transaction or passes a message, because both
+/// would copy it.
 const MAX_JOINING_BYTES: usize = 128 << 10;
 /// A longer series of plain commands ends a run, because it would fill a batch of its own.
 const MAX_PLAIN_COMMANDS: usize = 256;
 
 impl Pipeline {
+    /// Whether the last unfinished command before this one is a message for another slot.
+    pub(crate) fn follows_other_message(&self, position: usize) -> bool {
+        let entry = |position| self.find(self.sequence_of(position));
+        let mut earlier = (0..position).rev().filter_map(entry);
+        earlier.find(|it| !matches!(it.work, Work::Done(_))).is_some_and(|it| {
+            it.is_message() && it.slot() != entry(position).and_then(PipelineEntry::slot)
+        })
+    }
+
     /// The positions of the run that starts at `first`. Messages among them stay out of its
     /// transactions. `is_held` tells whether this thread's transactions hold a key.
     pub(crate) fn run_from(
@@ -77,7 +87,10 @@ impl PipelineEntry {
     /// message, which may arrive behind them on the same connection.
     #[cold]
     pub(crate) fn may_pass_message(&self) -> bool {
-        self.request().is_some_and(|request| request.commands().iter().all(returns_no_values))
+        self.len <= MAX_JOINING_BYTES
+            && self
+                .request()
+                .is_some_and(|request| request.commands().iter().all(returns_no_values))
     }
 
     /// Whether the command spans slots, is a cached script, or should queue for its key: because

@@ -133,6 +133,10 @@ impl ClientState {
         let is_strict = entry.is_strict;
         if self.in_flight.count() > 0 {
             if may_publish && entry.is_passable_message() {
+                // Such messages leave one by one, and each would revisit all that are held.
+                if self.pipeline.follows_other_message(position) {
+                    return SendResult::Stalled;
+                }
                 if self.retry.holds_message() || self.pipeline.delays_publishing(position) {
                     self.retry.hold_message();
                     return SendResult::Sent;
