@@ -13,6 +13,8 @@ pub(crate) enum WaitReason {
     Locked,
     /// A script has used a key outside its slot, and so needs a transaction across shards.
     Escaped,
+    /// The shard does not know a script's digest.
+    MissingScript,
     /// The shard no longer owns the range, and the new owner is not known yet.
     Moved,
     /// The shard is not serving yet, for the given reason.
@@ -56,6 +58,7 @@ impl WaitReason {
             Self::Escaped => {
                 "the script uses several slots, which the router's ring does not allow".to_owned()
             }
+            Self::MissingScript => "the shard keeps evicting the script".to_owned(),
             Self::Moved => "the new owner of the key's range is not known".to_owned(),
             Self::Loading(why) => format!("the key's shard is not serving yet: {why}"),
             Self::Unowned(Some(shard)) => {

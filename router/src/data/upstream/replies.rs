@@ -11,6 +11,7 @@ use shard_api::router_protocol::{BYE, RangeRefusal, digests, overtaking};
 use super::Upstream;
 use super::incoming::{Incoming, Source};
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
+use crate::routing::wait_reason::WaitReason;
 
 impl Upstream {
     /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
@@ -98,7 +99,8 @@ impl Upstream {
                     _ if digests::is_miss(start) => drop(self.sent_scripts.take()),
                     _ => self.thread.counters.refusals(&refusal).add(1),
                 }
-                outcome = RequestOutcome::Retry(refusal.into());
+                let reason = if digests::is_miss(start) { WaitReason::MissingScript } else { refusal.into() };
+outcome = RequestOutcome::Retry(reason);
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
             } else {
