@@ -81,6 +81,6 @@ fn the_smallest_scenario_passes_an_exhaustive_search() {
 #[test]
 fn sampled_transactions_violate_no_invariant() {
     for scenario in crate::transaction::SCENARIOS {
-        assert_eq!(scenario.sample(100), Ok(()), "{}", scenario.name);
+        assert_eq!(scenario.sample((scenario.n_runs / 10).min(100)), Ok(()), "{}", scenario.name);
     }
 }

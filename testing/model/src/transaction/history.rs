@@ -28,6 +28,8 @@ pub(super) fn live(cell: Option<Cell>, now_ms: u64) -> Option<Cell> {
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) id: u64,
+    /// What the attempts at one transaction have in common.
+    pub(super) request: u64,
     pub(super) at_ms: u64,
     pub(super) reads: Cells,
     pub(super) writes: Cells,
@@ -39,6 +41,8 @@ pub(super) struct History {
     pub(super) acknowledged: BTreeSet<u64>,
     /// The attempts that were repeated.
     pub(super) aborted: BTreeSet<u64>,
+    /// The forwarded writes whose origins have given up, with the number of operations until then.
+    pub(super) given_up: BTreeMap<u64, usize>,
     /// The notable situations that have occurred.
     pub(super) reached: BTreeSet<&'static str>,
 }
@@ -52,9 +56,16 @@ impl History {
         now_ms: u64,
     ) -> Result<(), Violation> {
         let mut replayed = [None; N_KEYS];
-        for operation in &self.operations {
+        let mut requests = BTreeSet::new();
+        for (index, operation) in self.operations.iter().enumerate() {
+            if self.given_up.get(&operation.request).is_some_and(|since| *since <= index) {
+                let detail = format!("{operation:?} began to commit after its origin had given up");
+                return Err(Violation { invariant: "NoLateCommit", detail });
+            }
             let is_committed = is_committed(operation.id);
-            if is_committed && self.aborted.contains(&operation.id) {
+            if is_committed
+                && (self.aborted.contains(&operation.id) || !requests.insert(operation.request))
+            {
                 let detail = format!("{operation:?} has committed, but was repeated");
                 return Err(Violation { invariant: "AtMostOnce", detail });
             }

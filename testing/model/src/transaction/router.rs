@@ -1,183 +1,205 @@
-//! Pure. A router's task for one attempt: it takes the locks, and then drives a real `Commit`.
+//! Pure. A router with one worker. As an origin, it forwards runs of one request. As a nominee, it
+//! keeps a real `Ledger`. Nominations are only hints, so any request may go to any router.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use commands::{Change, Growth};
+use bytes::Bytes;
 use planted::Bug;
-use transactions::{
-    Commit, CommitOutcome, Extent, Failure, Fetched, Lock, LockMode, LockOptions, POLL_INTERVAL,
-    Part, Priority, Request, Response, Ticket, TransactionId, Write,
+use ring::Point;
+use transactions::WorkerId;
+use transactions::forwarding::{
+    Action, Answer, Call, Ledger, MAX_SILENCE, Reaction, Run, RunId, Status,
 };
 
-use super::history::{Cell, Cells, History, Operation};
-use super::shard::{N_SLOTS, millis, record_key, slot_number};
+use super::history::History;
+use super::task::Transaction;
 
-pub(super) type Reply = Result<Response, Failure<()>>;
-/// The shard of each slot.
-pub(super) type Owners = [usize; N_SLOTS];
-type Round = Vec<(usize, Request)>;
+pub(super) const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a client has asked for.
-pub(super) struct Transaction {
-    pub(super) priority: Priority,
-    pub(super) mode: LockMode,
-    pub(super) keys: Vec<usize>,
-    /// The keys after the first so many become known only once those are locked.
-    pub(super) n_declared: usize,
-    pub(super) written: Vec<usize>,
-    pub(super) expiry_ms: Option<u64>,
+/// A message between two routers.
+#[derive(Clone)]
+pub(super) struct Letter {
+    from: WorkerId,
+    pub(super) to: WorkerId,
+    content: Content,
 }
 
-#[derive(Default)]
-pub(super) struct Task {
-    pub(super) id: u64,
-    /// Present until the outcome.
-    pub(super) transaction: Option<Transaction>,
-    /// The transaction, if it needs another attempt.
-    pub(super) retry: Option<Transaction>,
-    /// One for each request of the current round.
-    pub(super) replies: Vec<Option<Reply>>,
-    /// When a queued attempt asks again.
-    pub(super) poll_at: Duration,
-    commit: Option<Commit<usize, ()>>,
-    /// The keys that the current round requests from each shard.
-    requested: BTreeMap<usize, Vec<usize>>,
-    asked: BTreeSet<usize>,
-    held: BTreeMap<usize, (Ticket, Vec<usize>)>,
-    reads: Cells,
+#[derive(Clone)]
+enum Content {
+    /// The transaction stands for the commands of the run.
+    Call(Call, Box<Transaction>),
+    Answer(Answer),
 }
 
-impl Task {
-    pub(super) fn attempt(id: u64, transaction: Transaction) -> Self {
-        Self { id, transaction: Some(transaction), ..Self::default() }
+/// A request whose origin waits for the nominee.
+struct Forward {
+    transaction: Transaction,
+    nominee: WorkerId,
+    stamp: Duration,
+    /// The next call, and when it is due.
+    action: Action,
+    call_at: Duration,
+    heard_at: Duration,
+}
+
+pub(super) struct Router {
+    pub(super) id: WorkerId,
+    pub(super) is_frozen: bool,
+    pub(super) inbox: Vec<Letter>,
+    pub(super) outbox: Vec<Letter>,
+    /// The requests that need an attempt on this router.
+    pub(super) queue: Vec<Transaction>,
+    ledger: Ledger,
+    last_number: u64,
+    forwards: BTreeMap<u64, Forward>,
+}
+
+impl Router {
+    pub(super) fn new(id: u64) -> Self {
+        Self {
+            id: WorkerId(id),
+            is_frozen: false,
+            inbox: Vec::new(),
+            outbox: Vec::new(),
+            queue: Vec::new(),
+            ledger: Ledger::default(),
+            last_number: 0,
+            forwards: BTreeMap::new(),
+        }
     }
 
-    pub(super) fn recovery(id: TransactionId, commit: Commit<usize, ()>) -> Self {
-        Self { id: id.0, commit: Some(commit), ..Self::default() }
+    /// The requests that are queued here, or wait for another router.
+    pub(super) fn requests(&self) -> impl Iterator<Item = &Transaction> {
+        self.forwards.values().map(|forward| &forward.transaction).chain(&self.queue)
     }
 
-    /// Returns the next round, or `None` while the task waits. An empty round is the end.
-    pub(super) fn poll(
-        &mut self,
-        owners: Owners,
-        history: &mut History,
-        now: Duration,
-    ) -> Option<Round> {
-        if self.replies.iter().any(Option::is_none) {
-            return None;
+    pub(super) fn is_idle(&self) -> bool {
+        self.requests().next().is_none() && self.ledger.unfinished().next().is_none()
+    }
+
+    /// Asks the nominee for a stamp, and then sends it the request.
+    pub(super) fn forward(&mut self, transaction: Transaction, nominee: WorkerId, now: Duration) {
+        let stamp = Duration::ZERO;
+        let action = Action::Ping;
+        self.open(Forward { transaction, nominee, stamp, action, call_at: now, heard_at: now });
+    }
+
+    fn open(&mut self, forward: Forward) {
+        self.last_number += 1;
+        self.forwards.insert(self.last_number, forward);
+    }
+
+    /// Asks for the oldest run to be handed back.
+    pub(super) fn withdraw(&mut self, now: Duration) {
+        if let Some(forward) = self.forwards.values_mut().find(|it| it.action == Action::Query) {
+            forward.action = Action::Withdraw;
+            forward.call_at = now;
         }
-        let replies: Vec<Reply> = self.replies.drain(..).flatten().collect();
-        match &mut self.commit {
-            _ if replies.is_empty() => {}
-            Some(commit) => commit.advance(replies),
-            None => self.absorb(replies, history),
+    }
+
+    pub(super) fn may_commit(&self, transaction: &Transaction, now: Duration) -> bool {
+        transaction.run.is_none_or(|run| self.ledger.may_commit(run, 0, now))
+    }
+
+    /// Ends another router's run. Without a reply, that router runs the request itself.
+    pub(super) fn complete(&mut self, run: RunId, reply: Option<Bytes>, now: Duration) {
+        if let Some((_, answer)) = self.ledger.complete(run, reply, now) {
+            self.answer(run.origin, answer);
         }
-        if self.commit.is_none() {
-            if now < self.poll_at {
-                return None;
+    }
+
+    fn answer(&mut self, to: WorkerId, answer: Answer) {
+        self.outbox.push(Letter { from: self.id, to, content: Content::Answer(answer) });
+    }
+
+    /// Handles the letters and the timers. Returns the requests whose next attempt starts now.
+    pub(super) fn poll(&mut self, history: &mut History, now: Duration) -> Vec<Transaction> {
+        if self.is_frozen {
+            // A router does not count its own stalls as the silence of others.
+            self.forwards.values_mut().for_each(|forward| forward.heard_at = now);
+            return Vec::new();
+        }
+        self.ledger.expire(now);
+        for Letter { from, content, .. } in mem::take(&mut self.inbox) {
+            match content {
+                Content::Call(call, transaction) => self.on_call(from, call, *transaction, now),
+                Content::Answer(answer) => self.on_answer(answer, history, now),
             }
-            self.poll_at = now + POLL_INTERVAL;
-            if let Some(locks) = self.locks(owners) {
-                return Some(locks);
-            }
-            self.commit = self.start_commit(history, millis(now));
         }
-        if let Some(outcome) = self.commit.as_mut()?.take_outcome() {
-            self.conclude(&outcome, history);
+        self.give_up(history, now);
+        self.send_calls(now);
+        let (wanted, obsolete): (Vec<_>, Vec<_>) =
+            mem::take(&mut self.queue).into_iter().partition(|it| self.may_commit(it, now));
+        for run in obsolete.iter().filter_map(|transaction| transaction.run) {
+            history.reached.insert("a run without a lease");
+            self.complete(run, None, now);
         }
-        Some(self.commit.as_mut()?.requests(|slot| owners[slot_number(slot)]))
+        wanted
     }
 
-    /// Requests the missing locks, if there are any, and renews the others.
-    fn locks(&mut self, owners: Owners) -> Option<Round> {
-        let transaction = self.transaction.as_ref()?;
-        let is_missing = |key: &usize| !self.reads.contains_key(key);
-        let rounds = [&transaction.keys[..transaction.n_declared], &transaction.keys];
-        let n_rounds = if planted::is(Bug::CommitWithMisses) { 1 } else { 2 };
-        let keys = rounds.into_iter().take(n_rounds).find(|keys| keys.iter().any(is_missing))?;
-        self.requested = self.held.keys().map(|shard| (*shard, Vec::new())).collect();
-        for key in keys.iter().copied().filter(is_missing) {
-            self.requested.entry(owners[key % N_SLOTS]).or_default().push(key);
-        }
-        self.asked.extend(self.requested.keys());
-        let requests = self.requested.iter().map(|(shard, keys)| {
-            let lock = Lock {
-                ticket: self.held.get(shard).map(|(ticket, _)| *ticket),
-                priority: transaction.priority,
-                mode: transaction.mode,
-                keys: keys.iter().map(|key| (record_key(*key), Extent::Whole)).collect(),
-                watched: Vec::new(),
-                pages: Vec::new(),
-                queries: Vec::new(),
-                max_bytes: usize::MAX,
-                options: LockOptions::default(),
-            };
-            (*shard, Request::Lock(lock))
-        });
-        Some(requests.collect())
-    }
-
-    fn absorb(&mut self, replies: Vec<Reply>, history: &mut History) {
-        if replies.iter().all(|reply| matches!(reply, Ok(Response::Granted(_)))) {
-            self.poll_at = Duration::ZERO;
-        }
-        for ((shard, keys), reply) in mem::take(&mut self.requested).into_iter().zip(replies) {
-            match reply {
-                Ok(Response::Granted(grant)) => {
-                    let cells = grant.records.into_iter().map(|record| {
-                        let Fetched::Whole(entry) = record else { return None };
-                        Some(Cell { writer: entry.version, expiry_ms: entry.expiry_ms })
-                    });
-                    self.held.entry(shard).or_insert((grant.ticket, Vec::new())).1.extend(&keys);
-                    self.reads.extend(keys.into_iter().zip(cells));
-                }
-                Ok(Response::Queued(_)) => history.reached.extend(["a queued attempt"]),
-                _ => {
-                    self.commit = Some(Commit::abort(self.asked.iter().copied().collect()));
-                    self.retry = self.transaction.take();
-                    return;
-                }
+    fn on_call(&mut self, origin: WorkerId, call: Call, transaction: Transaction, now: Duration) {
+        let run = RunId { origin, number: call.number };
+        match self.ledger.receive(origin, call, now) {
+            Reaction::Ignore => {}
+            Reaction::Answer(answer) => self.answer(origin, answer),
+            Reaction::Start(_) => {
+                self.ledger.accept(run, 1, 0, Vec::new());
+                self.queue.push(Transaction { run: Some(run), ..transaction });
             }
         }
     }
 
-    fn start_commit(&self, history: &mut History, now_ms: u64) -> Option<Commit<usize, ()>> {
-        let Transaction { keys, written, expiry_ms, .. } = self.transaction.as_ref()?;
-        let cell = Cell { writer: self.id, expiry_ms: *expiry_ms };
-        history.operations.push(Operation {
-            id: self.id,
-            at_ms: now_ms,
-            reads: keys.iter().map(|key| (*key, self.reads.get(key).copied().flatten())).collect(),
-            writes: written.iter().map(|key| (*key, Some(cell))).collect(),
-        });
-        let value = self.id.to_be_bytes().to_vec().into();
-        let put = Write::Put { value, expiry_ms: *expiry_ms, change: Change::Content };
-        let parts = self.held.iter().map(|(shard, (ticket, keys))| {
-            let keys = keys.iter().filter(|key| written.contains(key));
-            let writes: Vec<_> = keys.map(|key| (record_key(*key), put.clone())).collect();
-            let growth = if writes.is_empty() { Growth::None } else { Growth::Data };
-            Part { shard: *shard, ticket: *ticket, writes, growth }
-        });
-        Some(Commit::new(parts.collect(), Vec::new()))
+    fn on_answer(&mut self, answer: Answer, history: &mut History, now: Duration) {
+        let Some(mut forward) = self.forwards.remove(&answer.number) else { return };
+        forward.stamp = forward.stamp.max(answer.stamp.unwrap_or_default());
+        forward.heard_at = now;
+        match answer.status {
+            Status::Running => self.forwards.extend([(answer.number, forward)]),
+            _ if forward.action == Action::Ping => {
+                let action = Action::Start(Run::default());
+                self.open(Forward { action, call_at: now, ..forward });
+            }
+            Status::Done(replies) if !replies.is_empty() => {
+                history.reached.insert("a forwarded reply");
+            }
+            Status::Done(_) | Status::MissingScript => {
+                history.reached.insert("a returned request");
+                self.queue.push(forward.transaction);
+            }
+        }
     }
 
-    fn conclude(&mut self, outcome: &CommitOutcome<()>, history: &mut History) {
-        history.reached.insert(match outcome {
-            CommitOutcome::Committed => "a commit",
-            CommitOutcome::Conflict => "a conflict",
-            CommitOutcome::Failed(()) => "a failed step",
-            CommitOutcome::Unknown => "an unknown outcome",
-        });
-        let transaction = self.transaction.take();
-        match outcome {
-            CommitOutcome::Committed => history.acknowledged.extend([self.id]),
-            CommitOutcome::Conflict | CommitOutcome::Failed(()) => {
-                history.aborted.insert(self.id);
-                self.retry = transaction;
+    /// Stops waiting for silent nominees. A write that one may have received is not repeated.
+    fn give_up(&mut self, history: &mut History, now: Duration) {
+        for (_, forward) in self.forwards.extract_if(.., |_, it| it.heard_at + MAX_SILENCE <= now) {
+            let Forward { transaction, action, .. } = forward;
+            let is_harmless = action == Action::Ping || transaction.written.is_empty();
+            if is_harmless || planted::is(Bug::RetryForwardedWrites) {
+                self.queue.push(transaction);
+            } else {
+                history.reached.insert("a silent nominee");
+                history.given_up.insert(transaction.request, history.operations.len());
             }
-            CommitOutcome::Unknown => {}
+        }
+    }
+
+    fn send_calls(&mut self, now: Duration) {
+        let mut floors = BTreeMap::new();
+        for (&number, forward) in &mut self.forwards {
+            let floor = *floors.entry(forward.nominee).or_insert(number);
+            if now < forward.call_at {
+                continue;
+            }
+            forward.call_at = now + QUERY_INTERVAL;
+            let action = forward.action.clone();
+            if let Action::Start(_) = action {
+                forward.action = Action::Query;
+            }
+            let call = Call { number, floor, stamp: forward.stamp, via: Point(0), action };
+            let content = Content::Call(call, Box::new(forward.transaction.clone()));
+            self.outbox.push(Letter { from: self.id, to: forward.nominee, content });
         }
     }
 }

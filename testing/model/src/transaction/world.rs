@@ -1,23 +1,29 @@
 //! Pure. The shards, the routers and the network between them, and what can happen to each.
 
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use bytes::Bytes;
 use commands::Growth;
 use handoff::invariants::Violation;
 use planted::Bug;
 use shell::rng::SplitMix64;
+use transactions::forwarding::RETENTION;
 use transactions::{
     ABANDONED_AFTER, Abandoned, Commit, Failure, LockMode, Priority, Request, Ticket,
-    TransactionId, Usage, Wake,
+    TransactionId, Wake,
 };
 
 use super::history::{Cell, Cells, History, N_KEYS, Operation, live};
-use super::router::{Owners, Reply, Task, Transaction};
+use super::router::{Letter, QUERY_INTERVAL, Router};
 use super::shard::{Disk, N_SLOTS, Shard, millis, point, slot_number};
+use super::task::{Owners, Reply, Task, Transaction};
 
 const N_SHARDS: usize = 3;
+const N_ROUTERS: usize = 3;
 const MAX_CLIENTS: u64 = 5;
 /// Longer than a reservation. Some keys expire after one or two ticks.
 const TICK: Duration = Duration::from_millis(20);
@@ -25,6 +31,10 @@ const TICK: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     Transaction,
+    /// A transaction that its router sends to another one.
+    Forward,
+    /// A router asks to have a forwarded transaction back.
+    Withdraw,
     /// A plain read or write of one key.
     Command,
     Deliver,
@@ -37,12 +47,21 @@ pub(super) enum Event {
     Delay,
     /// The delay of a message ends.
     Arrive,
+    /// The messages between routers that are in flight will arrive a second time.
+    Repeat,
+    /// A router restarts, under a new ID.
     KillRouter,
+    /// A router freezes, or resumes.
+    FreezeRouter,
     Failover,
     Handoff,
     Tick,
     /// Enough time passes for some tickets to expire.
     Stall,
+    /// Enough time passes for the origins to query their runs.
+    Query,
+    /// Enough time passes for the nominees to forget their origins.
+    Forget,
     /// A shard deletes an expired key.
     Sweep,
     Flush,
@@ -68,6 +87,7 @@ enum Message {
     /// The reply to a plain command.
     Acknowledgement(u64),
     Wake(u64, Wake),
+    Letter(Letter),
 }
 
 pub(super) struct World {
@@ -76,6 +96,10 @@ pub(super) struct World {
     now: Duration,
     last_id: u64,
     n_clients: usize,
+    n_retries: usize,
+    /// When the shards next report their abandoned transactions, once the faults have stopped.
+    recover_at: Duration,
+    routers: [Router; N_ROUTERS],
     owners: Owners,
     shards: [Shard; N_SHARDS],
     /// The replies that wait for each shard's log.
@@ -95,7 +119,10 @@ impl World {
             n_clients: 1 + rng.below(MAX_CLIENTS) as usize,
             rng,
             now: Duration::ZERO,
-            last_id: 0,
+            last_id: N_ROUTERS as u64,
+            n_retries: 0,
+            recover_at: Duration::ZERO,
+            routers: std::array::from_fn(|index| Router::new(index as u64)),
             owners: std::array::from_fn(|slot| slot % N_SHARDS),
             shards: std::array::from_fn(|_| Shard::new(Disk::default(), Duration::ZERO)),
             unsent: Default::default(),
@@ -117,10 +144,14 @@ impl World {
 
     pub(super) fn apply(&mut self, event: Event) -> Result<(), Violation> {
         let shard = self.below(N_SHARDS);
+        let router = self.below(N_ROUTERS);
         let key = self.below(N_KEYS);
         let id = self.next_id();
         match event {
-            Event::Transaction => self.start_transaction(id),
+            Event::Transaction | Event::Forward if self.requests().count() >= self.n_clients => {}
+            Event::Transaction => self.start_transaction(),
+            Event::Forward => self.forward(router),
+            Event::Withdraw => self.routers[router].withdraw(self.now),
             Event::Command => self.command(id, key),
             Event::Deliver => self.deliver()?,
             Event::Sync => self.sync(shard),
@@ -128,11 +159,18 @@ impl World {
             Event::Lose => self.lose(),
             Event::Delay => self.delayed.extend(take_any(&mut self.network, &mut self.rng)),
             Event::Arrive => self.network.extend(take_any(&mut self.delayed, &mut self.rng)),
-            Event::KillRouter => self.tasks.retain(|_, _| self.rng.below(3) != 0),
+            Event::Repeat => self.repeat_letters(),
+            Event::KillRouter => {
+                self.routers[router] = Router::new(id);
+                self.tasks.retain(|_, task| task.router != router);
+            }
+            Event::FreezeRouter => self.routers[router].is_frozen ^= true,
             Event::Failover => self.fail_over(shard),
             Event::Handoff => self.hand_off(key % N_SLOTS, shard),
             Event::Tick => self.now += TICK,
             Event::Stall => self.now += transactions::TICKET_LIFETIME / 2,
+            Event::Query => self.now += QUERY_INTERVAL,
+            Event::Forget => self.now += RETENTION,
             Event::Sweep => self.sweep(id, key),
             Event::Flush => self.flush(id, shard),
             Event::FillDisk => self.shards[shard].is_full ^= true,
@@ -152,12 +190,36 @@ impl World {
                 self.network.extend(wakes.map(|(waiter, wake)| Message::Wake(waiter, wake)));
             }
         }
-        let mut retries = Vec::new();
+        for index in 0..N_ROUTERS {
+            for transaction in self.routers[index].poll(&mut self.history, self.now) {
+                let id = self.next_id();
+                self.tasks.insert(id, Task::attempt(id, index, transaction));
+            }
+        }
+        self.poll_tasks();
+        for router in &mut self.routers {
+            self.network.extend(router.outbox.drain(..).map(Message::Letter));
+        }
+    }
+
+    fn poll_tasks(&mut self) {
         self.tasks.retain(|number, task| {
-            let Some(round) = task.poll(self.owners, &mut self.history, self.now) else {
+            let router = &mut self.routers[task.router];
+            if router.is_frozen {
+                return true;
+            }
+            let may_commit = |it: &Transaction| router.may_commit(it, self.now);
+            let Some(round) = task.poll(self.owners, may_commit, &mut self.history, self.now)
+            else {
                 return true;
             };
-            retries.extend(task.retry.take());
+            if let Some(transaction) = task.retry.take() {
+                self.n_retries += 1;
+                router.queue.push(transaction.escalated());
+            }
+            if let Some(run) = task.finished_run.take() {
+                router.complete(run, Some(Bytes::new()), self.now);
+            }
             for (shard, request) in round {
                 let caller = Some((*number, task.replies.len()));
                 let id = TransactionId(task.id);
@@ -167,23 +229,49 @@ impl World {
             // A task that ends without a verdict stays, and so counts as a lack of progress.
             !task.replies.is_empty() || task.transaction.is_some()
         });
-        for retry in retries {
-            let id = self.next_id();
-            let transaction = Transaction { mode: LockMode::Exclusive, ..retry };
-            self.tasks.insert(id, Task::attempt(id, transaction));
-        }
     }
 
-    fn start_transaction(&mut self, id: u64) {
-        if self.tasks.values().filter(|task| task.transaction.is_some()).count() >= self.n_clients {
-            return;
-        }
+    /// The requests that clients wait for.
+    fn requests(&self) -> impl Iterator<Item = &Transaction> {
+        let running = self.tasks.values().filter_map(|task| task.transaction.as_ref());
+        running.chain(self.routers.iter().flat_map(Router::requests)).filter(|it| it.run.is_none())
+    }
+
+    fn start_transaction(&mut self) {
+        let transaction = self.random_transaction();
+        self.submit(transaction);
+    }
+
+    fn submit(&mut self, transaction: Transaction) {
+        let router = self.below(N_ROUTERS);
+        self.routers[router].queue.push(transaction);
+    }
+
+    fn forward(&mut self, origin: usize) {
+        let nominee = (origin + 1 + self.below(N_ROUTERS - 1)) % N_ROUTERS;
+        let nominee = self.routers[nominee].id;
+        let transaction = self.random_transaction();
+        self.routers[origin].forward(transaction, nominee, self.now);
+    }
+
+    fn random_transaction(&mut self) -> Transaction {
+        let id = self.next_id();
         let n_keys = 2 + self.below(2);
         let mut unused = (0..N_KEYS).collect();
         let keys: Vec<usize> =
             (0..n_keys).filter_map(|_| take_any(&mut unused, &mut self.rng)).collect();
         let written = keys[self.below(n_keys + 1)..].to_vec();
-        let transaction = Transaction {
+        // A router's prediction of the writes can be wrong either way.
+        let shared = keys
+            .iter()
+            .copied()
+            .filter(|key| written.contains(key) == (self.below(3) == 0))
+            .collect();
+        Transaction {
+            request: id,
+            run: None,
+            n_failures: 0,
+            shared,
             // The routers' clocks differ.
             priority: Priority { started_micros: id + self.rng.below(50), nonce: id },
             mode: if written.is_empty() { LockMode::Soft } else { LockMode::Exclusive },
@@ -191,8 +279,7 @@ impl World {
             n_declared: 1 + self.below(n_keys),
             written,
             expiry_ms: self.random_expiry_ms(),
-        };
-        self.tasks.insert(id, Task::attempt(id, transaction));
+        }
     }
 
     fn random_expiry_ms(&mut self) -> Option<u64> {
@@ -205,7 +292,10 @@ impl World {
         let owner = self.owners[key % N_SLOTS];
         let shard = &mut self.shards[owner];
         let bug = if is_write { Bug::WritesPassLocks } else { Bug::ReadsPassIntents };
-        if shard.participant.is_locked(point(key)) && !planted::is(bug) {
+        let is_locked = shard.participant.is_locked(point(key));
+        if is_locked && !is_write && shard.participant.allows_reads(point(key)) {
+            self.history.reached.insert("a read beside a shared lock");
+        } else if is_locked && !planted::is(bug) {
             shard.participant.note_refused(point(key), id);
             self.refused.insert(id, key);
             self.history.reached.insert("a refused command");
@@ -244,7 +334,8 @@ impl World {
     }
 
     fn record(&mut self, id: u64, reads: Cells, writes: Cells) {
-        self.history.operations.push(Operation { id, at_ms: millis(self.now), reads, writes });
+        let at_ms = millis(self.now);
+        self.history.operations.push(Operation { id, request: id, at_ms, reads, writes });
     }
 
     fn send_after(&mut self, shard: usize, batch: u64, reply: Message) {
@@ -283,9 +374,22 @@ impl World {
                     self.command(id, key);
                 }
             }
+            Some(Message::Letter(letter)) => {
+                if let Some(router) = self.routers.iter_mut().find(|it| it.id == letter.to) {
+                    router.inbox.push(letter);
+                }
+            }
             Some(Message::Reply(None, _)) | None => {}
         }
         Ok(())
+    }
+
+    fn repeat_letters(&mut self) {
+        for message in &self.network {
+            if let Message::Letter(letter) = message {
+                self.delayed.push(Message::Letter(letter.clone()));
+            }
+        }
     }
 
     fn lose(&mut self) {
@@ -308,6 +412,7 @@ impl World {
             Message::Wake(id, _) | Message::Acknowledgement(id) => {
                 self.refused.remove(id);
             }
+            Message::Letter(_) => {}
         }
     }
 
@@ -337,7 +442,8 @@ impl World {
     fn recover(&mut self, shard: usize, now: Duration) {
         for Abandoned { id, home, slots } in self.shards[shard].participant.abandoned(now) {
             let number = self.next_id();
-            self.tasks.insert(number, Task::recovery(id, Commit::recover(home, slots)));
+            let router = self.below(N_ROUTERS);
+            self.tasks.insert(number, Task::recovery(id, router, Commit::recover(home, slots)));
         }
     }
 
@@ -352,44 +458,6 @@ impl World {
             std::array::from_fn(|key| self.shards[self.owners[key % N_SLOTS]].disk.values[key]);
         let is_committed = |id| self.shards.iter().any(|shard| shard.disk.committed.contains(&id));
         self.history.check(values, is_committed, millis(self.now))
-    }
-
-    /// Stops the faults and the clients. Within `limit`, every request must finish and leave
-    /// nothing behind.
-    pub(super) fn settle(&mut self, limit: Duration) -> Result<(), Violation> {
-        let deadline = self.now + limit;
-        self.network.append(&mut self.delayed);
-        self.shards.iter_mut().for_each(|shard| shard.is_full = false);
-        let mut next_report = self.now;
-        while self.now < deadline {
-            self.poll();
-            if next_report <= self.now {
-                (0..N_SHARDS).for_each(|shard| self.recover(shard, self.now));
-                next_report = self.now + 10 * TICK;
-            }
-            for _ in 0..self.network.len() {
-                self.apply(Event::Deliver)?;
-            }
-            (0..N_SHARDS).for_each(|shard| self.sync(shard));
-            if self.is_settled() {
-                return self.check_snapshot();
-            }
-            self.now += if self.network.is_empty() { TICK } else { Duration::from_millis(1) };
-        }
-        let detail = format!("requests, locks or records remain {limit:?} after the last fault");
-        Err(Violation { invariant: "EventuallyDone", detail })
-    }
-
-    fn is_settled(&self) -> bool {
-        let is_clean = |Shard { participant, disk, .. }: &Shard| {
-            participant.is_idle()
-                && participant.usage() == Usage::default()
-                && disk.records.is_empty()
-        };
-        self.network.is_empty()
-            && self.tasks.is_empty()
-            && self.refused.is_empty()
-            && self.shards.iter().all(is_clean)
     }
 }
 
