@@ -37,17 +37,23 @@ const REPLICATED_WORKLOADS: [&str; 7] =
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even the seeds of CI must reach.
-const COMMON_SITUATIONS: [&str; 10] = [
+const COMMON_SITUATIONS: [&str; 16] = [
     "FailoverDuringHandoff",
     "FieldExpired",
     "FieldTtlsTakenOver",
+    "ForwardedBetweenRouters",
+    "ForwardedWithinRouter",
     "FunctionReplaced",
     "GaveAndReceived",
     "KeyEvicted",
+    "LockUpgraded",
     "ReplicasCompared",
+    "RetriesStopped",
+    "SharedRetry",
     "SnapshotAmongTransactions",
     "UndeclaredKeys",
     "WatchHeld",
+    "WriterSharedKey",
 ];
 /// The campaign that CI runs.
 const SHORT: Campaign = Campaign { seeds: 4, replicated: 7, ..FULL };

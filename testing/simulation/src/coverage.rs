@@ -40,10 +40,22 @@ pub(crate) enum Situation {
     /// A transaction changed keys without a common hash tag in a colocated database.
     ColocatedTransaction,
     Flush,
-    /// A router was killed or cut off just after a shard had stored a decision.
+    /// A router was killed, frozen or cut off just after a shard had stored a decision.
     RouterLostInCommit,
-    /// In a calm run, a request had to wait for the keys of a dead router.
+    /// In a calm run, a request had to wait for the keys of a dead or frozen router.
     BlockedByDeadRouter,
+    /// A router gave up on a forwarded write, because the nominee was dead, frozen or cut off.
+    NomineeLost,
+    /// A request for a contended key ran on another worker.
+    ForwardedWithinRouter,
+    ForwardedBetweenRouters,
+    /// A read asked for shared locks, having lost its soft ones.
+    SharedRetry,
+    /// A writer asked for a shared lock, or for the upgrade of one.
+    WriterSharedKey,
+    LockUpgraded,
+    /// Writes caused retries, which stopped while the reads went on.
+    RetriesStopped,
     /// After a restart or a change of leader, a shard found an intent or a decision.
     TransactionInherited,
     /// A shard received an intent or a decision in a handoff.

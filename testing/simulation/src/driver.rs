@@ -140,6 +140,7 @@ fn run_phases(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     cluster.run_faults(report)?;
+    shared.is_healed.set(true);
     let healed_ms = cluster.now_ms();
     cluster.step()?;
     cluster.wait_until_converged()?;

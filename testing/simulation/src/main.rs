@@ -15,6 +15,7 @@ mod replicated;
 mod shared;
 mod snapshot;
 mod trace;
+mod traffic;
 mod violation;
 mod watchdog;
 mod world;

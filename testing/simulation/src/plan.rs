@@ -1,5 +1,7 @@
 //! Pure. Derives the plan of a run from its seed: the configuration and the schedule of faults.
 
+mod transactions;
+
 use judge::random::Random;
 
 /// Maximum number of shards at any time.
@@ -9,8 +11,9 @@ pub(crate) const MACHINES: usize = 4;
 /// Number of replicas of each replicated shard.
 pub(crate) const REPLICAS: usize = 3;
 const MAX_ROUTERS: usize = 3;
+const MAX_WORKERS: usize = 4;
 /// The numbers of workers that a router may have. Each one adds a connection to every shard.
-const WORKERS: [usize; 6] = [1, 1, 2, 2, 3, 4];
+const WORKERS: [usize; 6] = [1, 1, 2, 2, 3, MAX_WORKERS];
 /// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
 /// Number of queues that all clients of the queue workload share.
@@ -19,8 +22,6 @@ pub(crate) const QUEUES: usize = 4;
 const MAX_CLOCK_OFFSET_MS: u32 = 8_000;
 /// The same in the cache workload, which can check expiry times only to within this margin.
 const MAX_CACHE_CLOCK_OFFSET_MS: u32 = 100;
-/// How far a drifting wall clock gets ahead in the transaction workload.
-const MAX_DRIFT_MS: u32 = 60;
 /// An expiry time that no run reaches, in Unix milliseconds.
 pub(crate) const DISTANT_EXPIRY_MS: u64 = 1 << 42;
 /// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
@@ -29,11 +30,9 @@ const TICKS_MS: [u64; 3] = [1, 2, 4];
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
 /// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
-/// In a calm run, clients contend for this long, and then a router is dead for this long.
+/// In a calm run, clients contend for this long, and then a router is out for this long.
 pub(crate) const CONTENTION_MS: u64 = 3_000;
 pub(crate) const DEAD_ROUTER_MS: u64 = 5_500;
-/// Number of brief faults that interrupt transactions without stopping the clients for long.
-const BRIEF_FAULTS: u32 = 16;
 const VOLATILE_POLICIES: [&str; 4] =
     ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
 const ALLKEYS_POLICIES: [&str; 3] = ["allkeys-lru", "allkeys-lfu", "allkeys-random"];
@@ -58,8 +57,12 @@ pub(crate) enum Workload {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) is_replicated: bool,
-    /// Whether the only fault is the death of one router, so that waiting times can be checked.
+    /// Whether the only fault is the outage of one router, so that waiting times can be checked.
     pub(crate) is_calm: bool,
+    /// Whether all clients of the transaction workload keep using one log, which gets a nominee.
+    pub(crate) has_hot_log: bool,
+    /// Whether the transaction workload's outages freeze routers, instead of killing them.
+    pub(crate) freezes_routers: bool,
     /// Whether the first router never learns that the ring supports transactions. It then renames
     /// keys and splits commands as during an upgrade.
     pub(crate) has_outdated_router: bool,
@@ -147,6 +150,9 @@ pub(crate) enum Event {
     LoseVolume(usize),
     /// Restarts a host that is down.
     Restart(Host),
+    /// Stops or resumes a router. Its clocks advance, and its sockets stay open.
+    Freeze(usize),
+    Thaw(usize),
     /// Drops the messages between two hosts.
     Cut(Host, Host),
     /// Drops the messages from the first host to the second.
@@ -181,6 +187,8 @@ impl Plan {
         let mut plan = Self {
             is_replicated: false,
             is_calm: false,
+            has_hot_log: matches!(seed % 10, 1 | 4 | 7),
+            freezes_routers: seed % 4 < 2,
             has_outdated_router: seed.is_multiple_of(3) && routers > 1,
             has_strict_pipelines: seed % 7 < 2,
             has_close_clocks: false,
@@ -267,6 +275,9 @@ impl Plan {
             // Another router must finish the commits of one that has died.
             self.routers = self.routers.max(2);
             self.has_outdated_router = false;
+            if self.has_hot_log {
+                self.workers[0] = MAX_WORKERS;
+            }
             self.is_calm = seed % 10 == 7;
             self.shards = self.shards.max(2);
             // A transaction holds its keys for many steps, so slow disks would let few of them run.
@@ -281,64 +292,6 @@ impl Plan {
             }
         }
         self
-    }
-
-    /// Replaces the steps of clocks with drift. A key that moves to a slower clock would see that
-    /// as a step, so either no key moves, or only the monotonic clocks drift.
-    fn let_clocks_drift(&mut self, rng: &mut Rng) {
-        self.has_close_clocks = true;
-        if self.is_replicated {
-            self.max_clock_offset_ms = 0;
-            return;
-        }
-        self.events.retain(|(_, event)| !matches!(event, Event::Scale(_) | Event::StepClock(..)));
-        for shard in 1..self.shards {
-            let drift_ms = rng.between(MAX_DRIFT_MS / 2, MAX_DRIFT_MS);
-            let interval_ms = self.faults_end_ms / u64::from(drift_ms);
-            let step = |ms: u32| (interval_ms * u64::from(ms), Event::StepClock(shard, ms.into()));
-            self.events.extend((1..drift_ms).map(step));
-        }
-        self.events.sort_by_key(|(at, _)| *at);
-    }
-
-    fn add_transaction_faults(&mut self, rng: &mut Rng) {
-        if self.is_calm {
-            let router = Host::Router(rng.below(self.routers));
-            self.faults_end_ms = CONTENTION_MS + DEAD_ROUTER_MS;
-            self.events = vec![
-                (CONTENTION_MS, Event::Kill(router)),
-                (self.faults_end_ms, Event::Restart(router)),
-            ];
-            return;
-        }
-        for number in 0..BRIEF_FAULTS + rng.between(1, 3) {
-            let router = Host::Router(rng.below(self.routers));
-            let shard = rng.below(self.shards);
-            let (start, end, max_ms) = match rng.below(4) {
-                0 if number < BRIEF_FAULTS => {
-                    (Event::Kill(Host::Shard(shard)), Event::Restart(Host::Shard(shard)), 30)
-                }
-                _ if number < BRIEF_FAULTS => {
-                    (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 200)
-                }
-                0 => (Event::Kill(router), Event::Restart(router), 1_000),
-                1 => (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 7_000),
-                2 => (Event::FullDisk(shard, true), Event::FullDisk(shard, false), 1_500),
-                _ => (Event::PowerLoss(shard), Event::Restart(Host::Shard(shard)), 300),
-            };
-            let at = self.some_fault_time(rng);
-            self.events.extend([(at, start), (at + u64::from(rng.between(20, max_ms)), end)]);
-        }
-        if rng.chance(30) {
-            // Another router finishes this one's commit, and forgets the decision.
-            let router = Host::Router(rng.below(self.routers));
-            self.events.retain(|(at, _)| *at < self.faults_end_ms);
-            self.events
-                .extend([Event::Heal, Event::Clog(router)].map(|it| (self.faults_end_ms, it)));
-            self.faults_end_ms += DEAD_ROUTER_MS;
-            self.events.push((self.faults_end_ms, Event::Unclog(router)));
-        }
-        self.events.sort_by_key(|(at, _)| *at);
     }
 
     fn add_scales(&mut self, rng: &mut Rng) {

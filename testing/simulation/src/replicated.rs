@@ -65,7 +65,7 @@ impl Cluster for World {
         self.wait_until_converged().context("before any fault")?;
         for step in std::mem::take(&mut self.steps) {
             self.log(&format!("{step:?}"));
-            if let Step::Strike(Fault::KillRouter, _) = step {
+            if let Step::Strike(Fault::KillRouter | Fault::FreezeRouter, _) = step {
                 self.ambush_commit(&Rc::clone(&self.shared))?;
             }
             match step {
@@ -118,10 +118,11 @@ impl World {
         // The plan has already drawn from the sequence of `seed`.
         let mut rng = Rng::new(!seed);
         let schedule = if shared.workload == Workload::Transactions {
-            Schedule::for_transactions(seed, shared.plan.is_calm, &mut rng)
+            Schedule::for_transactions(seed, &shared.plan, &mut rng)
         } else {
             Schedule::of(seed, &mut rng)
         };
+        shared.reads_without_lease.set(schedule.reads_without_lease.is_some());
         let mut infrastructure =
             Infrastructure::new(Rc::clone(&shared), seed, &schedule, &mut rng)?;
         let skews = (0..MACHINES).flat_map(|machine| fault::skew(machine, &shared.plan, &mut rng));

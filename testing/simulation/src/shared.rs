@@ -17,6 +17,7 @@ use kvnode::simulated::Probe;
 use rebalance::Coordinator;
 use ring::{RangeSet, RingDocument};
 use shard_api::{Hosts, ShardAddresses};
+use shell::simulation::Process;
 use tokio::sync::watch;
 
 use crate::coverage::Coverage;
@@ -24,6 +25,7 @@ use crate::history::History;
 use crate::ledger::Ledger;
 use crate::plan::{Host, Plan, QUEUES, Workload};
 use crate::trace::Trace;
+use crate::traffic::Traffic;
 
 /// The ID of the simulated cluster.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
@@ -95,8 +97,16 @@ pub(crate) struct Shared {
     pub(crate) is_settled: Cell<bool>,
     /// The hosts' reports, if the controller has seen them change since they were last checked.
     pub(crate) reports: RefCell<Hosts>,
-    /// The router that was killed last.
-    pub(crate) killed_router: Cell<Option<usize>>,
+    /// The router that was killed or frozen last.
+    pub(crate) failed_router: Cell<Option<usize>>,
+    /// The latest process of each router.
+    pub(crate) routers: RefCell<BTreeMap<usize, Process>>,
+    /// Whether the fault phase has ended.
+    pub(crate) is_healed: Cell<bool>,
+    /// Whether the last snapshot has been taken, which may have slowed a link.
+    pub(crate) has_backup_ended: Cell<bool>,
+    /// Whether some leaders confirm every read with a quorum.
+    pub(crate) reads_without_lease: Cell<bool>,
     pub(crate) phase: Cell<Phase>,
     /// Number of clients that have finished their workload and have no request in flight.
     pub(crate) n_idle: Cell<usize>,
@@ -107,6 +117,7 @@ pub(crate) struct Shared {
     /// Number of pages that were read as part of a collection.
     pub(crate) n_pages: Cell<usize>,
     pub(crate) addresses: RefCell<BTreeMap<String, IpAddr>>,
+    traffic: RefCell<Traffic>,
     root: PathBuf,
     n_directories: Cell<u64>,
 }
@@ -141,13 +152,18 @@ impl Shared {
             leader: Cell::new(0),
             is_settled: Cell::new(false),
             reports: RefCell::default(),
-            killed_router: Cell::new(None),
+            failed_router: Cell::new(None),
+            routers: RefCell::default(),
+            is_healed: Cell::new(false),
+            has_backup_ended: Cell::new(false),
+            reads_without_lease: Cell::new(false),
             phase: Cell::new(Phase::Workload),
             n_idle: Cell::new(0),
             n_finished: Cell::new(0),
             n_snapshots: Cell::new(0),
             n_pages: Cell::new(0),
             addresses: RefCell::default(),
+            traffic: RefCell::default(),
             root: root.to_owned(),
             n_directories: Cell::new(0),
         })
@@ -168,6 +184,22 @@ impl Shared {
             .simulation_duration(Duration::from_secs(3_600))
             .tcp_capacity(1_024);
         builder
+    }
+
+    /// Counts the situations of the transaction workload that only its packets show.
+    pub(crate) fn sample_traffic(&self, sim: &turmoil::Sim<'_>) {
+        if self.workload == Workload::Transactions {
+            self.traffic.borrow_mut().sample(sim, &self.coverage);
+        }
+    }
+
+    pub(crate) fn freeze_router(&self, number: usize) {
+        self.failed_router.set(Some(number));
+        self.routers.borrow().get(&number).inspect(|process| process.freeze());
+    }
+
+    pub(crate) fn thaw_router(&self, number: usize) {
+        self.routers.borrow().get(&number).inspect(|process| process.thaw());
     }
 
     /// Adds a line to the trace. Must be called from within a simulated host.

@@ -41,6 +41,7 @@ pub(crate) enum Invariant {
     Exclusion,
     NoStarvation,
     PromptRecovery,
+    RetriesStop,
     // Caches.
     EvictionByPolicy,
     FieldsExpireOnTime,

@@ -31,6 +31,7 @@ impl Cluster for World<'_> {
 
     fn step(&mut self) -> anyhow::Result<()> {
         self.sim.step().map_err(from_host)?;
+        self.shared.sample_traffic(&self.sim);
         let requests = std::mem::take(&mut *self.shared.requests.borrow_mut());
         for request in requests {
             self.serve(request)?;
@@ -45,7 +46,9 @@ impl Cluster for World<'_> {
             self.run_until(at_ms)?;
             report.scales += u64::from(matches!(event, Event::Scale(_)));
             report.faults += u64::from(!matches!(event, Event::Scale(_)));
-            if let Event::Kill(Host::Router(_)) | Event::Clog(Host::Router(_)) = event {
+            if let Event::Kill(Host::Router(_)) | Event::Clog(Host::Router(_)) | Event::Freeze(_) =
+                event
+            {
                 self.ambush_commit(&Rc::clone(&self.shared))?;
             }
             self.inject(event)?;
@@ -187,6 +190,8 @@ impl World<'_> {
             Event::Unclog(host) => {
                 self.each_other(host, |sim, host, other| sim.release(host, other));
             }
+            Event::Freeze(router) => self.shared.freeze_router(router),
+            Event::Thaw(router) => self.shared.thaw_router(router),
             Event::Heal => self.heal(),
             Event::Failover => self.fail_over(),
             Event::StepClock(shard, offset_ms) => {
@@ -225,7 +230,7 @@ impl World<'_> {
                 self.sim.crash(name);
             }
             Host::Router(number) => {
-                self.shared.killed_router.set(Some(number));
+                self.shared.failed_router.set(Some(number));
                 self.sim.crash(name);
             }
             _ => self.sim.crash(name),
@@ -294,6 +299,7 @@ impl World<'_> {
     fn heal_all(&mut self) {
         self.log("all faults healed");
         self.heal();
+        (0..self.shared.plan.routers).for_each(|router| self.shared.thaw_router(router));
         for disk in self.shared.disks.borrow().values() {
             disk.engine.faults().free_bytes = None;
         }

@@ -338,7 +338,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
     (
         &[Bug::CommitWithMisses],
         &[
-            Model("transaction-faults", "NoLostAck"),
+            Model("transaction-faults", "StrictlySerializable"),
             Simulation("transactions", "NoUnexplainedError"),
         ],
     ),
@@ -348,6 +348,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
             Bug::SoftLockSurvivesWrite,
             Bug::IntentsTimeOut,
             Bug::SnapshotWithDecision,
+            Bug::StepBeforeDurable,
         ],
         &[
             Model("transaction-faults", "StrictlySerializable"),
@@ -380,13 +381,6 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
     ),
     (
-        &[Bug::StepBeforeDurable],
-        &[
-            Model("transaction-faults", "NoLostAck"),
-            Simulation("transactions", "StrictlySerializable"),
-        ],
-    ),
-    (
         &[Bug::RetryUnknownCommit],
         &[
             Model("transaction-faults", "AtMostOnce"),
@@ -405,9 +399,20 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         ],
         &[Simulation("transactions", "StrictlySerializable")],
     ),
-    (&[Bug::UpgradeKeepsReaders], &[Unit("transactions", "the_older_upgrade_wins")]),
-    (&[Bug::QueryLeavesNoRecord], &[Unit("transactions", "overtaken_by_its_query")]),
-    (&[Bug::ForwardedLeaseNeverEnds], &[Unit("transactions", "commits_only_under_a_lease")]),
+    (&[Bug::UpgradeKeepsReaders], &[Model("transaction-contention", "StrictlySerializable")]),
+    (
+        &[Bug::ReadsRetryExclusively],
+        &[Model("transaction-recovery", "RetriesStop"), Simulation("transactions", "RetriesStop")],
+    ),
+    (&[Bug::QueryLeavesNoRecord], &[Model("transaction-forwarding", "AtMostOnce")]),
+    (&[Bug::ForwardedLeaseNeverEnds], &[Model("transaction-forwarding", "NoLateCommit")]),
+    (
+        &[Bug::RetryForwardedWrites],
+        &[
+            Model("transaction-forwarding", "AtMostOnce"),
+            Simulation("transactions", "StrictlySerializable"),
+        ],
+    ),
     // In the simulation, the timeouts of tickets and attempts nearly always hide these two.
     (&[Bug::ResolveKeepsTicket], &[Unit("transactions", "recovery_and_handoffs_end_tickets")]),
     (

@@ -52,6 +52,7 @@ pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
         never = backup.count_up() => match never {},
         result = backup.take_snapshots() => result.map_err(ClientFailure)?,
     }
+    backup.shared.has_backup_ended.set(true);
     std::future::pending().await
 }
 

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 
 use router::{Config, PipelineOrder, Source};
+use shell::simulation::Process;
+use tokio::task::LocalSet;
 
 use super::{HTTP_PORT, RESP_PORT, any, directory, discovery};
 use crate::plan::Host;
@@ -26,6 +28,9 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
         config.pipeline_order = PipelineOrder::Strict;
     }
     shared.log(&format!("{name} starts with {} workers", config.threads));
-    router::simulated::run(config).await?;
+    let process = Process::new(&name, turmoil::lookup(name.as_str()));
+    shared.routers.borrow_mut().insert(number, process.clone());
+    // The tasks of a `LocalSet` run only while it is polled, so they all freeze with the process.
+    process.adopt(Box::pin(LocalSet::new().run_until(router::simulated::run(config)))).await?;
     Err(format!("{name} exited unexpectedly").into())
 }

@@ -3,6 +3,7 @@
 
 mod expiry;
 pub(super) mod logs;
+mod recovery;
 mod session;
 
 use std::time::Duration;
@@ -36,8 +37,22 @@ const INSPECT: &str = "local ttls = {redis.call('PTTL', KEYS[1]), redis.call('PT
     if redis.call('EXISTS', KEYS[3]) == 0 and ttls[1] ~= -1 and ttls[2] ~= -1 then return 0 end \
     return {ttls, redis.call('LRANGE', KEYS[2], 0, -1), redis.call('EXISTS', KEYS[3])}";
 
-/// Runs the workload and the final reads. Fails if it finds a violation.
+/// Runs the workload, the check of recovery and the final reads. Fails if it finds a violation.
 pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
+    let recovery = async { if number == 0 { recovery::run(shared, number).await } else { Ok(()) } };
+    tokio::try_join!(run_workload(shared, number), recovery)?;
+    while shared.n_idle.get() < shared.plan.clients {
+        sleep(RETRY_INTERVAL).await;
+    }
+    // These are plain commands, so they also show that no key has remained locked.
+    match number {
+        0 => logs::read_all(Session::new(shared, number)).await,
+        1 => read_groups(Session::new(shared, number)).await,
+        _ => Ok(()),
+    }
+}
+
+async fn run_workload(shared: &Shared, number: usize) -> anyhow::Result<()> {
     let session = || Session::new(shared, number);
     session().wait_for_cluster().await;
     tokio::try_join!(logs::run(session()), logs::run(session()), use_groups(session()), async {
@@ -48,15 +63,7 @@ pub(super) async fn run(shared: &Shared, number: usize) -> anyhow::Result<()> {
         }
     })?;
     shared.n_idle.set(shared.n_idle.get() + 1);
-    while shared.n_idle.get() < shared.plan.clients {
-        sleep(RETRY_INTERVAL).await;
-    }
-    // These are plain commands, so they also show that no key has remained locked.
-    match number {
-        0 => logs::read_all(session()).await,
-        1 => read_groups(session()).await,
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 async fn use_groups(mut session: Session<'_>) -> anyhow::Result<()> {

@@ -47,6 +47,7 @@ pub(super) enum Fault {
     /// Steps the leader's wall clock, and changes the rate of its monotonic clock.
     SkewLeaderClock,
     KillRouter,
+    FreezeRouter,
     KillController,
 }
 
@@ -72,6 +73,7 @@ pub(super) enum Effect {
     PowerLoss(usize),
     Restart(usize),
     Freeze(usize),
+    FreezeRouter(usize),
     /// The packets from the first host to the second arrive only afterwards, as TCP resends them.
     Block(Host, Host),
     /// The packets from the first host to the second are lost for good.
@@ -172,6 +174,7 @@ impl Fault {
             }
             Self::SkewLeaderClock => skew(leader, plan, rng).into(),
             Self::KillRouter => vec![Effect::Kill(Host::Router(rng.below(plan.routers)))],
+            Self::FreezeRouter => vec![Effect::FreezeRouter(rng.below(plan.routers))],
             Self::KillController => vec![Effect::Kill(Host::Coordinator(0))],
         }]
     }

@@ -126,6 +126,7 @@ impl Infrastructure {
             });
         }
         self.sim.step().map_err(from_host)?;
+        self.shared.sample_traffic(&self.sim);
         for request in self.shared.requests.take() {
             if let Request::SetMaxLatency(one, other, ms) = request {
                 let latency = Duration::from_millis(ms);
@@ -152,7 +153,7 @@ impl Infrastructure {
                 match host {
                     Host::Shard(node) => self.nodes[node].machine.kill(),
                     Host::Coordinator(_) => drop(self.shared.coordinator.take()),
-                    Host::Router(number) => self.shared.killed_router.set(Some(number)),
+                    Host::Router(number) => self.shared.failed_router.set(Some(number)),
                     _ => {}
                 }
                 self.sim.crash(host.name());
@@ -164,6 +165,7 @@ impl Infrastructure {
             }
             Effect::Restart(node) => self.nodes[node].machine.stop(),
             Effect::Freeze(node) => self.nodes[node].machine.freeze(),
+            Effect::FreezeRouter(router) => self.shared.freeze_router(router),
             Effect::Block(from, to) | Effect::Drop(from, to) => self.update_link(from, to),
             Effect::SlowDisk(node, ms) => self.nodes[node].set_sync_latency(ms),
             Effect::FullDisks(ref shard) => self.set_free_bytes(shard, 0),
@@ -183,6 +185,7 @@ impl Infrastructure {
             }
             Effect::Kill(host) => self.sim.bounce(host.name()),
             Effect::Freeze(node) => self.nodes[node].machine.thaw(),
+            Effect::FreezeRouter(router) => self.shared.thaw_router(router),
             Effect::Block(from, to) | Effect::Drop(from, to) => self.update_link(from, to),
             Effect::SlowDisk(node, _) => {
                 self.nodes[node].set_sync_latency(self.nodes[node].sync_latency_ms);

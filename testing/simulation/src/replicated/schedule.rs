@@ -5,7 +5,7 @@ use std::time::Duration;
 use handoff::{Side, SourceState, TargetState};
 
 use super::fault::Fault;
-use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, REPLICAS, Rng};
+use crate::plan::{CONTENTION_MS, DEAD_ROUTER_MS, MACHINES, Plan, REPLICAS, Rng};
 
 /// One step of the fault phase. A fault lasts for the given number of milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,20 +106,22 @@ impl Schedule {
 
     /// Like [`Self::of`], but interrupts commits just before the ring changes, so that
     /// handoffs and failovers meet unfinished transactions.
-    pub(super) fn for_transactions(seed: u64, is_calm: bool, rng: &mut Rng) -> Self {
+    pub(super) fn for_transactions(seed: u64, plan: &Plan, rng: &mut Rng) -> Self {
         let mut schedule = Self::of(seed, rng);
-        if is_calm {
+        let router_fault =
+            if plan.freezes_routers { Fault::FreezeRouter } else { Fault::KillRouter };
+        if plan.is_calm {
             // Without a lease, each read from a socket costs a quorum's confirmation. turmoil never
             // merges packets as TCP does, so a busy connection would fall far behind.
             schedule.reads_without_lease = None;
             schedule.steps = vec![
                 Step::Wait(CONTENTION_MS),
-                Step::Strike(Fault::KillRouter, DEAD_ROUTER_MS),
+                Step::Strike(router_fault, DEAD_ROUTER_MS),
                 Step::Wait(DEAD_ROUTER_MS),
             ];
         } else if let Some(index) = schedule.steps.iter().position(|it| *it == Step::Scale) {
             let fault =
-                rng.one_of(&[Fault::KillRouter, Fault::CutLeaderFromOneRouter, Fault::FullDisks]);
+                rng.one_of(&[router_fault, Fault::CutLeaderFromOneRouter, Fault::FullDisks]);
             schedule.steps.insert(index, Step::Strike(fault, length_ms(rng)));
         }
         schedule

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use judge::client_error::ErrorKind;
 use judge::serializable::{Access, Action, Key, Outcome, Token, Transaction};
 use resp::Value;
+use ring::{HashTags, KeyHash, Ring};
 use tokio::time::sleep;
 
 use super::session::{RETRY_INTERVAL, Session, eval, micros_of};
@@ -19,6 +20,11 @@ use crate::violation::Invariant;
 
 /// After this many transactions, a new log replaces the oldest one in use.
 const TRANSACTIONS_PER_LOG: usize = 25;
+const HOT_LOG: Key = 0;
+/// Transactions use this log throughout a run, but seldom append to it. Routers learn to lock it as
+/// shared, so that an append needs an upgrade.
+const READ_MOSTLY_LOG: Key = 3;
+const USES_PER_APPEND: usize = 10;
 const MAX_STEPS: usize = 4;
 const MAX_PIPELINE_DEPTH: usize = 24;
 /// A list gets pages after a few elements of this size.
@@ -88,6 +94,31 @@ fn n_active(shared: &Shared) -> usize {
     3 + shared.plan.shared_keys as usize / 4
 }
 
+/// The strings from `first` on that have different slots.
+fn strings_from(first: usize) -> impl Iterator<Item = Key> {
+    (first as Key..).step_by(2).filter(|key| !is_list(*key))
+}
+
+/// Strings that the clients use at present, or will use next.
+pub(super) fn busy_keys(shared: &Shared) -> Vec<Key> {
+    strings_from(n_logs(shared) - n_active(shared))
+        .take(2)
+        .chain([HOT_LOG, READ_MOSTLY_LOG])
+        .collect()
+}
+
+/// Strings that no client has used yet, on several shards if the ring allows that.
+pub(super) fn unused_keys(shared: &Shared) -> anyhow::Result<Vec<Key>> {
+    const N_CANDIDATES: usize = 100;
+    let ring = Ring::from_document(shared.document.borrow().1.as_ref().context("no ring")?)?;
+    let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
+    let owner = |key: Key| ring.owner_index(hash.point(name(key).as_bytes()));
+    let mut candidates = strings_from(n_logs(shared)).take(N_CANDIDATES);
+    let mut keys = Vec::from_iter(candidates.by_ref().take(MAX_STEPS - 1));
+    keys.extend(candidates.find(|key| owner(*key) != owner(keys[0])));
+    Ok(keys)
+}
+
 /// Whether only plain commands write for now. Otherwise an exclusive lock nearly always revokes a
 /// soft one before a plain write can.
 fn is_lull(shared: &Shared) -> bool {
@@ -97,9 +128,13 @@ fn is_lull(shared: &Shared) -> bool {
 impl Step {
     fn random(shared: &Shared, is_append: bool) -> Self {
         // A client can starve only on a key that stays hot.
-        let is_hot = shared.plan.is_calm && below(3) == 0;
-        let key = if is_hot { 0 } else { n_logs(shared) - 1 - below(n_active(shared)) };
-        Self { key: key as Key, token: is_append.then(|| shared.history.borrow_mut().new_value()) }
+        let is_hot = shared.plan.has_hot_log && below(3) == 0;
+        let recent = n_logs(shared) - 1 - below(n_active(shared));
+        Self::new(shared, if is_hot { HOT_LOG } else { recent as Key }, is_append)
+    }
+
+    fn new(shared: &Shared, key: Key, is_append: bool) -> Self {
+        Self { key, token: is_append.then(|| shared.history.borrow_mut().new_value()) }
     }
 
     fn line(&self) -> String {
@@ -125,13 +160,23 @@ impl Request {
         let step = || Step::random(shared, form != Form::Mget && below(5) < 3);
         let steps =
             std::iter::repeat_with(step).filter(|it| form != Form::Mget || !is_list(it.key));
-        let steps = steps.take(if form == Form::Plain { 1 } else { n_steps }).collect();
+        let mut steps = Vec::from_iter(steps.take(if form == Form::Plain { 1 } else { n_steps }));
+        if form != Form::Plain && below(2) == 0 {
+            let is_append = form != Form::Mget && below(USES_PER_APPEND) == 0;
+            steps.insert(below(n_steps + 1), Step::new(shared, READ_MOSTLY_LOG, is_append));
+        }
         let is_timed = matches!(form, Form::Multi | Form::Script { .. }) && below(3) == 0;
         Self { form, steps, is_timed }
     }
 
     fn read(key: Key) -> Self {
         Self { form: Form::Plain, steps: vec![Step { key, token: None }], is_timed: false }
+    }
+
+    /// Appends to all of these strings, or reads them all.
+    fn for_all(shared: &Shared, keys: &[Key], is_append: bool) -> Self {
+        let steps = keys.iter().map(|key| Step::new(shared, *key, is_append)).collect();
+        Self { form: if is_append { Form::Multi } else { Form::Mget }, steps, is_timed: false }
     }
 
     fn commands(&self) -> Vec<Words> {
@@ -208,6 +253,23 @@ pub(super) async fn read_all(mut session: Session<'_>) -> anyhow::Result<()> {
     while !record(session.shared, pipeline(&mut session, &requests).await?) {
         sleep(RETRY_INTERVAL).await;
     }
+    Ok(())
+}
+
+/// Reads strings with one command. Returns whether it has succeeded.
+pub(super) async fn read_together(session: &mut Session<'_>, keys: &[Key]) -> anyhow::Result<bool> {
+    let request = Request::for_all(session.shared, keys, false);
+    Ok(record(session.shared, pipeline(session, &[request]).await?))
+}
+
+/// Sends a pipeline of `depth` transactions, each of which appends to all of these strings.
+pub(super) async fn append_together(
+    session: &mut Session<'_>,
+    keys: &[Key],
+    depth: usize,
+) -> anyhow::Result<()> {
+    let requests = Vec::from_iter((0..depth).map(|_| Request::for_all(session.shared, keys, true)));
+    record(session.shared, pipeline(session, &requests).await?);
     Ok(())
 }
 

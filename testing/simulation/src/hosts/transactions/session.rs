@@ -18,20 +18,28 @@ use crate::violation::require;
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum think time between operations.
 const MAX_THINK_US: u64 = 40_000;
-/// The longest wait for a reply in a calm run, before and after a router has died.
+/// The longest wait for a reply in a calm run, before and after a router has failed.
 const MAX_CONTENDED_WAIT: Duration = Duration::from_secs(2);
 const MAX_BLOCKED_WAIT: Duration = Duration::from_secs(5);
+/// How an error names a nominee. Nothing else tells a client that its request was forwarded.
+const NOMINEE: &str = "contended key";
 
 pub(super) struct Session<'a> {
     pub(super) shared: &'a Shared,
     number: usize,
     router: usize,
+    /// Whether it always reconnects to the same router.
+    is_pinned: bool,
     connection: Option<Connection>,
 }
 
 impl<'a> Session<'a> {
     pub(super) const fn new(shared: &'a Shared, number: usize) -> Self {
-        Self { shared, number, router: 0, connection: None }
+        Self { shared, number, router: 0, is_pinned: false, connection: None }
+    }
+
+    pub(super) fn pinned_to(self, router: usize) -> Self {
+        Self { router, is_pinned: true, ..self }
     }
 
     /// Waits until a router reaches all shards.
@@ -51,9 +59,11 @@ impl<'a> Session<'a> {
         self.shared.phase.get() == Phase::Workload
     }
 
-    async fn connect(&mut self) {
+    pub(super) async fn connect(&mut self) {
         while self.connection.is_none() {
-            self.router = below(self.shared.plan.routers);
+            if !self.is_pinned {
+                self.router = below(self.shared.plan.routers);
+            }
             let address = format!("router-{}:{RESP_PORT}", self.router);
             let opening = tokio::time::timeout(4 * RETRY_INTERVAL, Connection::open(&address));
             match opening.await {
@@ -103,11 +113,14 @@ impl<'a> Session<'a> {
             Some(ErrorKind::DiskFull) => self.shared.coverage.count(Situation::DiskFull),
             Some(ErrorKind::OutcomeUnknown) => {
                 self.shared.coverage.count(Situation::OutcomeUnknown);
+                if text.contains(NOMINEE) {
+                    self.shared.coverage.count(Situation::NomineeLost);
+                }
             }
             _ => {}
         }
         if self.shared.plan.is_calm {
-            let dead = self.shared.killed_router.get();
+            let dead = self.shared.failed_router.get();
             if dead != Some(self.router) && waited >= MAX_CONTENDED_WAIT {
                 require!(dead.is_some(), NoStarvation, "{line}");
                 require!(waited < MAX_BLOCKED_WAIT, PromptRecovery, "{line}");

@@ -1,0 +1,87 @@
+//! Pure. The faults that the transaction workload adds to a plan.
+
+use super::{CONTENTION_MS, DEAD_ROUTER_MS, Event, Host, Plan, Rng};
+
+/// How far a drifting wall clock gets ahead in the transaction workload.
+const MAX_DRIFT_MS: u32 = 60;
+/// Number of brief faults that interrupt transactions without stopping the clients for long.
+const BRIEF_FAULTS: u32 = 16;
+
+impl Plan {
+    /// Replaces the steps of clocks with drift. A key that moves to a slower clock would see that
+    /// as a step, so either no key moves, or only the monotonic clocks drift.
+    pub(super) fn let_clocks_drift(&mut self, rng: &mut Rng) {
+        self.has_close_clocks = true;
+        if self.is_replicated {
+            self.max_clock_offset_ms = 0;
+            return;
+        }
+        self.events.retain(|(_, event)| !matches!(event, Event::Scale(_) | Event::StepClock(..)));
+        for shard in 1..self.shards {
+            let drift_ms = rng.between(MAX_DRIFT_MS / 2, MAX_DRIFT_MS);
+            let interval_ms = self.faults_end_ms / u64::from(drift_ms);
+            let step = |ms: u32| (interval_ms * u64::from(ms), Event::StepClock(shard, ms.into()));
+            self.events.extend((1..drift_ms).map(step));
+        }
+        self.events.sort_by_key(|(at, _)| *at);
+    }
+
+    pub(super) fn add_transaction_faults(&mut self, rng: &mut Rng) {
+        if self.is_calm {
+            self.events.clear();
+            self.faults_end_ms = 0;
+            self.append_router_outage(rng);
+            return;
+        }
+        for number in 0..BRIEF_FAULTS + rng.between(1, 3) {
+            let router = Host::Router(rng.below(self.routers));
+            let shard = rng.below(self.shards);
+            let (start, end, max_ms) = match rng.below(4) {
+                0 if number < BRIEF_FAULTS => {
+                    (Event::Kill(Host::Shard(shard)), Event::Restart(Host::Shard(shard)), 30)
+                }
+                _ if number < BRIEF_FAULTS => {
+                    (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 200)
+                }
+                0 => (Event::Kill(router), Event::Restart(router), 1_000),
+                1 => (Event::Delay(router, Host::Shard(shard)), Event::Unclog(router), 7_000),
+                2 => (Event::FullDisk(shard, true), Event::FullDisk(shard, false), 1_500),
+                _ => (Event::PowerLoss(shard), Event::Restart(Host::Shard(shard)), 300),
+            };
+            let at = self.some_fault_time(rng);
+            self.events.extend([(at, start), (at + u64::from(rng.between(20, max_ms)), end)]);
+        }
+        if rng.chance(30) {
+            // Another router finishes this one's commit, and forgets the decision.
+            let router = Host::Router(rng.below(self.routers));
+            self.events.retain(|(at, _)| *at < self.faults_end_ms);
+            self.events
+                .extend([Event::Heal, Event::Clog(router)].map(|it| (self.faults_end_ms, it)));
+            self.faults_end_ms += DEAD_ROUTER_MS;
+            self.events.push((self.faults_end_ms, Event::Unclog(router)));
+        } else if self.has_hot_log {
+            self.append_router_outage(rng);
+        }
+        if self.freezes_routers {
+            let router = rng.below(self.routers);
+            let at = self.some_time(rng);
+            let thaw_at = at + u64::from(rng.between(20, 1_500));
+            self.events.extend([(at, Event::Freeze(router)), (thaw_at, Event::Thaw(router))]);
+        }
+        self.events.sort_by_key(|(at, _)| *at);
+    }
+
+    /// Extends the fault phase by a time of contention, in which the hot key gets a
+    /// nominee, and then by a router's outage, which outlasts all leases.
+    fn append_router_outage(&mut self, rng: &mut Rng) {
+        let router = rng.below(self.routers);
+        let (start, end) = if self.freezes_routers {
+            (Event::Freeze(router), Event::Thaw(router))
+        } else {
+            (Event::Kill(Host::Router(router)), Event::Restart(Host::Router(router)))
+        };
+        let at = self.faults_end_ms + CONTENTION_MS;
+        self.faults_end_ms = at + DEAD_ROUTER_MS;
+        self.events.extend([(at, start), (self.faults_end_ms, end)]);
+    }
+}
