@@ -99,8 +99,12 @@ impl Upstream {
                     _ if digests::is_miss(start) => drop(self.sent_scripts.take()),
                     _ => self.thread.counters.refusals(&refusal).add(1),
                 }
-                let reason = if digests::is_miss(start) { WaitReason::MissingScript } else { refusal.into() };
-outcome = RequestOutcome::Retry(reason);
+                let reason = if digests::is_miss(start) {
+                    WaitReason::MissingScript
+                } else {
+                    refusal.into()
+                };
+                outcome = RequestOutcome::Retry(reason);
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
             } else {

@@ -19,6 +19,8 @@ use crate::table::{markdown, number};
 /// A load has started once it has completed this many requests or jobs.
 const STARTING_REQUESTS: u64 = 24;
 const WARM_UP: Duration = Duration::from_secs(1);
+/// Outlasts a nomination, or one side would forward its requests to the routers of another.
+const COOL_DOWN: Duration = Duration::from_millis(2_200);
 const HOT_KEYS: u64 = 10;
 
 /// What the clients do. [`expand`] describes the syntax of a request.
@@ -42,6 +44,8 @@ pub(super) struct Side<'a> {
     /// The number of keys that random requests choose from.
     pub(super) keys: u64,
     pub(super) work: Work<'a>,
+    /// Whether it contends for the same keys as the other sides.
+    pub(super) is_contended: bool,
 }
 
 /// The throughput in one window, and the mean cost of a request.
@@ -73,6 +77,9 @@ impl Sampling {
     /// Measures the sides in alternating rounds, and prints their medians.
     pub(super) fn measure(self, work: &str, sides: &[Side<'_>]) -> anyhow::Result<Rounds<Sample>> {
         let rounds = Rounds::measure(self.rounds, sides, |side| {
+            if side.is_contended {
+                sleep(COOL_DOWN);
+            }
             self.run(side).with_context(|| format!("{work}, {}", side.name))
         })?;
         let line = |(index, side): (usize, &Side<'_>)| {

@@ -177,7 +177,10 @@ impl Production {
         work: Work<'a>,
     ) -> anyhow::Result<Side<'a>> {
         let testbed = self.cluster.testbed()?;
-        Ok(Side { name: name.to_owned(), testbed, routers, database: 0, keys: self.keys, work })
+        let is_shared = |request: &str| SHARED.iter().any(|(_, shared)| *shared == request);
+        let is_contended = matches!(work, Work::Requests { request, .. } if is_shared(request) || request.contains('?'));
+        let name = name.to_owned();
+        Ok(Side { name, testbed, routers, database: 0, keys: self.keys, work, is_contended })
     }
 
     /// Compares the throughput of each further side with that of the first.

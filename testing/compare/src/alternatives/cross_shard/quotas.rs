@@ -55,6 +55,7 @@ impl ThrottledCluster {
             testbed: self.cluster.testbed()?,
             routers: &self.routers,
             database: 0,
+            is_contended: false,
             keys: self.keys,
             work: Work::Requests { request, clients, each_second: None },
         })
