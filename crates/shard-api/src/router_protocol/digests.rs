@@ -55,9 +55,9 @@ pub fn abbreviate(
 
 /// Finds the scripts of [`SCRIPT_BYTES`] in a command or an [`exec`](super::exec), in any database.
 fn script_positions(request: &Command) -> Option<Vec<usize>> {
-    let script_in = |command: Range<usize>| {
+    let script_in = |mut command: Range<usize>| {
         let is_eval = ["EVAL", "EVAL_RO"].iter().any(|name| request.arg_is(command.start, name));
-        let position = command.clone().nth(1).filter(|_| is_eval)?;
+        let position = command.nth(1).filter(|_| is_eval)?;
         SCRIPT_BYTES.contains(&request.arg(position)?.len()).then_some(position)
     };
     let first = if request.name_is("RINGKV.IN") || request.name_is("RINGKV.ALONE") { 2 } else { 0 };

@@ -178,7 +178,10 @@ impl Production {
     ) -> anyhow::Result<Side<'a>> {
         let testbed = self.cluster.testbed()?;
         let is_shared = |request: &str| SHARED.iter().any(|(_, shared)| *shared == request);
-        let is_contended = matches!(work, Work::Requests { request, .. } if is_shared(request) || request.contains('?'));
+        let is_contended = match work {
+            Work::Requests { request, .. } => is_shared(request) || request.contains('?'),
+            Work::Jobs(_) => false,
+        };
         let name = name.to_owned();
         Ok(Side { name, testbed, routers, database: 0, keys: self.keys, work, is_contended })
     }
