@@ -59,6 +59,8 @@ pub struct Nomination {
     pub nominee: Nominee,
     /// For how much longer.
     pub lifetime: Duration,
+    /// Whether the nominee has found that transactions hardly ever write the key after all.
+    pub is_read_mostly: bool,
 }
 
 #[derive(Debug)]
@@ -136,7 +138,8 @@ impl Contention {
 
     pub(crate) fn nomination(&self, point: Point, now: Duration) -> Option<Nomination> {
         let term = self.keys.get(&point)?.term.as_ref().filter(|term| now < term.ends_at)?;
-        Some(Nomination { point, nominee: term.nominee, lifetime: term.ends_at - now })
+        let lifetime = term.ends_at - now;
+        Some(Nomination { point, nominee: term.nominee, lifetime, is_read_mostly: false })
     }
 
     fn sweep(&mut self, now: Duration) {

@@ -146,7 +146,7 @@ struct_codec!(Lock { ticket, priority, mode, keys, watched, pages, queries, max_
 struct_codec!(WorkerId);
 struct_codec!(Candidate { worker, since_micros, is_willing });
 struct_codec!(Nominee { since_micros, worker });
-struct_codec!(Nomination { point, nominee, lifetime });
+struct_codec!(Nomination { point, nominee, lifetime, is_read_mostly });
 struct_codec!(Grant {
     ticket,
     now_micros,

@@ -39,6 +39,11 @@ impl Transactions {
     pub(super) fn learn(&self, nominations: &[Nomination]) {
         for nomination in nominations {
             self.directory.borrow_mut().insert(*nomination, since_boot());
+            let history = &self.thread.router.write_history;
+            // Otherwise each router would have to become the nominee in order to find that out.
+            if nomination.is_read_mostly && !history.is_read_mostly(nomination.point) {
+                history.record(nomination.point, false);
+            }
             if nomination.nominee.worker == self.thread.id {
                 self.listen(nomination.point);
             }

@@ -48,10 +48,15 @@ impl Directory {
         self.nominees.iter().filter(|(_, (it, _))| it.worker == self.own).map(|(point, _)| *point)
     }
 
-    /// When this worker was first nominated for any of these keys, in Unix microseconds.
+    /// When this worker was first nominated for any of these keys, in Unix microseconds. It counts
+    /// as just older than a nominee that it avoids, so that it can take over at once.
     pub(crate) fn own_since(&self, points: impl Iterator<Item = Point>) -> Option<u64> {
-        let own = self.known(points).filter(|(nominee, _)| nominee.worker == self.own);
-        own.map(|(nominee, _)| nominee.since_micros).min()
+        let since = |(Nominee { since_micros, worker }, _)| match self.contacts.get(&worker) {
+            _ if worker == self.own => Some(since_micros),
+            Some((Contact::Avoided, _)) => since_micros.checked_sub(1),
+            _ => None,
+        };
+        self.known(points).filter_map(since).min()
     }
 
     /// The other worker that should run a request for these keys, and the key that decides that.
@@ -69,6 +74,7 @@ impl Directory {
     pub(super) fn nominations(
         &self,
         points: impl Iterator<Item = Point>,
+        is_read_mostly: impl Fn(Point) -> bool,
         now: Duration,
     ) -> Vec<Nomination> {
         let known = BTreeMap::from_iter(points.filter_map(|it| self.nominees.get_key_value(&it)));
@@ -76,12 +82,13 @@ impl Directory {
             point,
             nominee,
             lifetime: expires_at.saturating_sub(now),
+            is_read_mostly: is_read_mostly(point),
         });
         all.take(MAX_NOMINATIONS).collect()
     }
 
     pub(super) fn insert(&mut self, nomination: Nomination, now: Duration) {
-        let Nomination { point, nominee, lifetime } = nomination;
+        let Nomination { point, nominee, lifetime, .. } = nomination;
         if self.nominees.len() < MAX_CONTENDED_KEYS || self.nominees.contains_key(&point) {
             self.nominees.insert(point, (nominee, now + lifetime.min(NOMINATION_LIFETIME)));
         }
@@ -112,7 +119,12 @@ mod tests {
     /// Worker `n` has been the nominee of key `n` since time `n`.
     fn nomination(n: u64) -> Nomination {
         let nominee = Nominee { since_micros: n, worker: WorkerId(n) };
-        Nomination { point: Point(n.into()), nominee, lifetime: Duration::MAX }
+        Nomination {
+            point: Point(n.into()),
+            nominee,
+            lifetime: Duration::MAX,
+            is_read_mostly: false,
+        }
     }
 
     #[test]
@@ -123,6 +135,8 @@ mod tests {
         assert_eq!(target([2, 1]), Some((WorkerId(1), Point(1))));
         assert_eq!([target([2, 3]), target([4, 5])], [None, None]);
         assert_eq!(directory.own_since((1..=3).map(Point)), Some(2));
+        directory.set_stamp(WorkerId(1), None, Duration::ZERO);
+        assert_eq!(directory.own_since((1..=3).map(Point)), Some(0));
     }
 
     #[test]
@@ -131,9 +145,11 @@ mod tests {
         (0..=MAX_CONTENDED_KEYS as u64)
             .for_each(|n| directory.insert(nomination(n), Duration::ZERO));
         assert_eq!(directory.nominees.len(), MAX_CONTENDED_KEYS);
-        let passed_on = directory.nominations((0..100).map(Point), NOMINATION_LIFETIME / 2);
+        let passed_on =
+            directory.nominations((0..100).map(Point), |_| true, NOMINATION_LIFETIME / 2);
         assert_eq!(passed_on.len(), MAX_NOMINATIONS);
         assert_eq!(passed_on[0].lifetime, NOMINATION_LIFETIME / 2);
+        assert!(passed_on[0].is_read_mostly);
         directory.expire(NOMINATION_LIFETIME);
         assert!(directory.is_empty());
     }

@@ -73,8 +73,9 @@ impl Transactions {
             job.spans_shards = spans_shards;
             jobs.push(job);
         }
-        let nominations =
-            self.directory.borrow().nominations(jobs.iter().flat_map(Job::points), now);
+        let points = jobs.iter().flat_map(Job::points);
+        let is_read_mostly = |point| thread.router.write_history.is_read_mostly(point);
+        let nominations = self.directory.borrow().nominations(points, is_read_mostly, now);
         self.ledger.borrow_mut().accept(id, jobs.len(), n_bytes, nominations);
         let client = thread.next_client_id();
         jobs.into_iter().for_each(|job| self.enqueue(client, job));
