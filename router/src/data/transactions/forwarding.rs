@@ -40,7 +40,7 @@ impl Transactions {
         for nomination in nominations {
             self.directory.borrow_mut().insert(*nomination, since_boot());
             let history = &self.thread.router.write_history;
-            // Otherwise each router would have to become the nominee in order to find that out.
+            // A router that only forwards would never learn by itself that a key is read-mostly.
             if nomination.is_read_mostly && !history.is_read_mostly(nomination.point) {
                 history.record(nomination.point, false);
             }
@@ -71,7 +71,7 @@ impl Transactions {
     }
 
     /// Sends a message, which may be lost. To another router, it goes through the owner of `via`.
-    /// Returns false if there is no such way.
+    /// Returns false if there is no route.
     fn send(&self, to: WorkerId, via: Point, message: &Message) -> bool {
         let mail = &self.thread.router.mail;
         if mail.is_local(to) {

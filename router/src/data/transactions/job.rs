@@ -13,7 +13,7 @@ use super::scheduler::{Entry, PATIENCE, Sharing};
 use super::{Track, Transactions};
 use crate::data::upstream::Destination;
 
-/// Expiry ends a shared lock, so a request that has lost its locks this often shares none.
+/// After this many conflicts, a request takes only exclusive locks, which expiry cannot revoke.
 const MAX_SHARED_CONFLICTS: u32 = 6;
 
 /// Who waits for a request.

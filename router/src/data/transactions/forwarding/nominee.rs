@@ -22,7 +22,7 @@ use crate::data::transactions::{Completion, Transactions};
 
 /// A router holds at most its memory budget divided by this for other workers' clients.
 const BUDGET_DIVISOR: usize = 8;
-/// A worker outlives its last answer by this much, because a stamp invites more runs.
+/// A stopping worker waits this long after its last answer, because origins may still send runs.
 const LINGER: Duration = STAMP_LIFETIME.saturating_mul(2);
 /// Hands all requests of a run back to their origin.
 const DECLINED: Status = Status::Done(Vec::new());

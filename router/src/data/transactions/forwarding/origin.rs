@@ -29,7 +29,7 @@ pub(crate) const MAX_RUN_BYTES: usize = 256 << 10;
 const LOOKAHEAD: usize = 32;
 /// How long to wait for an answer before asking again.
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
-/// A ping or a read can be repeated, so it is given up after one try on each way.
+/// A ping or a read can be repeated, so it times out after one attempt on each route.
 const MAX_HARMLESS_SILENCE: Duration = QUERY_INTERVAL.saturating_mul(2);
 /// How often to check that the client of a blocking command is still there.
 const BLOCKED_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -154,7 +154,7 @@ impl Forward {
         status
     }
 
-    /// Withdraws a blocking command as soon as its client has left, who would lose what it pops.
+    /// Withdraws a blocking command once its client has left, so that no popped element is lost.
     async fn watch_blocked_client(&self, number: u64, stamp: Duration) -> Infallible {
         if self.entries.iter().any(|it| matches!(it.job.request.body(), Body::Attempt(..))) {
             while !self.is_obsolete() {
