@@ -28,6 +28,7 @@ use crate::data::upstream::Destination;
 use crate::routing::table::Table;
 
 mod attempt;
+mod backlogs;
 mod batch;
 mod cause;
 mod commit;
@@ -39,6 +40,7 @@ mod probe;
 mod routes;
 mod scheduler;
 
+use backlogs::Backlogs;
 use cause::Cause;
 use forwarding::{Calls, Directory, MAX_RUN_BYTES, Relays};
 use job::{Job, Origin};
@@ -86,6 +88,7 @@ pub(crate) struct Transactions {
     retired: RefCell<Vec<Rc<Link>>>,
     scripts: RefCell<Scripts>,
     hints: RefCell<Hints>,
+    backlogs: RefCell<Backlogs>,
     random: RefCell<SplitMix64>,
     directory: RefCell<Directory>,
     calls: RefCell<Calls>,
@@ -107,6 +110,7 @@ impl Transactions {
             retired: RefCell::default(),
             scripts: RefCell::default(),
             hints: RefCell::default(),
+            backlogs: RefCell::default(),
             random: RefCell::new(SplitMix64::new(OsRng.next_u64())),
             directory: RefCell::new(Directory::new(thread.id)),
             calls: RefCell::default(),

@@ -27,10 +27,14 @@ fn key(shard: usize) -> String {
     key_in(part(shard, 3))
 }
 
-fn forwards(router: &Router) -> u64 {
-    let info = connect(router).call("INFO stats");
-    let count = info.lines().find_map(|line| line.strip_prefix("ringkv_transaction_forwards:"));
+fn statistic(router: &Router, name: &str) -> u64 {
+    let info = connect(router).call("INFO stats clients");
+    let count = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     count.expect("the field").trim().parse().expect("a number")
+}
+
+fn forwards(router: &Router) -> u64 {
+    statistic(router, "ringkv_transaction_forwards")
 }
 
 /// Each client repeats `increment` during `meanwhile`, or until it returns `None`. Checks that the
@@ -118,4 +122,24 @@ fn a_nominee_shuts_down_without_failing_a_request() {
         routers.remove(0).stop().expect("a clean stop");
         until_forwarded(&routers);
     });
+}
+
+#[test]
+fn idle_consumers_do_not_cause_their_producer_to_be_forwarded() {
+    let (_world, routers) = start::<3>(4);
+    let queue = key(1);
+    let pop = format!("BRPOP {} {queue} {} 0", key(0), key(2));
+    let mut consumers = clients(&routers).into_iter().chain(clients(&routers)).collect::<Vec<_>>();
+    consumers.iter_mut().for_each(|consumer| consumer.send_all([pop.as_str()]));
+    let mut producer = connect(&routers[0]);
+    for n_blocked in (1..=consumers.len() as u64).rev() {
+        let blocked = routers.iter().map(|router| statistic(router, "blocked_clients"));
+        until("the queue is empty", || {
+            blocked.clone().sum::<u64>() == n_blocked
+                && producer.call(&format!("LLEN {queue}")) == "0"
+        });
+        assert_eq!(producer.call(&format!("LPUSH {queue} job")), "1");
+    }
+    consumers.iter_mut().for_each(|it| assert_eq!(it.reply(), format!("[{queue} job]")));
+    assert_eq!(routers.iter().map(forwards).sum::<u64>(), 0);
 }

@@ -293,6 +293,9 @@ pub(super) fn finish(
             unfinished.push(entry);
             continue;
         };
+        if let Completion::Ran(reply) = &completion {
+            service.backlogs.borrow_mut().record(&entry.job.request, reply);
+        }
         let replans = matches!(completion, Completion::TooLarge(_) | Completion::Returned);
         let client = match &entry.job.origin {
             Origin::Client(to) => Some(Rc::clone(&to.client)),

@@ -43,6 +43,8 @@ pub(super) struct Job {
     pub(super) spans_shards: bool,
     /// Whether it has found one of its keys in another client's batch.
     pub(super) has_waited: bool,
+    /// Whether it is a blocking command on a queue that has no backlog.
+    pub(super) is_idle: bool,
     /// Whether another worker may run it.
     pub(super) may_be_forwarded: bool,
 }
@@ -61,6 +63,7 @@ impl Job {
             undeclared: Vec::new(),
             spans_shards: false,
             has_waited: false,
+            is_idle: false,
             may_be_forwarded: false,
         }
     }
@@ -84,8 +87,9 @@ impl Transactions {
         let owners = job.points().filter_map(|point| routes.index(point));
         let shards = owners.fold(0, |shards, index| shards | 1_u128.rotate_left(index));
         job.spans_shards |= shards.count_ones() > 1;
+        job.is_idle = self.backlogs.borrow().is_idle(&job.request);
         let only_looks = job.request.is_read_only()
-            || job.request.is_tentative() && !job.has_waited && self.may_share(&job);
+            || job.request.is_tentative() && !self.expects_element(&job) && self.may_share(&job);
         let mut entry = Entry {
             client,
             exclusive: Vec::new(),
@@ -100,6 +104,12 @@ impl Transactions {
         self.plan_locks(&mut entry, if only_looks { LockMode::Soft } else { LockMode::Exclusive });
         scheduler.push(entry);
         self.may_start.notify_one();
+    }
+
+    /// Whether the first attempt at a pop is likely to succeed, because its queue is busy.
+    fn expects_element(&self, job: &Job) -> bool {
+        job.has_waited
+            && (!job.is_idle || self.directory.borrow().own_since(job.points()).is_some())
     }
 
     /// Whether a request may take shared locks.

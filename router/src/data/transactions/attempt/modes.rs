@@ -48,10 +48,14 @@ pub(super) fn options(service: &Transactions, batch: &Batch<Job>) -> LockOptions
     let is_needed = jobs().any(|job| job.spans_shards)
         || thread.config.pipeline_order == PipelineOrder::Strict
             && runs().any(|run| n_shards(run) > 1);
-    let is_busy = || jobs().any(|job| job.has_waited) || !batch.is_mixed && runs().count() > 1;
+    // Idle consumers compete for every element, but producers would only lose by being forwarded.
+    let active = || runs().filter(|run| run.iter().any(|entry| !entry.job.is_idle));
+    let is_busy = || {
+        active().flatten().any(|it| it.job.has_waited) || !batch.is_mixed && active().count() > 1
+    };
     let since_micros = service.directory.borrow().own_since(jobs().flat_map(Job::points));
-    let is_willing =
-        is_needed && !thread.is_draining.get() && (since_micros.is_none() || is_busy());
+    let is_useful = if since_micros.is_some() { is_busy() } else { active().next().is_some() };
+    let is_willing = is_needed && is_useful && !thread.is_draining.get();
     LockOptions {
         shared: Vec::new(),
         candidate: Some(Candidate { worker: thread.id, since_micros, is_willing }),
