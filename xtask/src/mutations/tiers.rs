@@ -362,8 +362,9 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
             Simulation("transactions", "NoMissingPage"),
         ],
     ),
+    (&[Bug::TicketSurvivesHandoff], &[Model("transaction-faults", "StrictlySerializable")]),
     (
-        &[Bug::FlushIgnoresLocks, Bug::TicketSurvivesHandoff],
+        &[Bug::FlushIgnoresLocks],
         &[
             Model("transaction-faults", "StrictlySerializable"),
             Simulation("transactions", "AtomicGroups"),

@@ -68,7 +68,22 @@ impl Plan {
             let thaw_at = at + u64::from(rng.between(20, 1_500));
             self.events.extend([(at, Event::Freeze(router)), (thaw_at, Event::Thaw(router))]);
         }
+        if rng.chance(40) {
+            self.delay_steps_across_handoffs(rng);
+        }
         self.events.sort_by_key(|(at, _)| *at);
+    }
+
+    /// Holds back a router's messages to a shard from the start of each rescaling, so that a step
+    /// can arrive after its key has moved, but before its ticket expires.
+    fn delay_steps_across_handoffs(&mut self, rng: &mut Rng) {
+        let scales = self.events.iter().filter(|(_, event)| matches!(event, Event::Scale(_)));
+        for at in Vec::from_iter(scales.map(|(at, _)| *at)) {
+            let router = Host::Router(rng.below(self.routers));
+            let delay = Event::Delay(router, Host::Shard(rng.below(self.shards)));
+            let end = at + u64::from(rng.between(800, 2_500));
+            self.events.extend([(at, delay), (end, Event::Unclog(router))]);
+        }
     }
 
     /// Extends the fault phase by a time of contention, in which the hot key gets a
