@@ -206,6 +206,16 @@ impl Evictor {
         }
     }
 
+    /// Resets the idle time of keys that have been touched, even if the sample has skipped them.
+    #[cold]
+    pub(crate) fn refresh(&mut self, keys: &[RecordKey], now_ms: u64) {
+        for key in keys {
+            if self.access(key, now_ms).is_none_or(|access| access.last_ms < now_ms) {
+                self.sampled.table.record(key.point(), Order::Frequency, 1.0, now_ms);
+            }
+        }
+    }
+
     /// What is remembered of the accesses to a key.
     pub(crate) fn access(&self, key: &RecordKey, now_ms: u64) -> Option<KeyAccess> {
         let mut tables = self.accesses.iter().chain([&self.sampled.table]);

@@ -211,6 +211,9 @@ impl<'a> Transaction<'a> {
         // A command that is rehearsed or abandoned will run again.
         if self.on_cold != OnCold::Fail && self.cold_reads.is_empty() && touches {
             keys.iter().for_each(|key| self.data.evictor.touch(key, self.now_ms));
+            if spec.id == Id::Touch {
+                self.data.evictor.refresh(keys, self.now_ms);
+            }
         }
         result
     }

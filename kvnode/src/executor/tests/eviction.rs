@@ -210,6 +210,18 @@ fn object_reports_accesses_with_and_without_eviction() {
 }
 
 #[test]
+fn touch_resets_the_idle_time_even_while_few_accesses_are_sampled() {
+    let mut shard = Fixture::new();
+    shard.call("SET key v");
+    (0..8_000).for_each(|_| drop(shard.call("GET other")));
+    for _ in 0..8 {
+        shard.time.advance(5_000);
+        shard.call("TOUCH key");
+        assert_eq!(shard.call("OBJECT IDLETIME key"), "0");
+    }
+}
+
+#[test]
 fn the_scan_of_a_small_cache_does_not_grow_with_the_other_databases() {
     let [few, many] = [2_000, 6_000].map(|n_others| {
         let mut cache = Cache::new("allkeys-lru");
