@@ -13,7 +13,7 @@ use std::time::Duration;
 use invariant::invariant;
 use shard_api::ShardView;
 use shell::clock::since_boot;
-use store::Durability;
+use store::{BlockingLimit, Durability};
 
 use self::barrier::BarrierContext;
 use self::requests::BarrierRequest;
@@ -43,6 +43,7 @@ impl Executor {
             }
             ControlRequest::CloseCapture { id, closed } => {
                 self.captures.retain(|capture| capture.id != id);
+                self.seal(BlockingLimit::None);
                 let _ = closed.send(());
                 return true;
             }

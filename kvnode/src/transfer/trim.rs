@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use handoff::TrimKind;
 use shell::clock::thread_time;
 use store::{StoreError, TrimProgress};
 use tokio::time::{Instant, timeout};
@@ -43,6 +44,10 @@ pub(super) async fn run(context: Arc<Context>, job: TrimJob) {
 }
 
 fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> {
+    if job.kind == TrimKind::Tombstones {
+        // The scan would miss those that are still waiting for their commit.
+        context.store.sync()?;
+    }
     let should_stop = || job.stop.load(Ordering::Acquire) || context.drain.is_draining();
     let records_per_second = context.limits.trim_records_per_second.max(1);
     let (mut cpu_time_before, mut n_before, mut resume_at) = (thread_time(), 0, Instant::now());

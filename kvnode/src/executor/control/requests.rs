@@ -55,7 +55,7 @@ pub(crate) enum ControlRequest {
     /// Closes a capture. Succeeds even if the capture is unknown.
     CloseCapture {
         id: HandoffId,
-        /// Notified once no more writes will be pushed.
+        /// Notified once no more writes will be pushed, and its tombstones have been submitted.
         closed: oneshot::Sender<()>,
     },
     /// Updates the statistics about stored data.

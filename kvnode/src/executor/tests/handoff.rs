@@ -135,3 +135,15 @@ proptest! {
         prop_assert_eq!(target, stored(&fixture));
     }
 }
+
+#[test]
+fn a_sync_after_a_capture_has_closed_commits_its_last_tombstone() {
+    let mut fixture = Fixture::new();
+    fixture.call("SET k v");
+    fixture.open_capture(RangeSet::full(), usize::MAX);
+    let batch = fixture.batch_of("DEL k");
+    fixture.control(|closed| ControlRequest::CloseCapture { id: HandoffId(1), closed });
+    let store = fixture.executor.data.writer.store();
+    store.sync().unwrap();
+    assert_eq!(store.released(), batch);
+}
