@@ -1,10 +1,10 @@
 //! Shell. A shard's part in the snapshot of a cluster: it goes through the barrier, keeps the
 //! snapshot open, and serves its pages (docs/protocol.md). This runs on the control thread.
 
+mod archive;
 mod catalog;
 mod metrics;
 mod pacer;
-mod page;
 mod routes;
 #[cfg(test)]
 mod tests;
@@ -14,15 +14,20 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use barrier::{Refusal, Unconfirmed};
+use barrier::{PendingCommit, Unconfirmed};
 use bytes::Bytes;
+use dump::{PageError, apply_intents, read_page};
+use engine::Marker;
 use handoff::Shard;
 use parking_lot::Mutex;
 use ring::{RangeSet, RingRange};
-use shard_api::{Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage};
-use shell::clock::since_boot;
-use shell::memory::MemoryBudget;
-use store::{Store, StoreError};
+use shard_api::{
+    Committed, Confirmation, HoldRequest, MarkerRequest, PageQuery, Problem, SnapshotId,
+    SnapshotPage,
+};
+use shell::clock::{Clock as _, SystemClock, since_boot};
+use shell::memory::{MemoryBudget, Reservation};
+use store::{Durability, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -32,7 +37,6 @@ use crate::transfer::PauseDeadline;
 use catalog::Catalog;
 pub(crate) use metrics::SnapshotMetrics;
 use pacer::Pacer;
-use page::{PageError, read_page};
 pub(crate) use routes::routes;
 
 /// Maximum wait for a quorum to confirm this replica's leadership.
@@ -41,8 +45,8 @@ const MAX_LEASE_WAIT: Duration = Duration::from_secs(1);
 const PAGE_RESERVATION_BYTES: usize = 18 << 20;
 /// Maximum wait for that reservation.
 const MAX_MEMORY_WAIT: Duration = Duration::from_secs(5);
-/// Interval between checks of whether the committed transactions have finished.
-const DECISIONS_INTERVAL: Duration = Duration::from_millis(1);
+/// Maximum wait for a marker to become durable. It is below the routers' timeout.
+const MAX_MARKER_WAIT: Duration = Duration::from_secs(3);
 /// Interval between checks of whether an open snapshot has ended.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -59,9 +63,17 @@ pub(crate) struct Snapshots {
 struct Shared {
     shard: Shard,
     catalog: Mutex<Catalog<Arc<OpenSnapshot>>>,
+    /// The latest hold, until its release.
+    held: Mutex<Option<Held>>,
     pacer: Pacer,
     memory: MemoryBudget,
     metrics: SnapshotMetrics,
+}
+
+struct Held {
+    id: SnapshotId,
+    begun: BegunHold,
+    has_marker: bool,
 }
 
 struct OpenSnapshot {
@@ -81,36 +93,47 @@ impl Snapshots {
         metrics: SnapshotMetrics,
     ) -> Self {
         let (catalog, pacer) = (Mutex::new(Catalog::new()), Pacer::new(clients, pauses));
-        Self { store, control, shared: Arc::new(Shared { shard, catalog, pacer, memory, metrics }) }
+        let shared = Shared { shard, catalog, held: Mutex::default(), pacer, memory, metrics };
+        Self { store, control, shared: Arc::new(shared) }
     }
 
     /// Checks that a hold would succeed, so that a barrier that cannot complete holds no command.
-    /// Pauses transactions across shards, and waits until the committed ones have finished.
     async fn prepare(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
-        let max_pause = self.check_request(id, request)?;
-        if !self.is_leader().await {
-            return Err(unconfirmed(Unconfirmed::NotLeader));
-        }
-        let deadline = since_boot() + max_pause;
-        while !self.ask(|reply| BarrierRequest::Prepare(id, max_pause, reply)).await?? {
-            if since_boot() >= deadline {
-                return Err(busy(Refusal::Committing));
-            }
-            sleep(DECISIONS_INTERVAL).await;
-        }
-        Ok(())
+        self.check_request(id, request)?;
+        self.check_leader().await?;
+        self.ask(BarrierRequest::Prepare).await?
     }
 
-    /// Holds commands and takes the snapshot. Commands stay held until the release or the deadline.
-    async fn hold(&self, id: SnapshotId, request: HoldRequest) -> Result<(), Problem> {
+    /// Holds commands until the release or the deadline, and takes the snapshot or logs the marker.
+    async fn hold(&self, id: SnapshotId, request: HoldRequest) -> Result<Committed, Problem> {
         let max_pause = self.check_request(id, request)?;
-        let begun = self.ask(|reply| BarrierRequest::Hold(id, max_pause, reply)).await??;
+        let marker = match request.marker {
+            Some(marker) => Some(self.new_marker(id, marker).await?),
+            None => None,
+        };
+        let begun = self.ask(|reply| BarrierRequest::Hold(id, max_pause, marker, reply)).await??;
         self.shared.metrics.holds.inc();
-        let taken = self.take(id, begun, max_pause).await;
-        if taken.is_err() {
+        let has_marker = marker.is_some();
+        if !has_marker && let Err(problem) = self.take(id, &begun, max_pause).await {
             self.end(id).await;
+            return Err(problem);
         }
-        taken
+        let ids = Some(begun.decisions.iter().copied().collect());
+        *self.shared.held.lock() = Some(Held { id, begun, has_marker });
+        Ok(Committed { ids })
+    }
+
+    async fn new_marker(&self, id: SnapshotId, request: MarkerRequest) -> Result<Marker, Problem> {
+        let MarkerRequest { archived_index, mut restorable_ms } = request;
+        let written_ms = SystemClock::new().unix_ms();
+        // An archiver that has just started does not know its newest point yet.
+        if restorable_ms == 0 {
+            let store = self.store.clone();
+            let previous = blocking(move || store.marker()).await?.map_err(problem_of)?;
+            let previous = previous.filter(|marker| marker.is_live(written_ms));
+            restorable_ms = previous.map_or(0, |marker| marker.restorable_ms);
+        }
+        Ok(Marker { id: id.0, archived_index, written_ms, restorable_ms })
     }
 
     /// Returns the maximum pause if the request is meant for this shard and there is room for it.
@@ -119,12 +142,21 @@ impl Snapshots {
         if request.incarnation != self.shared.shard.incarnation {
             return Err(self.wrong_shard());
         }
-        self.shared.catalog.lock().check_room(id, since_boot()).map_err(busy)?;
+        if request.marker.is_some() {
+            self.check_space_for_marker()?;
+        } else {
+            self.shared.catalog.lock().check_room(id, since_boot()).map_err(busy)?;
+        }
         Ok(max_pause)
     }
 
-    async fn take(&self, id: SnapshotId, hold: BegunHold, limit: Duration) -> Result<(), Problem> {
-        let BegunHold { pending, now_ms } = hold;
+    fn check_space_for_marker(&self) -> Result<(), Problem> {
+        let is_exhausted = self.store.is_disk_exhausted();
+        if is_exhausted { Err(busy("its disk is full; delete keys or add space")) } else { Ok(()) }
+    }
+
+    async fn take(&self, id: SnapshotId, hold: &BegunHold, limit: Duration) -> Result<(), Problem> {
+        let BegunHold { pending, now_ms, .. } = *hold;
         let mut released = self.store.released_watch();
         let committed = released.wait_for(|batch| pending.allows_snapshot(*batch));
         if !timeout(limit, committed).await.is_ok_and(|committed| committed.is_ok()) {
@@ -138,26 +170,62 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Resumes commands, and confirms the snapshot or discards it.
-    async fn release(&self, id: SnapshotId) -> Result<Confirmation, Problem> {
+    /// Resumes commands, and confirms the marker or the snapshot. An unconfirmed one is discarded.
+    async fn release(&self, id: SnapshotId, committed: Committed) -> Result<Confirmation, Problem> {
         let confirmed = match self.ask(|reply| BarrierRequest::Release(id, reply)).await? {
             Ok(released) => released.confirm(self.is_leader().await),
             // This may be a repeated request, which must not discard a confirmed snapshot.
             Err(error @ Unconfirmed::Unknown) => return Err(unconfirmed(error)),
             Err(error) => Err(error),
         };
-        let (claims, pause) = confirmed.map_err(|error| {
-            self.shared.edit(|catalog| catalog.remove(id));
-            unconfirmed(error)
-        })?;
+        let discard = |_: &Problem| self.shared.edit(|catalog| catalog.remove(id));
+        let (claims, pause) = confirmed.map_err(unconfirmed).inspect_err(discard)?;
         let ranges = claims.ranges.ranges();
-        if !self.shared.edit(|catalog| catalog.confirm(id, ranges.clone())) {
-            return Err(unconfirmed(Unconfirmed::Unknown));
+        let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+        let held = self.shared.held.lock().take_if(|held| held.id == id);
+        let held = held.ok_or_else(|| unconfirmed(Unconfirmed::Unknown)).inspect_err(discard)?;
+        if held.has_marker {
+            self.await_marker(held.begun.pending).await?;
+        } else {
+            self.complete(held, ranges.clone(), committed).await.inspect_err(discard)?;
+            tracing::info!(%id, pause_us, "took a snapshot");
         }
         self.shared.metrics.pause_seconds.observe(pause.as_secs_f64());
-        let pause_us = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        tracing::info!(%id, pause_us, "took a snapshot");
-        Ok(Confirmation { ranges, pause_us })
+        Ok(Confirmation { ranges, pause_us, table_bytes: self.store.table_statistics().n_bytes })
+    }
+
+    async fn await_marker(&self, pending: PendingCommit) -> Result<(), Problem> {
+        if self.store.durability() != Durability::Always {
+            self.store.request_sync();
+        }
+        let mut durable = self.store.durable_watch();
+        let synced = durable.wait_for(|batch| pending.allows_snapshot(*batch));
+        let is_durable = timeout(MAX_MARKER_WAIT, synced).await.is_ok_and(|it| it.is_ok());
+        if is_durable { Ok(()) } else { Err(busy("the marker was not committed in time")) }
+    }
+
+    /// Adds the committed intents to a snapshot, and opens it for readers.
+    async fn complete(
+        &self,
+        Held { id, begun, .. }: Held,
+        ranges: RangeSet,
+        committed: Committed,
+    ) -> Result<(), Problem> {
+        let BegunHold { decisions, mut intents, .. } = begun;
+        let committed = committed.ids.unwrap_or_default();
+        if !decisions.iter().all(|id| committed.contains(id)) {
+            return Err(unconfirmed(Unconfirmed::Committing));
+        }
+        if !self.shared.edit(|catalog| catalog.confirm(id, ranges)) {
+            return Err(unconfirmed(Unconfirmed::Unknown));
+        }
+        intents.retain(|intent| committed.contains(&intent.id));
+        if intents.is_empty() {
+            return Ok(());
+        }
+        // No reader knows the ID before the router has this response.
+        let (snapshot, _) = self.shared.renew(id)?;
+        blocking(move || apply_intents(&snapshot.data, intents)).await?.map_err(problem_of)
     }
 
     /// Ends the hold and the snapshot with this ID, if they exist.
@@ -177,30 +245,39 @@ impl Snapshots {
         shard: &str,
         query: PageQuery,
     ) -> Result<SnapshotPage, Problem> {
-        // All shards use the same ID, and the router's address for `shard` may be outdated.
-        if shard != self.shared.shard.name {
-            return Err(self.wrong_shard());
-        }
+        self.check_name(shard)?;
         let permit = self.shared.pacer.admit().await;
         let permit = permit.ok_or_else(|| busy("too many pages are being read"))?;
-        let memory = timeout(MAX_MEMORY_WAIT, self.shared.memory.reserve(PAGE_RESERVATION_BYTES));
-        let mut memory = memory.await.map_err(|_| busy("the shard's memory is in use"))?;
+        let mut memory = self.reserve_page().await?;
         // A waiting request has no reference, so it cannot drop the last one on this thread.
         let (snapshot, ranges) = self.shared.renew(id)?;
         let shared = Arc::clone(&self.shared);
-        let read = shell::blocking::run(move || {
+        let read = blocking(move || {
             let _permit = permit;
             let ranges: Vec<RingRange> = ranges.into();
             shared.pacer.measure(|| read_page(&snapshot.data, &ranges, query, snapshot.now_ms))
         });
-        let page = read.await.map_err(|error| Problem::new(500, "failed", error.to_string()))?;
-        let page = page.map_err(|error| match error {
+        let page = read.await?.map_err(|error| match error {
             PageError::Store(error) => problem_of(error),
             PageError::ReaderTooOld => Problem::reader_too_old(),
         })?;
         self.shared.metrics.read_bytes.inc_by(page.fragment.len() as u64);
         memory.resize(page.fragment.len());
         Ok(SnapshotPage { fragment: Bytes::from_owner(memory.attach(page.fragment)), ..page })
+    }
+
+    /// All shards use the same IDs, and the router's address for `shard` may be outdated.
+    fn check_name(&self, shard: &str) -> Result<(), Problem> {
+        if shard == self.shared.shard.name { Ok(()) } else { Err(self.wrong_shard()) }
+    }
+
+    async fn reserve_page(&self) -> Result<Reservation, Problem> {
+        let memory = timeout(MAX_MEMORY_WAIT, self.shared.memory.reserve(PAGE_RESERVATION_BYTES));
+        memory.await.map_err(|_| busy("the shard's memory is in use"))
+    }
+
+    async fn check_leader(&self) -> Result<(), Problem> {
+        if self.is_leader().await { Ok(()) } else { Err(unconfirmed(Unconfirmed::NotLeader)) }
     }
 
     /// Whether this replica was the leader at some time during the call.
@@ -256,6 +333,12 @@ impl Shared {
         tracing::debug!(%id, "closing a snapshot");
         let _ = shell::blocking::run(move || drop(snapshot)).await;
     }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    shell::blocking::run(work).await.map_err(|error| Problem::new(500, "failed", error.to_string()))
 }
 
 fn unconfirmed(error: Unconfirmed) -> Problem {

@@ -54,9 +54,10 @@ pub(crate) fn measure(root: &Path, config: &StoreConfig, dirs: StoreDirs) -> io:
     let mut occupied_bytes = 0;
     for (shard, dir) in dirs {
         let reserve_bytes = allocated_bytes(&engine::reserve_path(&dir));
+        let retained_bytes = allocated_bytes(&engine::retained_log_path(&dir));
         let n_bytes = allocated_bytes(&dir);
         occupied_bytes += n_bytes;
-        stores.insert(shard, n_bytes.saturating_sub(reserve_bytes));
+        stores.insert(shard, n_bytes.saturating_sub(reserve_bytes + retained_bytes));
     }
     let space = rustix::fs::statvfs(root)?;
     let total_bytes = space.f_blocks.saturating_mul(space.f_frsize);

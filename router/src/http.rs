@@ -30,6 +30,7 @@ use crate::routing::value_limit::ValueLimit;
 use crate::state::RouterState;
 use crate::{Access, Config};
 
+mod archive;
 mod body;
 pub(crate) mod conditions;
 mod console;
@@ -180,6 +181,7 @@ fn guarded_routes() -> Routes {
         .merge(status::routes().merge(overview::routes()).no_store())
         .merge(forward::routes())
         .merge(snapshots::routes())
+        .merge(archive::routes())
 }
 
 /// The method, path and role of every route that needs a login, for tests.

@@ -1,9 +1,15 @@
 //! Shell. `ringkv backup`: creates, lists, verifies and prunes backups.
 
+mod archives;
+mod follow;
+
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use backup::{Created, Creation, CreationOptions, Listed, Retention, Selector, State, Summary};
+use backup::archive::{self, DEFAULT_INTERVAL, FollowOptions, Verified};
+use backup::{
+    Created, Creation, CreationOptions, Listed, Retention, Selector, State, Storage, Summary,
+};
 use bulk::Progress;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -38,6 +44,13 @@ pub(crate) struct BackupArgs {
     key: KeyArgs,
     #[command(flatten)]
     retention: RetentionArgs,
+    /// Keep archiving all writes until interrupted, so that any moment can be restored
+    #[arg(long, conflicts_with_all = ["no_verify", "timeout_seconds", "result_file"])]
+    follow: bool,
+    /// Time between restore points, with --follow
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_INTERVAL.as_secs())]
+    #[arg(requires = "follow", value_parser = Unit::Seconds.within::<u64>(2..=20))]
+    interval_seconds: u64,
     /// Do not read the backup back before completing it
     #[arg(long)]
     no_verify: bool,
@@ -58,6 +71,7 @@ Examples:
   ringkv backup /mnt/backups
   openssl rand -hex 32 > backup.key
   ringkv backup s3://bucket/demo --key-file backup.key --keep-last 7 --keep-days 30
+  ringkv backup s3://bucket/demo --key-file backup.key --keep-days 7 --follow
   ringkv backup list s3://bucket/demo
 
 A backup holds the whole cluster as it was at one instant. Clients can keep writing meanwhile.
@@ -71,13 +85,13 @@ Object storage is configured by environment variables:
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// List the backups in a location, oldest first
+    /// List the backups in a location, and the periods that can be restored
     #[command(after_help = "Examples:\n  ringkv backup list s3://bucket/demo")]
     List(CatalogArgs),
-    /// Read a backup completely and check it, without a cluster
+    /// Read a backup and the restore points completely and check them, without a cluster
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify {
-        /// ID of the backup, or `latest`
+        /// ID of one backup or restore point, or `latest` for the newest backup and all points
         #[arg(long, default_value = "latest")]
         id: Selector,
         #[command(flatten)]
@@ -85,7 +99,7 @@ enum BackupCommand {
         #[command(flatten)]
         catalog: CatalogArgs,
     },
-    /// Delete old backups of one cluster
+    /// Delete old backups and restore points of one cluster
     #[command(after_help = PRUNE_EXAMPLES)]
     Prune {
         #[command(flatten)]
@@ -127,14 +141,14 @@ struct CatalogArgs {
 
 #[derive(Clone, Copy, Debug, Args)]
 struct RetentionArgs {
-    /// Keep this many of the cluster's newest backups
+    /// Keep this many of the cluster's newest backups, and the restore points since the oldest
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
-    /// Keep the cluster's backups for this many days
+    /// Keep the cluster's backups and restore points for this many days
     #[arg(long, value_name = "N")]
     #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     keep_days: Option<u32>,
-    /// If most keys or bytes vanish between two backups, keep both for this many days
+    /// Keep the point before a flush, and the backups around a sharp drop, for this many days
     #[arg(long, value_name = "N", default_value_t = backup::DEFAULT_HOLD_DAYS)]
     #[arg(value_parser = Unit::Days.at_least::<u32>(0))]
     hold_days: u32,
@@ -151,6 +165,7 @@ type Report = (Value, String);
 
 pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
     let (catalog, (document, text)) = match &args.command {
+        None if args.follow => return run_to_end(follow(args)),
         None => return args.job.report(run_to_end(create(args))),
         Some(BackupCommand::List(catalog)) => (catalog, run_to_end(list(catalog))?),
         Some(BackupCommand::Verify { id, key, catalog }) => {
@@ -165,8 +180,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn create(args: &BackupArgs) -> Result<Report, Failure> {
-    let started = Instant::now();
+fn open_destination(args: &BackupArgs) -> Result<Storage, Failure> {
     let location = args.location.clone().unwrap_or_default();
     if let Some(word) = location.to_str().filter(|word| GUESSED_COMMANDS.contains(word))
         && !location.exists()
@@ -176,7 +190,22 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
              ./{word}"
         )));
     }
-    let storage = args.storage.open(&location)?;
+    args.storage.open(&location)
+}
+
+async fn follow(args: &BackupArgs) -> Result<(), Failure> {
+    let options = FollowOptions {
+        key: args.key.read()?,
+        retention: args.retention.into(),
+        max_pause: Duration::from_millis(args.max_pause_ms),
+        interval: Duration::from_secs(args.interval_seconds),
+    };
+    follow::run(&args.cluster, &open_destination(args)?, &options, args.job.json).await
+}
+
+async fn create(args: &BackupArgs) -> Result<Report, Failure> {
+    let started = Instant::now();
+    let storage = open_destination(args)?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     let options = CreationOptions {
         key: args.key.read()?,
@@ -262,15 +291,16 @@ async fn list(args: &CatalogArgs) -> Result<Report, Failure> {
         })
     });
     let rows: Vec<_> = backups.iter().map(row).collect();
-    let text = if rows.is_empty() {
-        format!("no backups in {}\n", storage.location())
-    } else {
-        humanize::table(
-            &["backup", "cluster ID", "cluster", "keys", "size", "state", "lineage"],
-            &rows,
-        )
+    let archives = archive::list(&storage).await?;
+    let header = ["backup", "cluster ID", "cluster", "keys", "size", "state", "lineage"];
+    let table = (!rows.is_empty()).then(|| humanize::table(&header, &rows));
+    let sections = Vec::from_iter(table.into_iter().chain(archives.iter().map(archives::text)));
+    let text = match sections.is_empty() {
+        true => format!("no backups in {}\n", storage.location()),
+        false => sections.join("\n"),
     };
-    Ok((json!({"backups": documents.collect::<Value>()}), text))
+    let archives = Value::from_iter(archives.iter().map(archives::document));
+    Ok((json!({"backups": documents.collect::<Value>(), "archives": archives}), text))
 }
 
 fn row(backup: &Listed) -> Vec<String> {
@@ -298,11 +328,39 @@ fn row(backup: &Listed) -> Vec<String> {
 async fn verify(args: &CatalogArgs, selector: Selector, key: &KeyArgs) -> Result<Report, Failure> {
     let (storage, key, progress) =
         (args.storage.open(&args.location)?, key.read()?, Progress::new());
-    let work = backup::verify(&storage, selector, key.as_ref(), &progress);
-    let (id, summary) = with_progress(&progress, work).await?;
-    let Summary { keys, bytes, chunks, .. } = summary;
-    let document = json!({"id": id, "keys": keys, "bytes": bytes, "chunks": chunks});
-    Ok((document, format!("backup {id} is intact: {}\n", describe(&summary))))
+    let work = Box::pin(async {
+        let archives = archive::verify(&storage, selector, key.as_ref(), &progress).await?;
+        let is_finished = |backup: &Listed| backup.state != State::Unfinished;
+        let needs_backup = archives.iter().all(|archive| archive.n_points == 0)
+            || selector == Selector::Latest
+                && backup::list(&storage).await?.iter().any(is_finished);
+        let backup = match needs_backup {
+            true => Some(backup::verify(&storage, selector, key.as_ref(), &progress).await?),
+            false => None,
+        };
+        Ok::<_, backup::Error>((backup, archives))
+    });
+    let (backup, archives) = with_progress(&progress, work).await?;
+    let mut document = json!({"id": null});
+    let mut text = String::new();
+    if let Some((id, summary)) = backup {
+        let Summary { keys, bytes, chunks, .. } = summary;
+        document = json!({"id": id, "keys": keys, "bytes": bytes, "chunks": chunks});
+        text = format!("backup {id} is intact: {}\n", describe(&summary));
+    }
+    let mut documents = Vec::new();
+    for Verified { path, n_points, n_bytes } in archives {
+        let points = humanize::plural(n_points, "intact restore point");
+        text += &format!("archive {path} has {points}: {}\n", humanize::bytes(n_bytes));
+        documents.push(json!({
+            "cluster_id": path.cluster_id,
+            "lineage": path.lineage,
+            "points": n_points,
+            "bytes": n_bytes,
+        }));
+    }
+    document["archives"] = documents.into();
+    Ok((document, text))
 }
 
 async fn prune(
@@ -321,5 +379,9 @@ async fn prune(
     let (prune, keep) = if is_dry_run { ("would prune", "would keep") } else { ("pruned", "kept") };
     let mut lines: Vec<_> = pruned.iter().map(|id| format!("{prune} backup {id}\n")).collect();
     lines.push(format!("{keep} {}\n", humanize::plural(kept.len() as u64, "backup")));
-    Ok((json!({"pruned": pruned, "kept": kept}), lines.concat()))
+    let n_points = archive::prune(&storage, cluster_id, retention, now_ms, is_dry_run).await?;
+    if n_points > 0 {
+        lines.push(format!("{prune} {}\n", humanize::plural(n_points, "restore point")));
+    }
+    Ok((json!({"pruned": pruned, "kept": kept, "pruned_points": n_points}), lines.concat()))
 }

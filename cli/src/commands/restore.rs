@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use backup::archive::{Moment, Scratch, format_time};
 use backup::{RestoreOptions, Restored, Selector};
 use bulk::{Progress, Written};
 use clap::Args;
@@ -23,9 +24,22 @@ use crate::output::transfer_progress::with_progress;
 pub(crate) struct RestoreArgs {
     #[arg(help = LOCATION_HELP)]
     location: PathBuf,
-    /// ID of the backup, or `latest`
+    /// ID of the backup or restore point, or `latest` for the newest backup
     #[arg(long, default_value = "latest")]
     id: Selector,
+    /// Restore the state at this time from a continuous backup: a date and time with a zone,
+    /// `10 minutes ago`, or `latest`
+    #[arg(long, value_name = "TIME", conflicts_with = "id", allow_hyphen_values = true)]
+    at: Option<Moment>,
+    /// Restore the state before the last FLUSHDB or FLUSHALL of a selected database
+    #[arg(long, conflicts_with_all = ["id", "at"])]
+    before_flush: bool,
+    /// Directory in which a restore point is rebuilt [default: $TMPDIR or /var/tmp]
+    #[arg(long, value_name = "DIR")]
+    scratch_dir: Option<PathBuf>,
+    /// Keep the rebuilt point in this directory as a backup, and use it again the next time
+    #[arg(long, value_name = "DIR")]
+    cache_dir: Option<PathBuf>,
     #[command(flatten)]
     key: KeyArgs,
     /// Restore only keys that match this glob pattern; can be repeated
@@ -36,7 +50,7 @@ pub(crate) struct RestoreArgs {
     overwrite: bool,
     #[command(flatten)]
     databases: DatabaseArgs,
-    /// Succeed without restoring if the location is empty; has no effect with a backup's ID
+    /// Succeed without restoring if the location is empty; has no effect with an ID or a time
     #[arg(long)]
     if_exists: bool,
     /// Fail before the first write, rather than warn, if a database that was colocated is not
@@ -58,10 +72,32 @@ Examples:
   ringkv restore /mnt/backups --only 'user:*'                bring deleted keys back
   ringkv restore /mnt/backups --only 'user:*' --overwrite    also undo changes to them
   ringkv restore /mnt/backups --db 0:5                       restore database 0 as database 5
+  ringkv restore /mnt/backups --at '2026-03-14 14:02 UTC'    needs `ringkv backup --follow`
+  ringkv restore /mnt/backups --before-flush --db 0 --only '*'
 
 Without --only or --overwrite, the target databases must be empty, and are compared with the backup
 at the end, so keep clients away until then. If a restore is interrupted, run it again. It never
 deletes keys, and skips those that have expired. `ringkv backup --help` explains the credentials.";
+
+impl RestoreArgs {
+    fn options(&self) -> Result<RestoreOptions, Failure> {
+        // /tmp is often in memory.
+        let temporary = || std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into()).into();
+        let directory = self.scratch_dir.clone().unwrap_or_else(temporary);
+        Ok(RestoreOptions {
+            moment: self.at.or(self.before_flush.then_some(Moment::BeforeFlush)),
+            scratch: Scratch { directory, cache: self.cache_dir.clone() },
+            selector: self.id,
+            key: self.key.read()?,
+            only: self.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
+            overwrite: self.overwrite,
+            replace_libraries: self.databases.replace_libraries,
+            databases: self.databases.map()?,
+            require_colocation: self.require_colocation
+                || std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_some_and(|it| it == "true"),
+        })
+    }
+}
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     args.job.report(run_to_end(restore(args)))
@@ -71,17 +107,10 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
     let (started, progress) = (Instant::now(), Progress::new());
     let storage = args.storage.open(&args.location)?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
-    let options = RestoreOptions {
-        selector: args.id,
-        key: args.key.read()?,
-        only: args.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
-        overwrite: args.overwrite,
-        replace_libraries: args.databases.replace_libraries,
-        databases: args.databases.map()?,
-        require_colocation: args.require_colocation
-            || std::env::var_os("RINGKV_REQUIRE_COLOCATION").is_some_and(|it| it == "true"),
-    };
-    let may_skip = args.if_exists && args.id == Selector::Latest;
+    let options = args.options()?;
+    let may_skip = args.if_exists
+        && args.id == Selector::Latest
+        && matches!(options.moment, None | Some(Moment::Latest));
     let work = Box::pin(async {
         if may_skip && backup::has_nothing_to_restore(&cluster, &storage).await? {
             return Ok(None);
@@ -98,19 +127,23 @@ async fn restore(args: &RestoreArgs) -> Result<(Value, String), Failure> {
         return Ok((json!({"id": null, "keys": 0, "no_backup": true}), text));
     };
 
-    let Restored { id, keys, written, already_finished } = restored;
+    let Restored { id, keys, written, already_finished, is_point } = restored;
+    let source = match is_point {
+        true => format!("the point of {} ({id})", format_time(id.unix_ms())),
+        false => format!("backup {id}"),
+    };
     let Written { written, skipped_existing: existing, expired } = written;
     let text = if already_finished {
         format!(
-            "backup {id} has already been restored into this cluster; to restore keys again, pass \
+            "{source} has already been restored into this cluster; to restore keys again, pass \
              --id {id} with --only or --overwrite\n"
         )
     } else if keys == 0 && !args.only.is_empty() {
-        format!("no key in backup {id} matches --only, so none was restored\n")
+        format!("no key in {source} matches --only, so none was restored\n")
     } else {
         let [written, existing, expired] = [written, existing, expired].map(humanize::count);
         format!(
-            "restored backup {id} in {}\n{}: {written} written, {existing} already present, \
+            "restored {source} in {}\n{}: {written} written, {existing} already present, \
              {expired} expired\n",
             humanize::duration(started.elapsed()),
             humanize::plural(keys, "key"),

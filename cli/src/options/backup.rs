@@ -89,7 +89,7 @@ pub(crate) struct JobArgs {
     result_file: Option<PathBuf>,
     /// Print the result as JSON
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
 }
 
 impl JobArgs {
@@ -180,9 +180,11 @@ impl From<Error> for Failure {
             Error::Cluster(error) => return error.into(),
             Error::Usage(_) => exit::USAGE,
             Error::Storage { problem: StorageProblem::Unavailable(_), .. } => exit::UNAVAILABLE,
-            Error::Storage { .. } | Error::Unusable { .. } | Error::NotPruned { .. } => {
-                exit::STORAGE
-            }
+            Error::Storage { .. }
+            | Error::Unusable { .. }
+            | Error::BrokenArchive { .. }
+            | Error::Scratch(_)
+            | Error::NotPruned { .. } => exit::STORAGE,
             _ => exit::FAILURE,
         };
         Self::with_code(code, error.into())

@@ -1,6 +1,7 @@
 //! Restores that race with clients and with each other, and the record of the last backup.
 
 use axum::http::Method;
+use backup::archive::Scratch;
 use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
 use bulk::{Progress, Write};
 use serde_json::Value;
@@ -40,6 +41,8 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
     let storage = Storage::new(location, &StorageOptions::default())?;
     let options = RestoreOptions {
         selector: Selector::Latest,
+        moment: None,
+        scratch: Scratch { directory: cluster.dir.path().to_owned(), cache: None },
         key: None,
         only: Vec::new(),
         overwrite: false,

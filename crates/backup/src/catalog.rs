@@ -9,7 +9,7 @@ use shell::clock::{Clock, SystemClock};
 
 use crate::chunk;
 use crate::error::{Defect, Error, StorageProblem};
-use crate::layout::{BackupId, BackupPath, MANIFEST, is_backup_file, is_cluster_id};
+use crate::layout::{BackupId, BackupPath, LOG_DIRECTORY, MANIFEST, is_backup_file, is_cluster_id};
 use crate::location::Location;
 use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
 use crate::policy::{self, Complete, Listed, Pruning, Retention, State};
@@ -55,18 +55,9 @@ pub async fn prune(
     now_ms: u64,
     is_dry_run: bool,
 ) -> Result<Pruning, Error> {
+    let cluster_id = only_cluster(storage, cluster_id).await?;
     let mut paths = paths(storage).await?;
-    paths.retain(|path| cluster_id.is_none_or(|id| id == path.cluster_id));
-    let refuse = |problem| {
-        let remedy = "pass --cluster-id with an ID from `ringkv backup list`";
-        Err(Error::Selection(format!("{} has {problem}; {remedy}", storage.location())))
-    };
-    if paths.is_empty() && cluster_id.is_some() {
-        return refuse("no backups of that cluster");
-    }
-    if paths.windows(2).any(|pair| pair[0].cluster_id != pair[1].cluster_id) {
-        return refuse("backups of several clusters");
-    }
+    paths.retain(|path| Some(&path.cluster_id) == cluster_id.as_ref());
     let pruning = retention.apply(&read_states(storage, paths).await?, now_ms);
     // A manifest does not prove that its chunks exist, for example after an interrupted copy.
     let mut unchecked: BTreeSet<_> =
@@ -80,6 +71,28 @@ pub async fn prune(
         delete(storage, &backup.path).await?;
     }
     Ok(pruning)
+}
+
+/// The ID of the only cluster with backups or archives that `wanted` allows, if there is any.
+pub(crate) async fn only_cluster(
+    storage: &Storage,
+    wanted: Option<&str>,
+) -> Result<Option<String>, Error> {
+    let mut found = Vec::new();
+    let is_ours = |name: &String| name == LOG_DIRECTORY || name.parse::<BackupId>().is_ok();
+    for name in storage.directories("").await? {
+        let is_wanted = is_cluster_id(&name) && wanted.is_none_or(|id| id == name);
+        if is_wanted && storage.directories(&name).await?.iter().any(is_ours) {
+            found.push(name);
+        }
+    }
+    let problem = match found.len() {
+        0 if wanted.is_some() => "no backups of that cluster",
+        0 | 1 => return Ok(found.pop()),
+        _ => "backups of several clusters",
+    };
+    let remedy = "pass --cluster-id with an ID from `ringkv backup list`";
+    Err(Error::Selection(format!("{} has {problem}; {remedy}", storage.location())))
 }
 
 /// Applies `retention` to the backups that precede `newest` in its lineage, and returns the IDs of

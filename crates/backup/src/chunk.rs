@@ -12,7 +12,7 @@ use crate::error::{Defect, Error};
 use crate::manifest::{Chunk, MAX_CHUNK_BYTES};
 
 /// The fastest level that still applies entropy coding, without which text barely shrinks.
-const COMPRESSION_LEVEL: i32 = 1;
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// More than the header and the trailer of an RDB file.
 const RDB_OVERHEAD_BYTES: usize = 256;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bulk::{Cluster, Eviction, Progress, Snapshot};
 use resp::redis::DATABASES;
 
-pub(crate) use self::draft::Draft;
+pub(crate) use self::draft::{Draft, random};
 use crate::catalog;
 use crate::crypto::Key;
 use crate::error::Error;
@@ -122,7 +122,8 @@ impl<'a> Creation<'a> {
     async fn copy_snapshot(&mut self, cluster: &Cluster) -> Result<(Backup<'a>, Duration), Error> {
         let snapshot = cluster.snapshot(self.options.max_pause).await?;
         let pause = Duration::from_micros(snapshot.info().pause_us);
-        let lineage = stored::establish(cluster, snapshot.info(), self.progress).await?;
+        let new_id = u64::from_le_bytes(random());
+        let lineage = stored::establish(cluster, snapshot.info(), new_id, self.progress).await?;
         let key = self.options.key.as_ref();
         let draft =
             Draft::new(self.storage, snapshot.info(), lineage, snapshot.is_during_import(), key)?;

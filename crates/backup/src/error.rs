@@ -34,6 +34,20 @@ pub enum Error {
         /// The cause and its remedy.
         defect: Defect,
     },
+    /// A file that a restore point needs is missing or damaged.
+    #[error("{problem}; {advice}")]
+    BrokenArchive {
+        /// The file and its fault.
+        problem: String,
+        /// The nearest points that do not need the file.
+        advice: String,
+    },
+    /// A restore point cannot be rebuilt on the local disk.
+    #[error(
+        "cannot rebuild the restore point: {0}; nothing was restored; check --scratch-dir, or \
+         restore.scratchSize on Kubernetes"
+    )]
+    Scratch(String),
     /// The request matches no backup, or is ambiguous.
     #[error("{0}")]
     Selection(String),

@@ -9,6 +9,8 @@ use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const MANIFEST: &str = "manifest.json";
+/// The directory beside the backups of a cluster that holds its archives.
+pub(crate) const LOG_DIRECTORY: &str = "log";
 /// Marks a file in a directory that is still being written.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
 const CHUNK_SUFFIX: &str = ".rdb.zst";

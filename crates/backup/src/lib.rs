@@ -4,6 +4,7 @@
 //! compressed RDB file with a part of one shard's snapshot. The manifest is written last and
 //! deleted first, so it exists only while all its chunks do.
 
+pub mod archive;
 mod budget;
 mod catalog;
 mod census;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bulk::DatabaseMap;
 use ring::{DatabaseSet, Point, RingRange};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::census::{Cohort, MAX_COHORTS};
@@ -111,6 +112,8 @@ pub struct Summary {
     pub chunks: u64,
     /// Whether reading the backup requires a key.
     pub encrypted: bool,
+    /// Whether this stands for a restore point, whose counts and sizes are unknown.
+    pub is_uncounted: bool,
 }
 
 impl Summary {
@@ -128,33 +131,12 @@ impl Summary {
 impl Manifest {
     /// Returns the contents of the manifest file.
     pub(crate) fn encode(&self, cipher: Option<&Cipher>) -> Result<Vec<u8>, Error> {
-        let mut text =
-            serde_json::to_vec(self).map_err(|error| Error::Internal(error.to_string()))?;
-        text.pop();
-        if let Some(cipher) = cipher {
-            text.extend(field("hmac", cipher.sign(&text)).bytes());
-        }
-        let text = with_checksum(text);
-        if text.len() as u64 > MAX_MANIFEST_BYTES {
-            return Err(Error::TooLarge("the number of chunks"));
-        }
-        Ok(text)
+        seal(self, cipher)
     }
 
     /// Parses and validates a manifest file, without authenticating it.
     pub(crate) fn decode(file: &[u8]) -> Result<Self, Defect> {
-        #[derive(Deserialize)]
-        struct Header {
-            format: u64,
-        }
-        // The format comes first, because a later one may have another kind of checksum.
-        match serde_json::from_slice(file).map_err(Defect::corrupt)? {
-            Header { format: BASIC_FORMAT..=FORMAT } => {}
-            Header { format: 0 } => return Err(Defect::corrupt("it has no valid format number")),
-            Header { format } => return Err(Defect::NewerFormat(format)),
-        }
-        without_checksum(file)?;
-        let manifest: Self = serde_json::from_slice(file).map_err(Defect::corrupt)?;
+        let manifest: Self = unseal(file, FORMAT)?;
         manifest.check_shards().and(manifest.check_chunks()).map_err(Defect::corrupt)?;
         Ok(manifest)
     }
@@ -166,18 +148,7 @@ impl Manifest {
         file: &[u8],
         key: Option<&Key>,
     ) -> Result<Option<Cipher>, Defect> {
-        let Some(Encryption { key_fingerprint: needed, salt }) = self.encryption.clone() else {
-            return if key.is_some() { Err(Defect::NotEncrypted) } else { Ok(None) };
-        };
-        let Some(key) = key else { return Err(Defect::KeyRequired(needed)) };
-        if key.fingerprint() != needed {
-            return Err(Defect::WrongKey { needed, given: key.fingerprint() });
-        }
-        let cipher = Cipher::derive(key, salt);
-        match split_field(without_checksum(file)?, "hmac") {
-            Some((text, tag)) if cipher.has_signed(text, tag) => Ok(Some(cipher)),
-            _ => Err(Defect::corrupt("it was changed by someone without the key")),
-        }
+        authenticate(self.encryption.as_ref(), file, key)
     }
 
     /// Checks the names that become paths, and that the shards cover the ring exactly once.
@@ -281,7 +252,59 @@ impl Manifest {
             bytes: chunks().map(|chunk| chunk.bytes).sum(),
             chunks: chunks().count() as u64,
             encrypted: self.encryption.is_some(),
+            is_uncounted: false,
         }
+    }
+}
+
+/// Encodes an object with a checksum and, given a cipher, with an HMAC.
+pub(crate) fn seal(manifest: &impl Serialize, cipher: Option<&Cipher>) -> Result<Vec<u8>, Error> {
+    let mut text =
+        serde_json::to_vec(manifest).map_err(|error| Error::Internal(error.to_string()))?;
+    text.pop();
+    if let Some(cipher) = cipher {
+        text.extend(field("hmac", cipher.sign(&text)).bytes());
+    }
+    let text = with_checksum(text);
+    if text.len() as u64 > MAX_MANIFEST_BYTES {
+        return Err(Error::TooLarge("the number of chunks"));
+    }
+    Ok(text)
+}
+
+/// Parses the output of [`seal`], and checks its format and its checksum.
+pub(crate) fn unseal<T: DeserializeOwned>(file: &[u8], max_format: u64) -> Result<T, Defect> {
+    #[derive(Deserialize)]
+    struct Header {
+        format: u64,
+    }
+    // The format comes first, because a later one may have another kind of checksum.
+    match serde_json::from_slice(file).map_err(Defect::corrupt)? {
+        Header { format: 0 } => return Err(Defect::corrupt("it has no valid format number")),
+        Header { format } if format <= max_format => {}
+        Header { format } => return Err(Defect::NewerFormat(format)),
+    }
+    without_checksum(file)?;
+    serde_json::from_slice(file).map_err(Defect::corrupt)
+}
+
+/// Checks that `key` has sealed a file that claims this encryption, and returns its cipher.
+pub(crate) fn authenticate(
+    encryption: Option<&Encryption>,
+    file: &[u8],
+    key: Option<&Key>,
+) -> Result<Option<Cipher>, Defect> {
+    let Some(Encryption { key_fingerprint: needed, salt }) = encryption.cloned() else {
+        return if key.is_some() { Err(Defect::NotEncrypted) } else { Ok(None) };
+    };
+    let Some(key) = key else { return Err(Defect::KeyRequired(needed)) };
+    if key.fingerprint() != needed {
+        return Err(Defect::WrongKey { needed, given: key.fingerprint() });
+    }
+    let cipher = Cipher::derive(key, salt);
+    match split_field(without_checksum(file)?, "hmac") {
+        Some((text, tag)) if cipher.has_signed(text, tag) => Ok(Some(cipher)),
+        _ => Err(Defect::corrupt("it was changed by someone without the key")),
     }
 }
 
@@ -296,7 +319,7 @@ fn split_field<'a>(text: &'a [u8], name: &str) -> Option<(&'a [u8], Hex256)> {
 }
 
 /// Appends the checksum and the closing brace to the fields of an object.
-fn with_checksum(mut text: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_checksum(mut text: Vec<u8>) -> Vec<u8> {
     text.extend(field("sha256", Hex256::sha256(&text)).bytes());
     text.extend(b"}\n");
     text

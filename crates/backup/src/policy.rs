@@ -14,7 +14,7 @@ use crate::error::Defect;
 use crate::layout::BackupPath;
 use crate::manifest::Summary;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// For how many days a sharp drop in keys or bytes is treated as a possible accident.
 pub const DEFAULT_HOLD_DAYS: u32 = 14;
 /// A database counts as emptied once it shrinks by this factor. That is stricter than a sharp drop,
@@ -25,7 +25,7 @@ const MIN_LOST_BYTES: u64 = 1 << 20;
 /// Keys that expire sooner after a backup, such as locks, are gone before anyone restores them.
 const MIN_REMAINING_TTL_MS: u64 = 5 * 60 * 1000;
 /// A backup that is dated further in the future was taken with a wrong clock, or is judged by one.
-const MAX_CLOCK_SKEW_MS: u64 = 60 * 60 * 1000;
+pub(crate) const MAX_CLOCK_SKEW_MS: u64 = 60 * 60 * 1000;
 
 /// A backup that was found in a location.
 #[derive(Clone, Debug, PartialEq, Eq)]

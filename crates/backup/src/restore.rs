@@ -13,11 +13,12 @@ use bulk::{
 };
 use bytes::Bytes;
 use rdb::{Item, Part, Reader};
-use resp::redis::Glob;
+use resp::redis::{DATABASES, Glob};
 use shell::rng::{OsRng, Rng as _};
 
 use self::adopt::Occupancy;
 use self::target::{Keys, Source, Step, Target};
+use crate::archive::{self, Moment, Scratch, Wanted};
 use crate::budget::Budget;
 use crate::catalog::{self, Selector};
 use crate::chunk;
@@ -40,8 +41,12 @@ const MAX_PAUSE_IN_USE: Duration = Duration::from_millis(shard_api::DEFAULT_PAUS
 /// What to restore. With `only` or `overwrite`, the target databases may be in use.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
-    /// Which backup to restore.
+    /// Which backup or restore point to restore.
     pub selector: Selector,
+    /// Selects a restore point, unless the selector has an ID.
+    pub moment: Option<Moment>,
+    /// Where a restore point is rebuilt.
+    pub scratch: Scratch,
     /// The key of an encrypted backup.
     pub key: Option<Key>,
     /// Glob patterns. If there are any, only keys that match one are restored, and no scripts.
@@ -67,6 +72,8 @@ pub struct Restored {
     pub written: Written,
     /// Whether another run had finished this restore.
     pub already_finished: bool,
+    /// Whether the backup was rebuilt from a restore point.
+    pub is_point: bool,
 }
 
 /// Restores a backup. After any failure, including a crash, the restore can be repeated.
@@ -79,11 +86,49 @@ pub async fn restore(
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
-    let is_merge = options.overwrite || !options.only.is_empty();
-    let target = if is_merge { None } else { Some(observe(cluster, &options.databases).await?) };
+    let target = observe_unless_merging(cluster, options).await?;
     let pinned = target.as_ref().and_then(Target::pinned);
-    let path = select(storage, options.selector, pinned, progress).await?;
-    let backup = Backup::open(storage, &path, options.key.as_ref()).await?;
+    let is_selected = |database: &u8| options.databases.target((*database).into()).is_some();
+    let wanted = Wanted {
+        selector: options.selector,
+        moment: options.moment,
+        pinned,
+        databases: (0..DATABASES).filter(is_selected).collect(),
+    };
+    let Some((archive, id)) = Box::pin(archive::select(storage, cluster, wanted, progress)).await?
+    else {
+        let path = select(storage, options.selector, pinned, progress).await?;
+        return load(cluster, storage, &path, target, options, progress).await;
+    };
+    // A refusal must not wait for the replay, during which the cluster may also change.
+    if let Some(target) = target {
+        target.step(Source { id, databases: &options.databases }).map_err(Error::Target)?;
+    }
+    let key = options.key.as_ref();
+    let rebuilt = Box::pin(archive::rebuild(archive, id, key, &options.scratch, progress)).await?;
+    let target = observe_unless_merging(cluster, options).await?;
+    let restored =
+        load(cluster, &rebuilt.storage, &rebuilt.path, target, options, progress).await?;
+    Ok(Restored { is_point: true, ..restored })
+}
+
+async fn observe_unless_merging(
+    cluster: &Cluster,
+    options: &RestoreOptions,
+) -> Result<Option<Target>, Error> {
+    let is_merge = options.overwrite || !options.only.is_empty();
+    if is_merge { Ok(None) } else { observe(cluster, &options.databases).await.map(Some) }
+}
+
+async fn load(
+    cluster: &Cluster,
+    storage: &Storage,
+    path: &BackupPath,
+    target: Option<Target>,
+    options: &RestoreOptions,
+    progress: &Progress,
+) -> Result<Restored, Error> {
+    let backup = Backup::open(storage, path, options.key.as_ref()).await?;
     catalog::check_files(storage, &backup.manifest).await?;
     if backup.manifest.during_import {
         progress.warn(Snapshot::IMPORT_WARNING);
@@ -232,7 +277,7 @@ impl Run<'_> {
     fn result(&self) -> Restored {
         let written = self.written.get();
         let keys = written.written + written.skipped_existing + written.expired;
-        Restored { id: self.source().id, keys, written, already_finished: false }
+        Restored { id: self.source().id, keys, written, already_finished: false, is_point: false }
     }
 
     async fn claim_and_write(&self, target: &Target) -> Result<(), Error> {

@@ -43,12 +43,9 @@ pub enum Refusal {
     /// The previous hold ended less than [`MIN_HOLD_INTERVAL`] ago.
     #[error("clients were paused for another snapshot less than a second ago")]
     TooSoon,
-    /// The shard has the decision of a transaction, which other shards may not have applied yet.
-    #[error(
-        "a transaction across shards has not finished; if this keeps happening while all shards \
-         are healthy, raise --max-pause-ms"
-    )]
-    Committing,
+    /// The shard cannot tell which transactions have committed.
+    #[error("the record of an unfinished transaction cannot be read; see the shard's log")]
+    DamagedTransaction,
 }
 
 /// Why a shard cannot confirm its snapshot.
@@ -66,6 +63,12 @@ pub enum Unconfirmed {
     /// Another replica may have served the ranges since the snapshot.
     #[error("the replica could not confirm that it is still the leader")]
     NotLeader,
+    /// A transaction is applied only in part, and a router or a shard of 0.3 cannot complete it.
+    #[error(
+        "a transaction across shards has not finished; if this keeps happening, finish upgrading \
+         the routers and shards"
+    )]
+    Committing,
 }
 
 impl<C: PartialEq> Gate<C> {

@@ -17,6 +17,9 @@ pub enum Error {
     /// The snapshot has ended, for the given reason. Start over with a new one.
     #[error("the snapshot ended before it was read completely: {0}")]
     SnapshotGone(String),
+    /// A request that is sent only once has failed, and may succeed later.
+    #[error("{0}")]
+    Transient(String),
     /// The function libraries of a source do not fit into a cluster.
     #[error(
         "the function libraries are over the limit of {} bytes; delete some at the source",

@@ -6,6 +6,7 @@
 
 #![warn(clippy::indexing_slicing)]
 
+mod archive;
 mod batch;
 mod cluster;
 mod databases;
@@ -19,6 +20,7 @@ mod progress;
 mod snapshot;
 mod write;
 
+pub use archive::LogPage;
 pub use batch::{OnConflict, Write, Written};
 pub use cluster::{Cluster, Eviction};
 pub use databases::{DatabaseMap, DatabaseMapping, InvalidMapping};

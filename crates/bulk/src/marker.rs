@@ -43,6 +43,24 @@ pub enum MarkerState {
     Finished,
 }
 
+/// Fails if a restore may have been running between two readings of the marker. That includes one
+/// that has both started and finished.
+pub(crate) fn check_no_restore(
+    before: Option<&Marker>,
+    after: Option<&Marker>,
+) -> Result<(), Error> {
+    match after.filter(|marker| marker.operation == Operation::Restore) {
+        Some(marker) if marker.state != MarkerState::Finished || before != after => {
+            Err(Error::RestoreUnfinished { backup: marker.source.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn is_during_import<'a>(mut markers: impl Iterator<Item = &'a Marker>) -> bool {
+    markers.any(|it| it.operation == Operation::Import && it.state != MarkerState::Finished)
+}
+
 impl Cluster {
     /// Reads the marker. Returns `None` if there is none.
     pub async fn marker(&self) -> Result<Option<Marker>, Error> {

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, Failed};
-use crate::marker::{Marker, MarkerState, Operation};
+use crate::marker::{check_no_restore, is_during_import};
 use crate::{Digest, Error, Progress};
 
 /// A barrier pauses clients even if it fails, so it is retried less often than other requests.
@@ -125,31 +125,21 @@ impl Cluster {
     /// [`Error::RestoreUnfinished`] or [`Error::Restoring`] if the snapshot might contain only a
     /// part of a backup.
     pub async fn snapshot(&self, max_pause: Duration) -> Result<Snapshot, Error> {
-        let is_restore = |marker: &Marker| marker.operation == Operation::Restore;
-        let first = self.marker().await?;
-        let before = first.clone().filter(is_restore);
-        if let Some(marker) = before.as_ref().filter(|it| it.state != MarkerState::Finished) {
-            return Err(Error::RestoreUnfinished { backup: marker.source.clone() });
-        }
+        let before = self.marker().await?;
+        check_no_restore(before.as_ref(), before.as_ref())?;
         let mut snapshot = self.snapshot_for_restore(max_pause).await?;
         // There is no marker until the restore Job has started.
         if snapshot.info.restoring {
             snapshot.close().await;
             return Err(Error::Restoring);
         }
-        let second = self.marker().await?;
-        snapshot.is_during_import = first.iter().chain(&second).any(|marker| {
-            marker.operation == Operation::Import && marker.state != MarkerState::Finished
-        });
-        // A restore that has started since may have been running at the barrier, even if it has
-        // finished by now.
-        match second.filter(is_restore) {
-            Some(after) if before.as_ref() != Some(&after) => {
-                snapshot.close().await;
-                Err(Error::RestoreUnfinished { backup: after.source })
-            }
-            _ => Ok(snapshot),
+        let after = self.marker().await?;
+        if let Err(error) = check_no_restore(before.as_ref(), after.as_ref()) {
+            snapshot.close().await;
+            return Err(error);
         }
+        snapshot.is_during_import = is_during_import(before.iter().chain(&after));
+        Ok(snapshot)
     }
 
     /// Like [`Self::snapshot`], but also during a restore, which uses it to check its result.

@@ -10,9 +10,11 @@
 mod collector;
 mod compaction;
 mod flusher;
+mod log_reader;
 mod migrator;
 mod pace;
 mod replica;
+mod retention;
 mod scrubber;
 mod snapshot;
 mod space;
@@ -31,7 +33,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
-use shell::clock::since_boot;
+use shell::clock::{Clock as _, SystemClock, since_boot};
 use shell::durable_file::sync_dir;
 use shell::file_lock::FileLock;
 use shell::memory::MemoryBudget;
@@ -48,7 +50,13 @@ use super::wal::last_sync::LastSync;
 use super::wal::recovery::{Recovered, recover};
 use super::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Scan, Snapshot, Summary};
 use crate::position::Position;
-use crate::{OnFailure, OpenError, StoreConfig, StoreError, TableStatistics};
+use crate::{
+    LogPage, LogQuery, Marker, OnFailure, OpenError, RetainedLog, StoreConfig, StoreError,
+    TableStatistics,
+};
+use log_reader::LogReader;
+use retention::Retention;
+pub use retention::retained_log_path;
 use snapshot::Snapshots;
 pub use volume::DiskVolume;
 use write_buffer::{WriteBuffer, Writer};
@@ -75,6 +83,8 @@ pub(super) struct Shared {
     first_retained_wal: AtomicU64,
     /// Serializes the deletion of WAL files.
     wal_removal: Mutex<()>,
+    retention: Retention,
+    log_reader: Mutex<LogReader>,
     memtables: RwLock<Memtables>,
     write_buffer: WriteBuffer,
     pub(super) tables: Tables,
@@ -174,6 +184,8 @@ impl DiskEngine {
             last_sync: Mutex::new(last_sync),
             first_retained_wal: AtomicU64::new(u64::MAX),
             wal_removal: Mutex::new(()),
+            retention: Retention::open(dir, last.index).map_err(io_error)?,
+            log_reader: Mutex::default(),
             memtables: RwLock::new(memtables),
             write_buffer: WriteBuffer::default(),
             tables,
@@ -305,6 +317,15 @@ impl Engine for DiskEngine {
         self.shared.record_sync(&wal)
     }
 
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError> {
+        let end = self.shared.wal.lock().end();
+        Ok(self.shared.log_reader.lock().read(&self.shared.dir, end, query)?)
+    }
+
+    fn retained_log(&self) -> RetainedLog {
+        self.shared.retention.usage()
+    }
+
     fn can_commit_now(&self) -> bool {
         self.shared.has_room() && self.shared.commit_delay().is_none()
     }
@@ -326,7 +347,7 @@ impl Engine for DiskEngine {
     }
 
     fn free_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.shared.reserve.free_bytes()? + self.shared.snapshots.pinned_bytes())
+        Ok(self.shared.reserve.free_bytes()? + self.shared.revocable_bytes())
     }
 
     fn charge_background_read(&self, n_bytes: u64) -> Duration {
@@ -334,7 +355,7 @@ impl Engine for DiskEngine {
     }
 
     fn available_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.shared.reserve.available_bytes()? + self.shared.snapshots.pinned_bytes())
+        Ok(self.shared.reserve.available_bytes()? + self.shared.revocable_bytes())
     }
 
     fn read_failures(&self) -> ReadFailures {
@@ -360,6 +381,16 @@ impl Shared {
         let wal_bytes = memtable.wal_bytes.load(Ordering::Relaxed);
         memtable.n_bytes() >= self.config.memtable_bytes
             || wal_bytes >= self.config.wal_bytes / (MAX_IMMUTABLE as u64 + 1)
+    }
+
+    /// The newest marker, if its archiver may still want the log.
+    fn live_marker(&self) -> Option<Marker> {
+        let cf = ColumnFamily::Meta;
+        let newest = self.memtables.read().newest_first().find_map(|it| it.get(cf, Marker::KEY));
+        // An unreadable marker must not cost the log.
+        let stored = newest.map_or_else(|| self.tables.get(cf, Marker::KEY), Ok);
+        let Ok(stored) = stored else { return Some(Marker::default()) };
+        Marker::decode(&stored?).filter(|marker| marker.is_live(SystemClock::new().unix_ms()))
     }
 
     /// Whether a commit can start without a stall.

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
-    Change, ColumnFamily, Engine, Lease, MemoryEngine, OnCommit, ReadMode, Scan, Snapshot,
-    StoreError, Summary,
+    Change, ColumnFamily, Engine, Lease, LogPage, LogQuery, MemoryEngine, OnCommit, ReadMode, Scan,
+    Snapshot, StoreError, Summary,
 };
 
 /// An in-memory engine that fails, hangs or runs out of space on request.
@@ -209,6 +209,10 @@ impl Engine for FaultyEngine {
     fn sync(&self) -> Result<(), StoreError> {
         let _faults = self.wait_until_resumed(true)?;
         self.engine.sync()
+    }
+
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError> {
+        self.engine.read_log(query)
     }
 
     fn can_commit_now(&self) -> bool {

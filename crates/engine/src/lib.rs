@@ -8,6 +8,7 @@
 //! A replica reaches its disk through [`Volume`] and [`ReplicaEngine`], so that `SimulatedVolume`
 //! can take the place of [`DiskVolume`].
 
+mod archive;
 mod checkpoint;
 mod config;
 mod disk;
@@ -45,9 +46,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use shell::memory::MemoryBudget;
 
+pub use archive::{LogPage, LogQuery, Marker, RetainedLog, last_changes};
 pub use checkpoint::{CheckpointChunk, CheckpointReader, StagedCheckpoint};
 pub use config::{Durability, StoreConfig};
-pub use disk::{DiskEngine, DiskVolume};
+pub use disk::{DiskEngine, DiskVolume, retained_log_path};
 pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
 #[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyEngine};
@@ -106,7 +108,7 @@ pub enum Change {
 impl Change {
     /// Returns the column family, the key, and the value, which is `None` for a removal.
     #[inline]
-    pub(crate) const fn parts(&self) -> (ColumnFamily, &Bytes, Option<&Bytes>) {
+    pub const fn parts(&self) -> (ColumnFamily, &Bytes, Option<&Bytes>) {
         match self {
             Self::Put(cf, key, value) => (*cf, key, Some(value)),
             Self::Remove(cf, key) => (*cf, key, None),
@@ -238,6 +240,14 @@ pub trait Engine: Send + Sync {
     /// Makes all earlier commits durable, without blocking new ones.
     fn sync(&self) -> Result<(), StoreError>;
 
+    /// Reads committed entries for an archiver. Returns `None` if a marker or an entry is missing.
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError>;
+
+    /// Describes the log that is kept for an archiver. This does no I/O.
+    fn retained_log(&self) -> RetainedLog {
+        RetainedLog::default()
+    }
+
     /// Whether [`Engine::begin_commit`] can run without being delayed or stalled.
     fn can_commit_now(&self) -> bool {
         true
@@ -268,7 +278,7 @@ pub trait Engine: Send + Sync {
     fn charge_memtables_to(&self, _budget: &MemoryBudget) {}
 
     /// Returns the volume's free bytes including the reserve, or 0 while the reserve is in use.
-    /// Space that only snapshots occupy counts as free, because they are revoked when it is needed.
+    /// The space of snapshots and of the retained log counts as free, because they give way.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(u64::MAX)
     }

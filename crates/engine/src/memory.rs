@@ -8,7 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{Change, ColumnFamily, Engine, LazyValue, RawScan, ReadMode, Scan, Snapshot};
-use crate::StoreError;
+use crate::archive::index::page_of;
+use crate::{LogPage, LogQuery, Marker, StoreError, encode_changes};
 
 /// An in-memory engine that tracks unsynced commits, so that it can simulate a power loss.
 #[derive(Debug, Default)]
@@ -19,11 +20,24 @@ struct State {
     visible: MemoryTables,
     on_disk: MemoryTables,
     unsynced: Vec<Vec<Change>>,
+    /// The durable commits since the first marker, with their indexes.
+    log: Vec<(u64, Bytes)>,
+}
+
+impl State {
+    fn persist(&mut self, changes: &[Change]) {
+        self.on_disk.apply(changes);
+        if self.on_disk.get(ColumnFamily::Meta, Marker::KEY).is_some() {
+            let mut body = Vec::new();
+            encode_changes(changes, &mut body);
+            self.log.push((self.log.last().map_or(1, |(index, _)| index + 1), body.into()));
+        }
+    }
 }
 
 impl MemoryEngine {
     pub(crate) fn with_tables(tables: MemoryTables) -> Self {
-        Self(Mutex::new(State { on_disk: tables.clone(), visible: tables, unsynced: Vec::new() }))
+        Self(Mutex::new(State { on_disk: tables.clone(), visible: tables, ..State::default() }))
     }
 
     /// Returns a copy of the engine as it would be after a power loss: all synced commits, plus the
@@ -31,11 +45,17 @@ impl MemoryEngine {
     #[must_use]
     pub fn after_crash(&self, n_kept_commits: usize) -> Self {
         let state = self.0.lock();
-        let mut tables = state.on_disk.clone();
-        for changes in state.unsynced.iter().take(n_kept_commits) {
-            tables.apply(changes);
-        }
-        Self::with_tables(tables)
+        let mut left =
+            State { on_disk: state.on_disk.clone(), log: state.log.clone(), ..State::default() };
+        state.unsynced.iter().take(n_kept_commits).for_each(|changes| left.persist(changes));
+        left.visible = left.on_disk.clone();
+        Self(Mutex::new(left))
+    }
+
+    /// Drops all but the last entry of the log, as a volume does that needs the space.
+    pub fn drop_retained_log(&self) {
+        let log = &mut self.0.lock().log;
+        log.drain(..log.len().saturating_sub(1));
     }
 
     /// Returns the number of unsynced commits.
@@ -69,9 +89,13 @@ impl Engine for MemoryEngine {
     fn sync(&self) -> Result<(), StoreError> {
         let mut state = self.0.lock();
         for changes in std::mem::take(&mut state.unsynced) {
-            state.on_disk.apply(&changes);
+            state.persist(&changes);
         }
         Ok(())
+    }
+
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError> {
+        Ok(page_of(&self.0.lock().log, query))
     }
 }
 

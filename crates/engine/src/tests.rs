@@ -1,5 +1,6 @@
 //! Tests of the on-disk engine, and their shared fixtures.
 
+mod archive;
 mod blobs;
 mod failure;
 mod frame;

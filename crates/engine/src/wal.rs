@@ -161,6 +161,11 @@ impl Wal {
         self.end
     }
 
+    /// The number of the newest file, and the end of its last frame.
+    pub(super) const fn end(&self) -> (u64, u64) {
+        (self.header.number, self.end)
+    }
+
     /// Resets the position so that the next commit follows `last`, regardless of what was written.
     pub(super) const fn reset_to(&mut self, last: Position) {
         self.last = last;

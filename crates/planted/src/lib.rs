@@ -232,8 +232,18 @@ bugs! {
     StepBeforeDurable = "step-before-durable",
     /// A router repeats a transaction whose COMMIT got no reply.
     RetryUnknownCommit = "retry-unknown-commit",
-    /// A shard takes its snapshot although it has a decision.
-    SnapshotWithDecision = "snapshot-with-decision",
+    /// A shard reports none of its decisions to a barrier.
+    BarrierOmitsDecisions = "barrier-omits-decisions",
+    /// Writes that follow a marker can join its log entry.
+    MarkerJoinsLaterWrites = "marker-joins-later-writes",
+    /// A page of the log passes over entries that are missing.
+    ArchiveSkipsEntries = "archive-skips-entries",
+    /// The archiver keeps using a shard's base after a part of its log has been lost.
+    BaseOutlivesGap = "base-outlives-gap",
+    /// A base counts as soon as its pages are stored, even if they are newer than the cut.
+    BaseIgnoresMarkers = "base-ignores-markers",
+    /// A full volume does not delete the log that it retains for an archiver.
+    RetainedLogFillsDisk = "retained-log-fills-disk",
     /// An older transaction waits for a younger one, so the two can deadlock.
     NoWounding = "no-wounding",
     /// WATCH misses a write by an earlier request of the same batch.

@@ -3,6 +3,7 @@
 //! Every change is wrapped in a [`Request`], which carries the coordinator's term and the
 //! incarnation of the volume that it is meant for.
 
+mod archive;
 mod host;
 mod leader_change;
 mod profile;
@@ -13,6 +14,7 @@ mod version;
 
 use std::collections::BTreeMap;
 
+pub use archive::*;
 use capacity::Volumes;
 pub use handoff::Given;
 use handoff::{

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use planted::Bug;
 use tokio::time::Instant;
 
 use super::group_commit::GroupCommit;
-use super::{BatchNo, Op, StoreError};
+use super::{BatchNo, MetaKey, Op, StoreError};
 
 /// Size limit for merging batches into one commit. A larger batch is committed on its own.
 const MAX_MERGED_BYTES: usize = 8 << 20;
@@ -18,8 +19,8 @@ const MAX_MERGED_BYTES: usize = 8 << 20;
 pub(super) struct SealedBatch {
     pub(super) no: BatchNo,
     pub(super) ops: Arc<Vec<Op>>,
-    /// The encoded flushes, if the batch changes them.
-    pub(super) flushes: Option<Bytes>,
+    /// The metadata that it writes, if any. A marker comes last.
+    pub(super) meta: Option<Arc<[(MetaKey, Bytes)]>>,
     pub(super) n_bytes: usize,
 }
 
@@ -90,7 +91,11 @@ impl Queue {
             if n_bytes > MAX_MERGED_BYTES && !taken.is_empty() {
                 break;
             }
+            let has_marker = matches!(batch.meta.as_deref(), Some([.., (MetaKey::Marker, _)]));
             taken.extend(self.batches.pop_front());
+            if has_marker && !planted::is(Bug::MarkerJoinsLaterWrites) {
+                break;
+            }
         }
         let last = taken.last()?.no;
         self.is_committing = true;

@@ -5,6 +5,7 @@
 //! Both are blocking, are unaware of range ownership, and access the disk only through [`Engine`].
 
 mod apply;
+mod archive;
 mod clock;
 mod commit_queue;
 mod count;

@@ -2,7 +2,7 @@
 //! named values that a handoff commits atomically with the records it applies.
 
 use bytes::Bytes;
-use engine::{Change, ColumnFamily};
+use engine::{Change, ColumnFamily, Marker};
 
 use super::{Store, StoreError};
 
@@ -22,6 +22,12 @@ pub enum MetaKey {
     Flushes,
     /// The setting `notify-keyspace-events`.
     Notifications,
+    /// The newest [`Marker`] of an archiver.
+    Marker,
+    /// The databases that clients have last flushed, as the big-endian bits of a
+    /// [`DatabaseSet`](ring::DatabaseSet). An archiver looks for it in the log, because
+    /// [`Self::Flushes`] also changes in handoffs.
+    LastFlushed,
 }
 
 impl MetaKey {
@@ -34,6 +40,8 @@ impl MetaKey {
             Self::Stamp => b"stamp",
             Self::Flushes => b"flushes",
             Self::Notifications => b"notifications",
+            Self::Marker => Marker::KEY,
+            Self::LastFlushed => b"last flushed",
         }
     }
 }

@@ -25,11 +25,11 @@ use shell::memory::MemoryBudget;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::BatchNo;
 use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
 use super::records::Records;
 use super::write_counts::WriteCounts;
-use super::{BatchNo, MetaKey};
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -399,8 +399,8 @@ impl Pipeline {
 
     fn changes(&self, batches: &[SealedBatch]) -> Vec<Change> {
         let mut changes = self.records.changes(batches.iter().flat_map(|batch| &*batch.ops));
-        if let Some(flushes) = batches.iter().rev().find_map(|batch| batch.flushes.clone()) {
-            changes.push(Change::Put(ColumnFamily::Meta, MetaKey::Flushes.key().into(), flushes));
+        for (key, value) in batches.iter().filter_map(|batch| batch.meta.as_deref()).flatten() {
+            changes.push(Change::Put(ColumnFamily::Meta, key.key().into(), value.clone()));
         }
         changes
     }

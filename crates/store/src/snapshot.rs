@@ -1,6 +1,7 @@
 //! Shell. A point-in-time snapshot of the store's records, from which backups are read.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::iter::{self, Peekable};
 use std::ops::Bound;
@@ -9,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use engine::{ColumnFamily, LazyValue, RawScan, StoreError};
 use ring::{Point, RingRange};
 
-use super::record::{Record, RecordKey};
+use super::record::{Record, RecordKey, key_range};
 use super::records::decode;
 use super::{Flushes, MetaKey, RecordHeader};
 
@@ -21,14 +22,21 @@ pub struct Snapshot {
     engine: Box<dyn engine::Snapshot>,
     /// Read on first use, because taking a snapshot must not wait for the disk.
     flushes: OnceLock<Arc<Flushes>>,
+    overlay: OnceLock<BTreeMap<RecordKey, Option<Record>>>,
 }
 
 /// A key and its record, or `None` if the record was removed.
 type Entry = (RecordKey, Option<Record>);
 
 impl Snapshot {
-    pub(super) fn new(snapshot: Box<dyn engine::Snapshot>) -> Self {
-        Self { engine: snapshot, flushes: OnceLock::new() }
+    /// Interprets the snapshot of a store's engine.
+    pub fn new(snapshot: Box<dyn engine::Snapshot>) -> Self {
+        Self { engine: snapshot, flushes: OnceLock::new(), overlay: OnceLock::new() }
+    }
+
+    /// Replaces or removes these records, regardless of flushes. Only the first call has an effect.
+    pub fn set_overlay(&self, records: BTreeMap<RecordKey, Option<Record>>) {
+        self.overlay.get_or_init(|| records);
     }
 
     fn flushes(&self) -> Result<&Arc<Flushes>, StoreError> {
@@ -48,6 +56,9 @@ impl Snapshot {
 
     /// Returns the record of a key, even if it is expired or a tombstone.
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        if let Some(record) = self.overlay.get().and_then(|overlay| overlay.get(key)) {
+            return Ok(record.clone());
+        }
         let only = Bound::Included(&key.as_bytes()[..]);
         let [mut records, mut headers] = [ColumnFamily::Records, ColumnFamily::Headers]
             .map(|cf| self.engine.scan_lazy(cf, only, only).peekable());
@@ -59,7 +70,22 @@ impl Snapshot {
     /// Removed keys that have not been compacted away appear without a record, so that the caller
     /// can bound its work. So do the pages of collections, which may be garbage and are read with
     /// [`Snapshot::get`]. The caller must stop at the first error.
-    pub fn scan(
+    pub fn scan(&self, range: RingRange) -> impl Iterator<Item = Result<Entry, StoreError>> {
+        let overlay = self.overlay.get().zip(key_range(range, None));
+        let overlay = overlay.map(|(overlay, keys)| overlay.range(keys)).unwrap_or_default();
+        let mut overlay = overlay.filter(|(key, _)| key.as_page().is_none()).peekable();
+        let mut stored = self.scan_stored(range).peekable();
+        iter::from_fn(move || {
+            let Some(&(key, record)) = overlay.peek() else { return stored.next() };
+            stored.next_if(|entry| !matches!(entry, Ok((at, _)) if at >= key)).or_else(|| {
+                stored.next_if(|entry| matches!(entry, Ok((at, _)) if at == key));
+                overlay.next();
+                Some(Ok((key.clone(), record.clone())))
+            })
+        })
+    }
+
+    fn scan_stored(
         &self,
         range: RingRange,
     ) -> impl Iterator<Item = Result<Entry, StoreError>> + use<> {

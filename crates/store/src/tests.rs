@@ -1,5 +1,6 @@
 //! Tests of the store, and their shared fixtures.
 
+mod archive;
 mod clock;
 mod crash;
 mod damage;

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use ring::RingRange;
+use bytes::Bytes;
+use engine::Marker;
+use ring::{DatabaseSet, RingRange};
 
 use super::commit_queue::SealedBatch;
 use super::databases::HeaderScan;
 use super::record::key_range;
 use super::{
-    BatchNo, BlockingLimit, Flushes, Op, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader,
-    Scope, Store, StoreError, Written,
+    BatchNo, BlockingLimit, Flushes, MetaKey, Op, ReadMode, Record, RecordHeader, RecordKey,
+    ScannedHeader, Scope, Store, StoreError, Written,
 };
 
 /// Collects writes into batches. Each store has one writer, which the data thread owns.
@@ -24,6 +26,8 @@ pub struct Writer {
     overlay: BTreeMap<RecordKey, Pending>,
     open_batch_no: BatchNo,
     ops: Vec<Op>,
+    /// The metadata of the open batch, apart from the flushes.
+    meta: Vec<(MetaKey, Bytes)>,
     sealed: VecDeque<SealedBatch>,
     /// Total size of the open batch and the unreleased sealed ones.
     n_pending_bytes: usize,
@@ -48,6 +52,7 @@ impl Writer {
             overlay,
             open_batch_no: 1,
             ops: Vec::new(),
+            meta: Vec::new(),
             sealed,
             n_pending_bytes: 0,
             flushes,
@@ -113,6 +118,17 @@ impl Writer {
         self.last_batch()
     }
 
+    /// Notes in the open batch that a client has flushed these databases.
+    pub fn note_flushed(&mut self, databases: DatabaseSet) {
+        self.meta.push((MetaKey::LastFlushed, databases.bits().to_be_bytes().to_vec().into()));
+    }
+
+    /// Ends the open batch with a marker, and submits it. No later write shares its log entry.
+    pub fn seal_with(&mut self, marker: Marker) {
+        self.meta.push((MetaKey::Marker, marker.encode()));
+        self.seal(BlockingLimit::None);
+    }
+
     /// Forgets flushes whose records have all been deleted. Later flushes remain.
     pub fn remove_flushes(&mut self, purged: &Flushes) {
         self.set_flushes(self.flushes.subtract(purged));
@@ -127,7 +143,7 @@ impl Writer {
 
     #[inline]
     fn is_open_batch_empty(&self) -> bool {
-        self.ops.is_empty() && self.flushes_batch != self.open_batch_no
+        self.ops.is_empty() && self.meta.is_empty() && self.flushes_batch != self.open_batch_no
     }
 
     /// Adds an operation to the open batch.
@@ -209,8 +225,11 @@ impl Writer {
         let n_bytes = self.ops.iter().map(Op::n_bytes).sum();
         let ops = Arc::new(std::mem::take(&mut self.ops));
         let no = self.open_batch_no;
-        let flushes = (self.flushes_batch == no).then(|| self.flushes.encode());
-        let batch = SealedBatch { no, ops, flushes, n_bytes };
+        if self.flushes_batch == no {
+            self.meta.insert(0, (MetaKey::Flushes, self.flushes.encode()));
+        }
+        let meta = (!self.meta.is_empty()).then(|| std::mem::take(&mut self.meta).into());
+        let batch = SealedBatch { no, ops, meta, n_bytes };
         self.open_batch_no += 1;
         self.sealed.push_back(batch.clone());
         self.store.0.pipeline.submit(batch, blocking);

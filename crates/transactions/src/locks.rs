@@ -43,8 +43,8 @@ const RETAINED_KEYS: usize = 1_024;
 pub enum Admission {
     /// The attempt has all the keys.
     Granted(Ticket),
-    /// The attempt waits for this key or, without one, for the end of a pause.
-    Queued(Option<Point>),
+    /// The attempt waits for this key.
+    Queued(Point),
     /// The attempt cannot continue.
     Revoked,
 }
@@ -95,7 +95,6 @@ pub(crate) struct LockTable<W> {
     reservations: VecDeque<(Duration, Point)>,
     /// No attempt expires before this time.
     sweep_at: Option<Duration>,
-    pub(crate) paused_until: Option<Duration>,
 }
 
 impl<W: Copy + Eq> LockTable<W> {
@@ -108,7 +107,6 @@ impl<W: Copy + Eq> LockTable<W> {
             wakes: Vec::new(),
             reservations: VecDeque::new(),
             sweep_at: None,
-            paused_until: None,
         }
     }
 
@@ -205,7 +203,7 @@ impl<W: Copy + Eq> LockTable<W> {
         let has_waited = !attempt.awaited.is_empty();
         self.leave_queues(&mut attempt);
         let obstacle = self.obstacle(&attempt, &points);
-        let is_queued = obstacle.is_some() || self.is_paused_for(&attempt);
+        let is_queued = obstacle.is_some();
         let is_stale = lock.ticket.is_some() && lock.ticket != attempt.ticket;
         // Everyone overtakes a soft request, so it could wait forever.
         let is_overtaken = is_queued && has_waited && attempt.mode == LockMode::Soft;
@@ -214,7 +212,7 @@ impl<W: Copy + Eq> LockTable<W> {
             return Admission::Revoked;
         }
         self.n_locks += points.len();
-        let admission = if is_queued {
+        let admission = if let Some(obstacle) = obstacle {
             for &(point, mode) in &points {
                 self.add(point, Claim::Awaited { rank: attempt.rank, mode });
             }
@@ -229,12 +227,6 @@ impl<W: Copy + Eq> LockTable<W> {
         self.sweep_at = Some(self.sweep_at.unwrap_or(Duration::MAX).min(attempt.expires_at));
         self.attempts.insert(id, attempt);
         admission
-    }
-
-    fn is_paused_for(&self, attempt: &LockOwner<W>) -> bool {
-        self.paused_until.is_some()
-            && attempt.mode == LockMode::Exclusive
-            && attempt.ticket.is_none()
     }
 
     /// The first of `points` for which the attempt must wait.
@@ -360,12 +352,6 @@ impl<W: Copy + Eq> LockTable<W> {
         });
     }
 
-    pub(crate) fn resume(&mut self) {
-        if self.paused_until.take().is_some() {
-            self.wake_attempts(self.attempts.keys().copied().collect());
-        }
-    }
-
     #[inline]
     pub(crate) fn needs_poll(&self) -> bool {
         !self.changed.is_empty() || !self.wakes.is_empty()
@@ -373,7 +359,7 @@ impl<W: Copy + Eq> LockTable<W> {
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         let reservation = self.reservations.front().map(|(until, _)| *until);
-        [reservation, self.sweep_at, self.paused_until].into_iter().flatten().min()
+        [reservation, self.sweep_at].into_iter().flatten().min()
     }
 
     pub(crate) fn poll(&mut self, now: Duration) -> Vec<(W, Wake)> {
@@ -406,9 +392,7 @@ impl<W: Copy + Eq> LockTable<W> {
     fn wake_attempts(&mut self, ids: BTreeSet<TransactionId>) {
         for id in ids {
             let is_ready = self.attempts.get(&id).is_some_and(|attempt| {
-                attempt.mode == LockMode::Soft
-                    || !self.is_paused_for(attempt)
-                        && self.obstacle(attempt, &attempt.awaited).is_none()
+                attempt.mode == LockMode::Soft || self.obstacle(attempt, &attempt.awaited).is_none()
             });
             if is_ready && let Some(waiter) = self.attempt(id).and_then(|it| it.waiter.take()) {
                 self.wakes.push((waiter, Wake::Attempt(id)));
@@ -436,9 +420,6 @@ impl<W: Copy + Eq> LockTable<W> {
             self.sweep_at = self.attempts.values().map(|attempt| attempt.expires_at).min();
             self.keys.shrink_to(RETAINED_KEYS);
             invariant!(self.n_locks == self.count_locks(), "each lock is charged once");
-        }
-        if is_due(self.paused_until) {
-            self.resume();
         }
     }
 }

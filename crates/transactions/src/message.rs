@@ -303,7 +303,7 @@ pub enum Response {
     Granted(Grant),
     /// Some keys were listed.
     Listed(Listed),
-    /// The key at this point is taken or, without a point, a backup has paused transactions. The
+    /// The key at this point is taken or, without a point, a 0.3 shard is being backed up. The
     /// shard wakes the router, which asks again. The attempt keeps its earlier locks.
     Queued(Option<Point>),
     /// The ticket has ended, and the step had no effect. The router starts another attempt.

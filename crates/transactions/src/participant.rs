@@ -207,7 +207,7 @@ impl<W: Copy + Eq> Participant<W> {
             Request::Commit { ticket, home, writes, slots, messages, .. } => {
                 let decides = !slots.is_empty();
                 let batch = self.consume(id, ticket, &writes, decides.then_some(home), now_ms)?;
-                if batch.is_none() || decides && (is_full || self.locks.paused_until.is_some()) {
+                if batch.is_none() || decides && is_full {
                     return Ok(revoked);
                 }
                 let record =
@@ -424,22 +424,11 @@ impl<W: Copy + Eq> Participant<W> {
         self.index.abandoned(now)
     }
 
-    /// Lets the decisions drain for a snapshot. Attempts that would add one are revoked, and new
-    /// exclusive attempts are queued.
-    pub fn pause(&mut self, until: Duration) {
-        self.locks.paused_until = Some(until);
-    }
-
-    /// Ends a pause early.
-    pub fn resume(&mut self) {
-        self.locks.resume();
-    }
-
-    /// Whether the shard has no decision. If that holds for all shards at one instant, no intent
-    /// is committed, and snapshots that omit the intents contain only whole transactions.
-    pub fn allows_snapshot(&self) -> bool {
-        self.records().all(|record| record.kind != Decision)
-            || planted::is(Bug::SnapshotWithDecision)
+    /// The IDs of the attempts that have a decision. At any instant, the intents with the IDs that
+    /// some shard returns are committed, and no others are.
+    pub fn decisions(&self) -> impl Iterator<Item = u64> {
+        let decisions = self.records().filter(|record| record.kind == Decision);
+        decisions.map(|record| record.id).filter(|_| !planted::is(Bug::BarrierOmitsDecisions))
     }
 
     /// Whether [`Self::poll`] is due before its deadline.
@@ -453,7 +442,7 @@ impl<W: Copy + Eq> Participant<W> {
         self.locks.next_deadline()
     }
 
-    /// Ends the tickets, reservations and pauses that have expired, and returns whom to wake.
+    /// Ends the tickets and reservations that have expired, and returns whom to wake.
     pub fn poll(&mut self, now: Duration) -> Vec<(W, Wake)> {
         self.locks.poll(now)
     }

@@ -289,6 +289,7 @@ impl Supervisor<'_> {
         require_token(self.config.access.token.clone(), self.api.routes())
             // A router that does not know the leader yet would take a 404 for an older release.
             .route("/admin/v1/snapshots/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
+            .route("/admin/v1/archive/{*rest}", any(async || StatusCode::SERVICE_UNAVAILABLE))
             .route("/healthz", get(async || "ok\n"))
             .route("/readyz", get(ready))
             .merge(shard_api::token_route(self.config.access.token.clone()))

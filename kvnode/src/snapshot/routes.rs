@@ -1,24 +1,28 @@
-//! Shell. The admin routes under `/admin/v1/snapshots`, which only routers call.
+//! Shell. The admin routes for snapshots and archives, which only routers call.
 
 use axum::extract::{Path, Query, State};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
+use bytes::Bytes;
 use ring::RangeSet;
 use shard_api::{
-    Accepted, Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage,
+    Accepted, Committed, Confirmation, HoldRequest, PageQuery, Problem, SnapshotId, SnapshotPage,
 };
 
-use super::Snapshots;
+use super::{Snapshots, archive};
 use crate::admin::Body;
 
 pub(crate) fn routes(snapshots: Snapshots) -> Router {
     Router::new()
         .route("/admin/v1/snapshots/{id}", delete(end))
         .route("/admin/v1/snapshots/{id}/prepare", post(prepare))
+        .route("/admin/v1/snapshots/{id}/prepare-marker", post(prepare))
         .route("/admin/v1/snapshots/{id}/hold", post(hold))
         .route("/admin/v1/snapshots/{id}/release", post(release))
         .route("/admin/v1/snapshots/{id}/keep-alive", post(keep_alive))
         .route("/admin/v1/snapshots/{id}/pages/{shard}", get(page))
+        .route("/admin/v1/archive/log/{shard}", get(archive::log_page))
+        .route("/admin/v1/archive/base/{shard}", get(archive::base_page))
         .with_state(snapshots)
 }
 
@@ -34,15 +38,19 @@ async fn hold(
     State(snapshots): State<Snapshots>,
     Path(id): Path<SnapshotId>,
     Body(request): Body<HoldRequest>,
-) -> Result<Json<Accepted>, Problem> {
-    snapshots.hold(id, request).await.map(|()| Json(Accepted {}))
+) -> Result<Json<Committed>, Problem> {
+    snapshots.hold(id, request).await.map(Json)
 }
 
 async fn release(
     State(snapshots): State<Snapshots>,
     Path(id): Path<SnapshotId>,
+    body: Bytes,
 ) -> Result<Json<Confirmation>, Problem> {
-    snapshots.release(id).await.map(Json)
+    // A router of release 0.3 sends no body.
+    let committed = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body[..] })
+        .map_err(|error| Problem::new(400, "malformed request", error.to_string()))?;
+    snapshots.release(id, committed).await.map(Json)
 }
 
 async fn keep_alive(

@@ -3,17 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use commands::Change;
 use handoff::Incarnation;
 use shard_api::{ClientError, MAX_PAUSE_MS, SnapshotRequest};
 use shell::rng::{OsRng, Rng as _};
-use store::Durability;
+use store::{
+    Durability, Kind, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, TransactionRecord,
+    TransactionRecordKind,
+};
+use transactions::{Stored, Write};
 
 use super::*;
+use crate::control::STORE_DIR;
 use crate::tests::cluster::{Cluster, TEST_TIMEOUT};
 
 fn hold_request(cluster: &Cluster, max_pause_ms: u64) -> HoldRequest {
     let incarnation = cluster.shard("a").incarnation;
-    HoldRequest { incarnation, snapshot: SnapshotRequest { max_pause_ms } }
+    HoldRequest { incarnation, snapshot: SnapshotRequest { max_pause_ms }, marker: None }
 }
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, ClientError>) -> Problem {
@@ -29,7 +35,7 @@ fn take(cluster: &Cluster) -> (SnapshotId, Confirmation) {
         let taken = cluster.request("a", async |client, at| {
             client.prepare_snapshot(at, id, request).await?;
             client.hold_for_snapshot(at, id, request).await?;
-            client.release_snapshot(at, id).await
+            client.release_snapshot(at, id, &shard_api::Committed::default()).await
         });
         if let Ok(confirmation) = taken {
             return (id, confirmation);
@@ -88,7 +94,9 @@ fn pages_show_the_state_at_the_hold_until_the_snapshot_is_deleted() {
     let parts = [PageQuery { to: next, ..all }, PageQuery { from: next, ..all }];
     assert_eq!(parts.map(|part| read(&cluster, id, part).len()), [4, 2]);
 
-    let repeated = cluster.request("a", async |client, at| client.release_snapshot(at, id).await);
+    let repeated = cluster.request("a", async |client, at| {
+        client.release_snapshot(at, id, &shard_api::Committed::default()).await
+    });
     assert_eq!(refusal(repeated).status, 503);
     assert_eq!(keep_alive(&cluster, id).unwrap(), RangeSet::full());
     assert!(cluster.state("a").has_open_snapshot);
@@ -115,7 +123,9 @@ fn commands_resume_without_a_release_and_the_snapshot_is_discarded() {
     assert_eq!(refusal(page(&cluster, id, PageQuery::default())).status, 410);
     let reply = cluster.client().execute_on("a", &["SET", "k", "v"]).unwrap();
     assert_eq!(reply, Some(resp::Value::Simple("OK".into())));
-    let released = cluster.request("a", async |client, at| client.release_snapshot(at, id).await);
+    let released = cluster.request("a", async |client, at| {
+        client.release_snapshot(at, id, &shard_api::Committed::default()).await
+    });
     assert!(refusal(released).detail.contains("--max-pause-ms"));
     assert!(!cluster.state("a").has_open_snapshot);
 }
@@ -168,4 +178,52 @@ fn requests_for_another_shard_or_a_longer_pause_are_refused() {
         client.snapshot_page(at, id, "b", PageQuery::default()).await
     });
     assert_eq!(refusal(page).title, "other incarnation");
+}
+
+/// Restarts shard `a` with a transaction that has committed, but has yet to set `k` to `new`.
+fn restart_during_transaction(cluster: &mut Cluster, id: u64) {
+    let key = RecordKey::new(b"k");
+    let slot = key.point().slot().start();
+    let write = Write::Put { value: "new".into(), expiry_ms: None, change: Change::Content };
+    let records = [
+        (TransactionRecordKind::Intent, Stored::Intent { home: slot, writes: vec![(key, write)] }),
+        (TransactionRecordKind::Decision, Stored::Decision(vec![slot])),
+    ];
+    let ops = records.map(|(kind, stored)| {
+        let expiry_ms = Some(TRANSACTION_EXPIRY_MS);
+        let value = Some(stored.encode());
+        let record = Record { version: 1, expiry_ms, kind: Kind::String, value };
+        Op::Put(TransactionRecord { kind, id, slot }.key(), record.encode())
+    });
+    cluster.stop("a");
+    let dir = cluster.dir("a").join(STORE_DIR);
+    Store::open(&dir, cluster.config("a").store).unwrap().commit(&ops).unwrap();
+    cluster.start("a");
+}
+
+#[test]
+fn a_release_completes_a_decided_transaction_and_is_refused_without_its_id() {
+    let mut cluster = Cluster::of(&["a"], Durability::EverySec);
+    restart_during_transaction(&mut cluster, 7);
+    let request = hold_request(&cluster, MAX_PAUSE_MS);
+    let hold = |id: SnapshotId| {
+        testkit::until("the shard allows a hold", || {
+            let prepared = cluster
+                .request("a", async |client, at| client.prepare_snapshot(at, id, request).await);
+            prepared.is_ok()
+        });
+        cluster.request("a", async |client, at| client.hold_for_snapshot(at, id, request).await)
+    };
+    let id = SnapshotId(1);
+    assert_eq!(hold(id).unwrap().ids, Some([7].into()));
+    // A router of release 0.3 sends no body.
+    let head = format!("POST /admin/v1/snapshots/{id}/release HTTP/1.1");
+    let (_, problem) = cluster.http("a", &head, b"");
+    assert!(problem.contains(&Unconfirmed::Committing.to_string()), "{problem}");
+    assert_eq!(refusal(keep_alive(&cluster, id)).status, 410);
+
+    let id = SnapshotId(2);
+    let ids = hold(id).unwrap();
+    cluster.request("a", async |client, at| client.release_snapshot(at, id, &ids).await).unwrap();
+    assert_eq!(read(&cluster, id, PageQuery::default())["k"], "new");
 }

@@ -1,7 +1,7 @@
 //! Shell. `/snapshots`: runs the barrier that gives all shards a snapshot of the same instant, and
 //! forwards requests for its pages. A router keeps no state, so any router can serve any request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::Json;
@@ -9,7 +9,7 @@ use axum::extract::rejection::{BytesRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use barrier::{Cut, Step};
+use barrier::{Cut, Step, Unconfirmed};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use resp::commands::Role;
 use ring::RangeSet;
 use shard_api::{
-    ClientError, ClusterSnapshot, Confirmation, HoldRequest, PageQuery, Problem, ShardClient,
-    ShardSnapshot, SnapshotId, SnapshotRequest,
+    ClientError, ClusterCut, ClusterSnapshot, Committed, Confirmation, HoldRequest, MarkerRequest,
+    PageQuery, Problem, ShardClient, ShardSnapshot, SnapshotId, SnapshotRequest,
 };
 use shell::clock::{Clock as _, SystemClock};
 use shell::rng::{OsRng, Rng as _};
@@ -47,12 +47,37 @@ struct Participant<'a> {
     request: HoldRequest,
 }
 
+/// What the shards have answered so far.
+struct Progress {
+    cut: Cut,
+    committed: BTreeSet<u64>,
+    /// When the last one was held, in Unix milliseconds.
+    held_at_ms: u64,
+}
+
 async fn create(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<ClusterSnapshot>, Problem> {
     let request = parse_request(&body.map_err(|error| malformed(&error))?)?;
-    let (table, client, id) = (known_table(&api)?, &api.0.shards, SnapshotId(OsRng.next_u128()));
+    let taken = take_cut(&api, request, |_| None).await;
+    let snapshot = taken
+        .inspect_err(|problem| tracing::info!(%problem, "cannot take a snapshot of the cluster"))?
+        .instant;
+    let ClusterSnapshot { id, pause_us, .. } = &snapshot;
+    tracing::info!(%id, pause_us, "took a snapshot of the cluster");
+    Ok(Json(snapshot))
+}
+
+/// Runs a barrier, in which each shard logs the `marker` for its name, or else takes a snapshot.
+pub(super) async fn take_cut(
+    api: &Api,
+    request: SnapshotRequest,
+    marker: impl Fn(&str) -> Option<MarkerRequest>,
+) -> Result<ClusterCut, Problem> {
+    let table = known_table(api)?;
+    let client = &api.0.shards;
+    let id = SnapshotId(OsRng.next_u128());
     let instance = match &api.0.administration {
         Administration::Coordinator(_) => api.0.instance.clone(),
         #[cfg(feature = "kubernetes")]
@@ -60,16 +85,19 @@ async fn create(
             observed.borrow().object.as_ref().and_then(|it| it.metadata.uid.clone())
         }
     };
-    let shards = participants(&table, request);
+    let shards = participants(&table, request, marker);
     prepare(client, id, &shards).await?;
-    let created_at_ms = SystemClock::new().unix_ms();
-    let confirmations = run_barrier(client, id, &shards).await?;
+    let cut = Cut::new(shards.len());
+    let progress = watch::Sender::new(Progress { cut, committed: BTreeSet::new(), held_at_ms: 0 });
+    let confirmations = run_barrier(client, id, &shards, &progress).await?;
+    let progress = progress.borrow();
     let pause_us = confirmations.iter().map(|it| it.pause_us).max().unwrap_or(0);
-    tracing::info!(%id, pause_us, "took a snapshot of the cluster");
+    let names = shards.iter().map(|shard| shard.name.to_owned());
+    let table_bytes = names.zip(confirmations.iter().map(|it| it.table_bytes)).collect();
     let parts = shards.iter().zip(confirmations).filter(|(_, it)| !it.ranges.is_empty());
     let parts = parts
         .map(|(shard, it)| ShardSnapshot { name: shard.name.to_owned(), ranges: it.ranges.into() });
-    Ok(Json(ClusterSnapshot {
+    let instant = ClusterSnapshot {
         id: id.to_string(),
         cluster_id: table.cluster_id.to_string(),
         cluster_name: match &api.0.administration {
@@ -81,10 +109,11 @@ async fn create(
         colocated_databases: Some(table.colocated),
         // The table predates the barrier, so this is also true if the restore ended meanwhile.
         restoring: table.is_restoring,
-        created_at_ms,
+        created_at_ms: progress.held_at_ms,
         pause_us,
         shards: parts.collect(),
-    }))
+    };
+    Ok(ClusterCut { instant, committed: progress.committed.clone(), table_bytes })
 }
 
 fn parse_request(body: &[u8]) -> Result<SnapshotRequest, Problem> {
@@ -97,19 +126,24 @@ fn parse_request(body: &[u8]) -> Result<SnapshotRequest, Problem> {
 
 /// Returns the shards that own ranges, sorted by name, so that an empty shard that is down prevents
 /// no backup. If the table is outdated, their claims leave a gap and the barrier fails.
-fn participants(table: &Table, snapshot: SnapshotRequest) -> Vec<Participant<'_>> {
+fn participants(
+    table: &Table,
+    snapshot: SnapshotRequest,
+    marker: impl Fn(&str) -> Option<MarkerRequest>,
+) -> Vec<Participant<'_>> {
     let participants = table.owners.iter().filter_map(|(_, owner)| {
         let (Owner::Claimed { shard, .. } | Owner::Expected(shard)) = *owner;
         let info = table.shard(shard)?;
         let (name, address) = table.admin_addresses.get_key_value(&*info.name)?;
-        let request = HoldRequest { incarnation: info.incarnation?, snapshot };
+        let request =
+            HoldRequest { incarnation: info.incarnation?, snapshot, marker: marker(name) };
         Some((shard, Participant { name, address, request }))
     });
     participants.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
-/// Has all shards pause and finish their transactions, and lets them continue if one cannot. This
-/// also opens the connections, so that the hold does not include connecting.
+/// Checks that all shards could hold their commands. This also opens the connections, so that the
+/// hold does not include connecting.
 async fn prepare(
     client: &ShardClient,
     id: SnapshotId,
@@ -121,6 +155,7 @@ async fn prepare(
     });
     let outcomes = join_all(outcomes).await;
     if outcomes.iter().any(Result::is_err) {
+        // A shard of release 0.3 has paused its transactions.
         let mut deletions = Vec::new();
         for (shard, outcome) in shards.iter().zip(&outcomes) {
             deletions.extend(outcome.is_ok().then(|| client.delete_snapshot(shard.address, id)));
@@ -136,22 +171,21 @@ async fn run_barrier(
     client: &ShardClient,
     id: SnapshotId,
     shards: &[Participant<'_>],
+    progress: &watch::Sender<Progress>,
 ) -> Result<Vec<Confirmation>, Problem> {
-    let cut = watch::Sender::new(Cut::new(shards.len()));
     let outcomes = shards.iter().enumerate().map(async |(index, shard)| {
-        let outcome = hold_and_release(client, id, shard, index, &cut).await;
+        let outcome = hold_and_release(client, id, shard, index, progress).await;
         if outcome.is_err() {
-            cut.send_modify(|cut| cut.on_failed(index));
+            progress.send_modify(|it| it.cut.on_failed(index));
         }
         outcome.map_err(|error| problem_of(shard.name, error))
     });
     let accepted = all_or_worst(join_all(outcomes).await).and_then(|confirmations| {
-        let verdict = cut.borrow().accept();
+        let verdict = progress.borrow().cut.accept();
         verdict.map_err(|error| Problem::new(503, "barrier failed", error.to_string()))?;
         Ok(confirmations.into_iter().flatten().collect())
     });
-    if let Err(problem) = &accepted {
-        tracing::info!(%id, %problem, "cannot take a snapshot of the cluster");
+    if accepted.is_err() {
         join_all(shards.iter().map(|shard| client.delete_snapshot(shard.address, id))).await;
     }
     accepted
@@ -163,20 +197,30 @@ async fn hold_and_release(
     id: SnapshotId,
     shard: &Participant<'_>,
     index: usize,
-    cut: &watch::Sender<Cut>,
+    progress: &watch::Sender<Progress>,
 ) -> Result<Option<Confirmation>, ClientError> {
-    client.hold_for_snapshot(shard.address, id, shard.request).await?;
-    cut.send_modify(|cut| cut.on_held(index));
-    let mut progress = cut.subscribe();
-    let step = progress.wait_for(|cut| cut.step() != Step::Wait).await.map(|cut| cut.step());
+    let decided = client.hold_for_snapshot(shard.address, id, shard.request).await?.ids;
+    progress.send_modify(|progress| {
+        progress.cut.on_held(index);
+        progress.committed.extend(decided.iter().flatten());
+        progress.held_at_ms = SystemClock::new().unix_ms();
+    });
+    let mut changes = progress.subscribe();
+    let step = changes.wait_for(|it| it.cut.step() != Step::Wait).await.map(|it| it.cut.step());
     if !matches!(step, Ok(Step::Release)) {
         // Resume this shard's clients now, without waiting for slower shards. The error to report
         // is that of the shard that failed first.
         let _ = client.delete_snapshot(shard.address, id).await;
         return Ok(None);
     }
-    let confirmation = client.release_snapshot(shard.address, id).await?;
-    cut.send_modify(|cut| cut.on_confirmed(index, confirmation.ranges.clone()));
+    let ids = progress.borrow().committed.clone();
+    if decided.is_none() && !ids.is_empty() {
+        let problem = Problem::new(503, "barrier failed", Unconfirmed::Committing.to_string());
+        return Err(ClientError::Refused(problem));
+    }
+    let committed = Committed { ids: Some(ids) };
+    let confirmation = client.release_snapshot(shard.address, id, &committed).await?;
+    progress.send_modify(|it| it.cut.on_confirmed(index, confirmation.ranges.clone()));
     Ok(Some(confirmation))
 }
 
@@ -245,7 +289,7 @@ async fn end(
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn known_table(api: &Api) -> Result<Arc<Table>, Problem> {
+pub(super) fn known_table(api: &Api) -> Result<Arc<Table>, Problem> {
     let table = Arc::clone(&api.0.tables.borrow());
     if table.admin_addresses.is_empty() {
         return Err(Problem::new(503, "not ready", "the router does not know the shards yet"));
@@ -261,12 +305,12 @@ fn all_or_worst<T>(results: Vec<Result<T, Problem>>) -> Result<Vec<T>, Problem> 
 }
 
 /// Converts the failure of a request to a shard into the response for the client.
-fn problem_of(shard: &str, error: ClientError) -> Problem {
+pub(super) fn problem_of(shard: &str, error: ClientError) -> Problem {
     let problem = match error {
         ClientError::Refused(Problem { status: 404, .. }) => Problem::new(
             501,
             "shard too old",
-            "it runs a release without snapshots; finish upgrading the cluster first",
+            "it runs a release without this kind of backup; finish upgrading the cluster first",
         ),
         // Passing this on would make the client suspect its own password.
         ClientError::Refused(Problem { status: 401, .. }) => Problem::new(
@@ -282,7 +326,7 @@ fn problem_of(shard: &str, error: ClientError) -> Problem {
     Problem { detail: format!("shard {shard}: {}", problem.detail), ..problem }
 }
 
-fn malformed(error: &dyn std::fmt::Display) -> Problem {
+pub(super) fn malformed(error: &dyn std::fmt::Display) -> Problem {
     Problem::new(400, "malformed request", error.to_string())
 }
 

@@ -19,7 +19,7 @@ mod users;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 30] = [
+pub const TARGETS: [Target; 31] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
@@ -42,6 +42,7 @@ pub const TARGETS: [Target; 30] = [
     ("rename", renames::round_trip),
     ("reply_decode", codec::reply_decode),
     ("restore", keyspace::restore),
+    ("restore_point", backup::archive::fuzz_point),
     ("ring_document", documents::ring),
     ("router_http", router::fuzzing::http),
     ("router_table", router::fuzzing::table),

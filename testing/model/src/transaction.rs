@@ -61,12 +61,15 @@ pub(crate) const SCENARIOS: [Scenario; 4] = [
         requests: &[Event::Transaction],
         faults: &[
             Event::Lose, Event::Delay, Event::KillRouter, Event::Failover, Event::Handoff,
-            Event::Tick, Event::Stall, Event::Sweep, Event::Flush, Event::FillDisk, Event::Pause,
-            Event::Recover,
+            Event::Tick, Event::Stall, Event::Sweep, Event::Flush, Event::FillDisk,
+            Event::Snapshot, Event::Recover,
         ],
         has_read_load: false,
         settles_within: Duration::from_secs(5),
-        required: &["a commit", "a failed step", "an unknown outcome", "a snapshot with intents"],
+        required: &[
+            "a commit", "a failed step", "an unknown outcome", "a snapshot that applies an intent",
+            "a snapshot that omits an intent",
+        ],
     },
     Scenario {
         name: "transaction-forwarding",

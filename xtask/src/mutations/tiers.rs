@@ -317,6 +317,32 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
     (&[Bug::ChangedClaimsConfirmed, Bug::GapAccepted], &[Model("barrier-handoff", "OneInstant")]),
     (&[Bug::DeposedLeaderConfirms], &[Model("barrier-failover", "OneInstant")]),
     (&[Bug::OverlapAccepted], &[Model("barrier-regrant", "OneInstant")]),
+    (
+        &[Bug::BarrierOmitsDecisions],
+        &[
+            Unit("kvnode", "a_barrier_lists_the_unfinished_transactions_and_holds_steps"),
+            Model("transaction-faults", "StrictlySerializable"),
+            Simulation("transactions", "StrictlySerializable"),
+        ],
+    ),
+    // Continuous backup.
+    (&[Bug::MarkerJoinsLaterWrites], &[Unit("store", "a_marker_ends_its_log_entry")]),
+    (
+        &[Bug::ArchiveSkipsEntries],
+        &[Unit("engine", "a_page_needs_consecutive_entries_and_a_real_marker")],
+    ),
+    (
+        &[Bug::BaseOutlivesGap],
+        &[Unit("backup", "a_lost_log_is_a_gap_until_that_shard_has_a_new_base")],
+    ),
+    (
+        &[Bug::BaseIgnoresMarkers],
+        &[Unit("backup", "a_base_counts_only_for_cuts_that_follow_its_markers")],
+    ),
+    (
+        &[Bug::RetainedLogFillsDisk],
+        &[Unit("engine", "the_retained_log_takes_at_most_a_tenth_and_gives_way_to_writes")],
+    ),
     // Collections, messages and caches.
     (
         &[Bug::CollectUnservedPages],
@@ -347,7 +373,6 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
             Bug::ReadsPassIntents,
             Bug::SoftLockSurvivesWrite,
             Bug::IntentsTimeOut,
-            Bug::SnapshotWithDecision,
             Bug::StepBeforeDurable,
         ],
         &[

@@ -6,7 +6,7 @@ use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 25] = [
+const ROUTES: [(&str, Role, u16); 28] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -28,6 +28,9 @@ const ROUTES: [(&str, Role, u16); 25] = [
     ("POST /balance", Admin, 202),
     ("POST /cancel-balance", Admin, 202),
     ("POST /hash-tags", Admin, 202),
+    ("POST /archive/cuts", Admin, 400),
+    ("GET /archive/log/{shard}", Admin, 400),
+    ("GET /archive/base/{shard}", Admin, 400),
     ("POST /snapshots", Admin, 400),
     ("DELETE /snapshots/{id}", Admin, 400),
     ("GET /snapshots/{id}/{shard}", Admin, 400),

@@ -9,6 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bulk::{Page, Position, Progress};
@@ -107,6 +108,15 @@ impl<'a> Draft<'a> {
         Ok(Self(Backup { storage, manifest, cipher }))
     }
 
+    pub(crate) const fn with_id(mut self, id: BackupId) -> Self {
+        self.0.manifest.path.id = id;
+        self
+    }
+
+    pub(crate) fn into_backup(self) -> Backup<'a> {
+        self.0
+    }
+
     pub(crate) const fn path(&self) -> &BackupPath {
         &self.0.manifest.path
     }
@@ -119,9 +129,22 @@ impl<'a> Draft<'a> {
         memory_bytes: Option<u64>,
         progress: &Progress,
     ) -> Result<Backup<'a>, Error> {
-        let format = Cell::new(BASIC_FORMAT);
+        let all = 0..self.0.manifest.shards.len();
+        self.copy_shards(all, read_page, memory_bytes, progress).await?;
+        Ok(self.0)
+    }
+
+    /// Like [`Self::copy`], for the shards with these indexes.
+    pub(crate) async fn copy_shards<E: Into<Error>>(
+        &mut self,
+        indexes: Range<usize>,
+        read_page: impl AsyncFn(&str, Position, usize) -> Result<Page, E>,
+        memory_bytes: Option<u64>,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let format = Cell::new(self.0.manifest.format);
         let read_page = async |shard: &str, from, max_bytes| {
-            let page = read_page(shard, from, max_bytes).await?;
+            let page = read_page(shard, from, max_bytes).await.map_err(Into::<Error>::into)?;
             if format.get() == FORMAT || page.has_field_ttls_or_libraries() {
                 format.set(FORMAT);
             } else if page.has_collections {
@@ -129,26 +152,28 @@ impl<'a> Draft<'a> {
             }
             Ok(page)
         };
-        let n_readers = reader_count(memory_bytes, self.0.manifest.shards.len());
-        let mut stored = self.store_all(&read_page, n_readers, progress).await?;
+        let n_readers = reader_count(memory_bytes, indexes.len());
+        let mut stored = self.store_all(indexes, &read_page, n_readers, progress).await?;
         self.0.manifest.format = format.get();
         stored.sort_unstable_by_key(|(place, _)| *place);
         for ((shard_index, _), chunk) in stored {
             self.0.manifest.shards[shard_index].chunks.push(chunk);
         }
-        Ok(self.0)
+        Ok(())
     }
 
     /// Returns the chunks in any order, each with the index of its shard and its number.
     async fn store_all(
         &self,
-        read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, bulk::Error>,
+        indexes: Range<usize>,
+        read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, Error>,
         n_readers: usize,
         progress: &Progress,
     ) -> Result<Vec<((usize, usize), Chunk)>, Error> {
-        let shards = &self.0.manifest.shards;
+        let shards =
+            self.0.manifest.shards.iter().enumerate().take(indexes.end).skip(indexes.start);
         progress.set_phase("backing up", Some(UNITS_PER_SHARD * shards.len() as u64));
-        let starts = shards.iter().enumerate().map(|(shard_index, shard)| Cursor {
+        let starts = shards.map(|(shard_index, shard)| Cursor {
             shard: &shard.name,
             shard_index,
             number: 0,
@@ -214,7 +239,7 @@ fn reader_count(memory_bytes: Option<u64>, n_shards: usize) -> usize {
 
 /// Reads the pages of one chunk. Unless it `may_be_large`, it stays within [`READER_BYTES`].
 async fn read_pages(
-    read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, bulk::Error>,
+    read_page: &impl AsyncFn(&str, Position, usize) -> Result<Page, Error>,
     cursor: Cursor<'_>,
     may_be_large: bool,
     progress: &Progress,
@@ -225,7 +250,7 @@ async fn read_pages(
     while let Some(from) = pages.next.filter(|_| bytes < MIN_CHUNK_BYTES) {
         let max_bytes = if may_be_large { MAX_PAGE_BYTES } else { READER_BYTES - bytes };
         let page = match read_page(cursor.shard, from, max_bytes).await {
-            Err(bulk::Error::ResponseTooLarge(_)) if !may_be_large => break,
+            Err(Error::Cluster(bulk::Error::ResponseTooLarge(_))) if !may_be_large => break,
             page => page?,
         };
         progress.advance(units(page.next).saturating_sub(units(pages.next)));
@@ -237,7 +262,7 @@ async fn read_pages(
     Ok(pages)
 }
 
-fn random<const N: usize>() -> [u8; N] {
+pub(crate) fn random<const N: usize>() -> [u8; N] {
     std::array::from_fn(|_| OsRng.next_u64() as u8)
 }
 

@@ -6,16 +6,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
 use shard_api::{ClusterSnapshot, LastBackup};
-use shell::rng::{OsRng, Rng as _};
 
 use super::{Lineage, Owner, Record, Restoration};
 use crate::error::Error;
 use crate::layout::BackupId;
 
-/// Returns the lineage for a backup of `snapshot`, and starts one if the cluster owns none.
+/// Returns the lineage for a backup of `snapshot`, and starts one if the cluster owns none. The ID
+/// of a first lineage is `random`.
 pub(crate) async fn establish(
     cluster: &Cluster,
     snapshot: &ClusterSnapshot,
+    random: u64,
     progress: &Progress,
 ) -> Result<Lineage, Error> {
     let owner = Owner {
@@ -23,10 +24,11 @@ pub(crate) async fn establish(
         name: snapshot.cluster_name.clone(),
         instance: snapshot.instance.clone(),
     };
-    let key = format!("{LINEAGE_PREFIX}record");
+    let key = record_key();
     let backed_up_ms = get::<LastBackup>(cluster, LastBackup::KEY).await?.map(|it| it.finished_ms);
+    let backed_up_ms = backed_up_ms.max(get(cluster, &archiving_key()).await?);
     let found = get::<Record>(cluster, &key).await?;
-    let mut record = Record::next(found.clone(), owner, backed_up_ms, OsRng.next_u64());
+    let mut record = Record::next(found.clone(), owner, backed_up_ms, random);
     if found.as_ref() != Some(&record) {
         // Of two first backups, both use the record that was written first.
         match set(cluster, &key, &record, found.is_none().then_some("NX")).await {
@@ -49,6 +51,28 @@ pub(crate) async fn establish(
 pub(crate) async fn record_restore(cluster: &Cluster, backup: BackupId) -> Result<(), Error> {
     let at_ms = cluster.now_ms().await?.max(backup.unix_ms());
     set(cluster, &restoration_key(), &Restoration { backup, at_ms }, None).await
+}
+
+/// The ID of the lineage in which the cluster's data was last backed up.
+pub(crate) async fn id(cluster: &Cluster) -> Result<Option<String>, Error> {
+    Ok(get::<Record>(cluster, &record_key()).await?.map(|record| record.id))
+}
+
+/// Records a Unix time up to which the lineage may have restore points of this data.
+pub(crate) async fn record_archiving(cluster: &Cluster, until_ms: u64) -> Result<(), Error> {
+    match set(cluster, &archiving_key(), &until_ms, None).await {
+        // A cluster with a full disk must still be archived.
+        Err(Error::Cluster(bulk::Error::Refused(_))) => Ok(()),
+        result => result,
+    }
+}
+
+fn archiving_key() -> String {
+    format!("{LINEAGE_PREFIX}archived")
+}
+
+fn record_key() -> String {
+    format!("{LINEAGE_PREFIX}record")
 }
 
 fn restoration_key() -> String {

@@ -61,6 +61,8 @@ pub(crate) fn latest(backups: &[Listed], now_ms: u64) -> Result<Latest<'_>, Doub
     if let Some(newest) = newest.complete() {
         let descent = check_descent(newest, backups);
         warnings.extend(descent.map_err(|earlier| Doubt::Break { earlier, choices: heads() })?);
+    }
+    if let Some(newest) = newest.complete().filter(|it| !it.summary.is_uncounted) {
         // Backups of other lineages may lie between the two sides of a loss.
         let mut own = history.clone();
         own.retain(|backup| backup.lineage() == newest.lineage());
@@ -94,7 +96,7 @@ fn check_descent<'a>(
                 }
                 heir = earlier;
             }
-            (Some(earlier), _) if earlier.summary.keys == 0 => {}
+            (Some(earlier), _) if earlier.summary.keys == 0 && !earlier.summary.is_uncounted => {}
             (_, Some(restored)) => {
                 let source = restored.backup;
                 return Ok(Some(format!(
@@ -147,7 +149,12 @@ fn cluster(backup: Complete<'_>) -> &str {
 fn choices<'a>(backups: impl IntoIterator<Item = Complete<'a>>) -> String {
     let choices = backups.into_iter().take(MAX_CHOICES_SHOWN).map(|backup| {
         let cluster = cluster(backup).escape_debug();
-        format!("{} (cluster {cluster}, {} keys)", backup.path.id, backup.summary.keys)
+        match backup.summary.is_uncounted {
+            true => format!("{} (cluster {cluster}, a restore point)", backup.path.id),
+            false => {
+                format!("{} (cluster {cluster}, {} keys)", backup.path.id, backup.summary.keys)
+            }
+        }
     });
     choices.collect::<Vec<_>>().join(", ")
 }

@@ -109,6 +109,16 @@ impl Retention {
         pruning
     }
 
+    /// The oldest Unix time that an archive must be able to restore, given the complete backups of
+    /// its lineage, oldest first. `None` keeps everything.
+    pub(crate) fn oldest_kept_ms(self, backups: &[Listed], now_ms: u64) -> Option<u64> {
+        let days = self.keep_days.filter(|days| *days > 0);
+        let by_age = days.map(|days| now_ms.saturating_sub(u64::from(days) * DAY_MS));
+        let past = backups.iter().rev().filter(|backup| !backup.is_in_the_future(now_ms));
+        let kept = past.take(self.keep_last.unwrap_or(0) as usize);
+        kept.map(|backup| backup.path.id.unix_ms()).chain(by_age).min()
+    }
+
     /// The last encrypted backup of a lineage and its successor, if that is recent.
     fn end_of_encryption<'a>(
         self,

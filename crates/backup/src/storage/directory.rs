@@ -39,10 +39,12 @@ impl Directory {
             create_directories(parent(path))?;
             let mut file =
                 File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-            file.write_all(&data)?;
+            let written = file.write_all(&data);
             drop(data);
-            file.sync_all()?;
-            fs::rename(&temporary, path)?;
+            let stored =
+                written.and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+            // A leftover would take space on a full disk, and make a retry fail.
+            stored.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
             Ok(sync_parent(path)?)
         })
         .await

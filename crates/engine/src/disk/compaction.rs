@@ -71,6 +71,7 @@ impl Shared {
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
             let is_reclaiming = is_full || work.is_reclaiming_early;
             drop(work);
+            self.trim_retained_log()?;
             self.revoke_snapshots_if_needed(is_full)?;
             if Instant::now() >= paused_until {
                 scope = CompactionScope::All;

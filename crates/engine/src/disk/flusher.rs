@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io;
 use std::panic::resume_unwind;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use shell::durable_file::sync_dir;
 use tokio::time::Instant;
 
-use super::Shared;
+use super::{Shared, read_flushed_position};
 use crate::memtable::Memtable;
 use crate::wal::{list_wal_numbers, not_retryable, wal_path};
 use crate::{StoreError, format};
@@ -38,6 +39,7 @@ impl Shared {
             for wal in removed {
                 wal.set_len(0)?;
             }
+            self.trim_retained_log()?;
         }
         Ok(())
     }
@@ -75,21 +77,36 @@ impl Shared {
         }
     }
 
-    /// Unlinks the WAL files before number `end`, except retained ones, and returns open handles.
+    /// Removes the WAL files before number `end`, except those that Raft retains. Returns open
+    /// handles of those that are not kept for an archiver either.
     pub(super) fn remove_wals(&self, end: u64) -> io::Result<Vec<File>> {
         let _removing = self.wal_removal.lock();
         let end = self.first_retained_wal.load(Ordering::Relaxed).min(end);
+        let mut numbers = list_wal_numbers(&self.dir)?;
+        numbers.retain(|number| *number < end);
         let mut removed = Vec::new();
-        for number in list_wal_numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
+        for &number in &numbers {
             let path = wal_path(&self.dir, number);
-            removed.push(File::options().write(true).open(&path)?);
-            std::fs::remove_file(path)?;
+            if !self.retain_for_archiver(&path, number) {
+                removed.push(File::options().write(true).open(&path)?);
+                std::fs::remove_file(path)?;
+            }
         }
-        if !removed.is_empty() {
+        if !numbers.is_empty() {
             // If a crash restored an old file without the later ones, stale values would win.
             sync_dir(&self.dir).map_err(not_retryable)?;
         }
         Ok(removed)
+    }
+
+    /// Returns whether the file has been moved. A failure costs the archive a gap, and no more.
+    fn retain_for_archiver(&self, path: &Path, number: u64) -> bool {
+        if self.live_marker().is_none() {
+            return false;
+        }
+        let flushed = read_flushed_position(&self.dir, &self.tables).map_err(io::Error::other);
+        let adopted = flushed.and_then(|flushed| self.retention.adopt(path, number, flushed.index));
+        adopted.inspect_err(|error| tracing::warn!(%error, "cannot retain a WAL file")).is_ok()
     }
 
     /// Waits until a memtable can be flushed. Returns `None` once the engine has stopped.

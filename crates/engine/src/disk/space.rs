@@ -4,11 +4,14 @@
 //! engine therefore flushes memtables with deletions early, and runs compactions that it would
 //! otherwise skip.
 //!
-//! Snapshots keep replaced SSTs on disk. That space is reported as free, so no write is refused
-//! because of it, and the background threads revoke the snapshots before the space is needed.
+//! Snapshots keep replaced SSTs on disk, and an archiver keeps flushed WAL files. That space is
+//! reported as free, so no write is refused because of it, and the background threads take it back
+//! before it is needed.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use planted::Bug;
 use tokio::time::Instant;
 
 use super::{BackgroundState, MAX_IMMUTABLE, Shared};
@@ -25,6 +28,10 @@ const URGENT_MARGIN_MEMTABLES: u64 = 2;
 const EARLY_MARGIN_DIVISOR: u64 = 6;
 /// The number of level 0 runs while compaction keeps up.
 const USUAL_L0_RUNS: u64 = 4;
+/// The retained log may take the volume's size divided by this.
+const RETAINED_LOG_DIVISOR: u64 = 10;
+/// The usual number of replicas on a volume, which share that space.
+const REPLICAS_PER_VOLUME: u64 = 3;
 
 impl StoreConfig {
     /// The bytes that must be free for flushes, and for compactions that keep up with them.
@@ -53,9 +60,44 @@ impl Shared {
         self.tables.n_bytes().min(compacted_bytes) + flushed_bytes
     }
 
+    /// The space that is in use, but counts as free.
+    pub(super) fn revocable_bytes(&self) -> u64 {
+        self.snapshots.pinned_bytes() + self.retention.usage().n_bytes
+    }
+
+    /// Deletes the retained WAL files that are archived, or whose space may soon be needed.
+    pub(crate) fn trim_retained_log(&self) -> Result<(), StoreError> {
+        // Files that are retained after the marker has been read belong to a newer one.
+        let had_files = self.retention.usage().n_bytes > 0;
+        if let Some(marker) = self.live_marker() {
+            self.retention.trim(marker.archived_index, self.max_retained_bytes()?);
+        } else if had_files {
+            self.retention.trim(0, 0);
+        }
+        Ok(())
+    }
+
+    fn max_retained_bytes(&self) -> Result<u64, StoreError> {
+        let share = self.reserve.total_bytes()? / RETAINED_LOG_DIVISOR;
+        let free_bytes = self.reserve.free_bytes()? + self.retention.usage().n_bytes;
+        let needed_bytes = self.config.disk_reserve_bytes + self.headroom_bytes();
+        // The margin is for other stores on the volume, which see that space as used.
+        let spare_bytes = free_bytes.saturating_sub(2 * needed_bytes);
+        Ok(if planted::is(Bug::RetainedLogFillsDisk) {
+            share
+        } else if free_bytes < needed_bytes {
+            0
+        } else if self.first_retained_wal.load(Ordering::Relaxed) == u64::MAX {
+            // A store that evicts has nothing to spare, and would lose its log at every flush.
+            share.min(spare_bytes).max(self.headroom_bytes() / 2)
+        } else {
+            share.min(spare_bytes) / REPLICAS_PER_VOLUME
+        })
+    }
+
     /// Whether the store reclaims early, and the volume is within `margin_bytes` of being full.
     fn is_within(&self, margin_bytes: u64) -> Result<bool, StoreError> {
-        let free_bytes = || self.reserve.free_bytes().map(|it| it + self.snapshots.pinned_bytes());
+        let free_bytes = || self.reserve.free_bytes().map(|it| it + self.revocable_bytes());
         let needed_bytes = || self.config.disk_reserve_bytes + self.headroom_bytes();
         Ok(self.config.reclaims_early && free_bytes()? < needed_bytes() + margin_bytes)
     }
@@ -73,9 +115,9 @@ impl Shared {
         let flush_interval = if is_urgent { Duration::ZERO } else { FLUSH_INTERVAL };
         let mut is_due = false;
         // The compactor revokes snapshots, because deleting their files may take seconds.
-        let has_pinned_ssts = self.snapshots.pinned_bytes() > 0;
+        let has_revocable_files = self.revocable_bytes() > 0;
         self.notify(|work| {
-            work.needs_compaction |= has_pinned_ssts || is_full && !work.is_disk_full;
+            work.needs_compaction |= has_revocable_files || is_full && !work.is_disk_full;
             work.needs_compaction |= is_early && !work.is_reclaiming_early;
             work.is_disk_full = is_full;
             work.is_reclaiming_early = is_early;
@@ -114,7 +156,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Handles the result of a flush or compaction. If it ran out of space, revokes snapshots,
+    /// Handles the result of a flush or compaction. If it ran out of space, frees revocable space,
     /// releases the reserve or sleeps briefly, and returns `None` so that the caller retries.
     pub(super) fn recover_from_no_space<T>(
         &self,
@@ -122,7 +164,10 @@ impl Shared {
     ) -> Result<Option<T>, StoreError> {
         match written {
             Err(error) if error.is_no_space() => {
-                if !self.snapshots.revoke_for_space() && !self.reserve.release() {
+                if !self.retention.trim(0, 0)
+                    && !self.snapshots.revoke_for_space()
+                    && !self.reserve.release()
+                {
                     tracing::warn!(%error, "no space for a flush or compaction; retrying");
                     let should_continue = |work: &mut BackgroundState| work.stop_reason.is_none();
                     self.changed.wait_while_for(

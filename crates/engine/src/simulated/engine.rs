@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::SimulatedVolume;
 use super::checkpoint::SimulatedCheckpoint;
 use crate::{
-    Change, CheckpointReader, ColumnFamily, Engine, FrameLocation, OpenError, Position,
-    ReadFailures, ReadMode, ReplicaEngine, Scan, Snapshot, StoreError, encode_changes,
+    Change, CheckpointReader, ColumnFamily, Engine, FrameLocation, LogPage, LogQuery, OpenError,
+    Position, ReadFailures, ReadMode, ReplicaEngine, Scan, Snapshot, StoreError, encode_changes,
 };
 
 /// How many full memtables may be waiting to be flushed.
@@ -70,6 +70,10 @@ impl Engine for SimulatedEngine {
         self.volume.wait_for_fsync();
         self.volume.0.lock().lsm.sync_until(end);
         Ok(())
+    }
+
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError> {
+        Ok(self.volume.0.lock().lsm.read_log(query))
     }
 
     fn manage_space(&self, _: bool) -> Result<(), StoreError> {

@@ -6,10 +6,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use shell::rng::SplitMix64;
 
+use crate::archive::index::page_of;
 use crate::memory::MemoryTables;
-use crate::{Change, ColumnFamily, FrameLocation, Position, RecoveredLog, decode_changes};
+use crate::{
+    Change, ColumnFamily, FrameLocation, LogPage, LogQuery, Position, RecoveredLog, decode_changes,
+};
 
 const FRAME_HEADER_BYTES: u64 = 40;
+/// Few enough that an archiver can fall too far behind.
+const MAX_RETAINED_FRAMES: usize = 400;
 
 /// The contents of all column families at a position of the log. It is cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +59,8 @@ pub(super) struct Lsm {
     memtable_bytes: u64,
     max_memtable_bytes: u64,
     frames: VecDeque<Frame>,
+    /// The frames of flushed files, which only an archiver reads.
+    retained: VecDeque<Frame>,
     pub(super) last: Position,
     wal_number: u64,
     pub(super) first_retained_wal: u64,
@@ -112,6 +119,11 @@ impl Lsm {
         Some(self.frames[found.ok()?].body.clone())
     }
 
+    pub(super) fn read_log(&self, query: LogQuery) -> Option<LogPage> {
+        let frames = self.retained.iter().chain(&self.frames);
+        page_of(&Vec::from_iter(frames.map(|it| (it.position.index, it.body.clone()))), query)
+    }
+
     /// Makes the frames before this offset durable.
     pub(super) fn sync_until(&mut self, end: u64) {
         self.synced_end = self.synced_end.max(end);
@@ -147,7 +159,9 @@ impl Lsm {
             self.sync_until(oldest.wal_end);
             self.flushed = oldest.image;
             let first_kept = self.first_retained_wal.min(oldest.wal_number + 1);
-            self.frames.retain(|frame| frame.location.wal_number >= first_kept);
+            let n_removed = self.frames.partition_point(|it| it.location.wal_number < first_kept);
+            self.retained.extend(self.frames.drain(..n_removed));
+            self.retained.drain(..self.retained.len().saturating_sub(MAX_RETAINED_FRAMES));
         }
     }
 

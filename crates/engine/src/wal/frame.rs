@@ -162,6 +162,15 @@ impl<'a> Frame<'a> {
         is_valid.then_some(frame)
     }
 
+    /// The length of the frame that starts `bytes`, if at least its header is there and valid.
+    pub(crate) fn announced_len(bytes: &[u8], wal: &WalHeader) -> Option<u64> {
+        let header_bytes = frame_header_bytes(wal.format);
+        let (header, crc) = bytes.get(..header_bytes)?.split_last_chunk::<CHECKSUM_BYTES>()?;
+        let body_bytes = header.strip_prefix(&MARKER)?.get_u32_le();
+        let is_valid = checksum(header, wal.salt) == u32::from_le_bytes(*crc);
+        is_valid.then_some(header_bytes as u64 + u64::from(body_bytes))
+    }
+
     /// Parses a frame without verifying its checksums.
     fn parse(bytes: &'a [u8], format: u8) -> Option<Self> {
         let (header, rest) = bytes.split_at_checked(frame_header_bytes(format))?;

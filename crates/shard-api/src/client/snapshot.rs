@@ -1,4 +1,4 @@
-//! Shell. The client for a shard's routes under `/admin/v1/snapshots`.
+//! Shell. The client for a shard's routes under `/admin/v1/snapshots` and `/admin/v1/archive`.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use ring::RangeSet;
 
 use super::{ClientError, ShardClient, encode, protocol_error, refusal};
 use crate::types::{
-    Accepted, Confirmation, HoldRequest, KEYS_HEADER, MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER,
-    PageQuery, SnapshotId, SnapshotPage,
+    Accepted, BasePageQuery, Committed, Confirmation, HoldRequest, KEYS_HEADER, LogPageQuery,
+    MAX_PAGE_BYTES, NEXT_HEADER, OFFSET_HEADER, PageQuery, SnapshotId, SnapshotPage,
 };
 
 /// The minimum timeout for a page, which may have to wait while the shard serves its clients.
@@ -25,7 +25,9 @@ impl ShardClient {
         id: SnapshotId,
         request: HoldRequest,
     ) -> Result<(), ClientError> {
-        let (path, body) = (path(id, "/prepare"), encode(address, &request)?);
+        // Earlier releases would ignore the marker, and take a snapshot. They lack this route.
+        let path = path(id, if request.marker.is_some() { "/prepare-marker" } else { "/prepare" });
+        let body = encode(address, &request)?;
         self.send(address, Method::POST, &path, body).await.map(|Accepted {}| ())
     }
 
@@ -35,9 +37,8 @@ impl ShardClient {
         address: &str,
         id: SnapshotId,
         request: HoldRequest,
-    ) -> Result<(), ClientError> {
-        let (path, body) = (path(id, "/hold"), encode(address, &request)?);
-        self.send(address, Method::POST, &path, body).await.map(|Accepted {}| ())
+    ) -> Result<Committed, ClientError> {
+        self.send(address, Method::POST, &path(id, "/hold"), encode(address, &request)?).await
     }
 
     /// Makes the shard resume its commands and confirm its snapshot (`POST
@@ -46,8 +47,9 @@ impl ShardClient {
         &self,
         address: &str,
         id: SnapshotId,
+        committed: &Committed,
     ) -> Result<Confirmation, ClientError> {
-        self.send(address, Method::POST, &path(id, "/release"), Bytes::new()).await
+        self.send(address, Method::POST, &path(id, "/release"), encode(address, committed)?).await
     }
 
     /// Restarts a snapshot's idle timeout, and returns the ranges that the shard has in it (`POST
@@ -94,7 +96,30 @@ impl ShardClient {
         shard: &str,
         query: PageQuery,
     ) -> Result<Response<Body>, ClientError> {
-        let path = path(id, &format!("/pages/{shard}?{query}"));
+        self.stream_page(address, &path(id, &format!("/pages/{shard}?{query}"))).await
+    }
+
+    /// Requests a page of the named shard's log, and leaves its body unread.
+    pub async fn stream_log_page(
+        &self,
+        address: &str,
+        shard: &str,
+        query: LogPageQuery,
+    ) -> Result<Response<Body>, ClientError> {
+        self.stream_page(address, &format!("admin/v1/archive/log/{shard}?{query}")).await
+    }
+
+    /// Requests a page of a base of the named shard, and leaves its body unread.
+    pub async fn stream_base_page(
+        &self,
+        address: &str,
+        shard: &str,
+        query: BasePageQuery,
+    ) -> Result<Response<Body>, ClientError> {
+        self.stream_page(address, &format!("admin/v1/archive/base/{shard}?{query}")).await
+    }
+
+    async fn stream_page(&self, address: &str, path: &str) -> Result<Response<Body>, ClientError> {
         let url = url_of(format_args!("{address}/{path}"));
         let response = self.authorized().stream(&url, self.timeout.max(PAGE_TIMEOUT)).await;
         let response = response

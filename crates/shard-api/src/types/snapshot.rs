@@ -1,6 +1,7 @@
 //! Pure. The requests and responses with which a client takes a snapshot of the whole cluster and
 //! reads it, through a router's `/snapshots`, and those that the router sends to the shards.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -147,6 +148,25 @@ pub struct HoldRequest {
     pub incarnation: Incarnation,
     /// The client's request.
     pub snapshot: SnapshotRequest,
+    /// If set, the shard logs a marker instead of taking a snapshot.
+    pub marker: Option<MarkerRequest>,
+}
+
+/// What an archiver has a shard record in a marker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkerRequest {
+    /// The index before which the shard's log has been archived.
+    pub archived_index: u64,
+    /// The newest time that the archive can restore, in Unix milliseconds, or 0.
+    pub restorable_ms: u64,
+}
+
+/// The committed transactions that have yet to finish. A shard's `hold` returns those that it has
+/// decided, and its `release` receives those of all shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Committed {
+    /// `None` comes from release 0.3, which can only take part in a barrier that finds none.
+    pub ids: Option<BTreeSet<u64>>,
 }
 
 /// The response to a shard's `POST /snapshots/{id}/release`.
@@ -156,6 +176,9 @@ pub struct Confirmation {
     pub ranges: RangeSet,
     /// How long commands were held, in microseconds.
     pub pause_us: u64,
+    /// The size of the shard's table files.
+    #[serde(default)]
+    pub table_bytes: u64,
 }
 
 impl Problem {

@@ -3,7 +3,7 @@
 use super::super::record::LARGE_VALUE_BYTES;
 use super::*;
 
-fn records_of(snapshot: &Snapshot, range: RingRange) -> Model {
+pub(super) fn records_of(snapshot: &Snapshot, range: RingRange) -> Model {
     let entries = snapshot.scan(range).map(Result::unwrap);
     entries.filter_map(|(key, record)| Some((key, record?))).collect()
 }
@@ -61,4 +61,23 @@ fn a_corrupt_record_fails_the_scan_and_is_named() {
     engine.corrupt(RecordKey::new(b"the key").as_bytes(), b"?").unwrap();
     let error = store.snapshot().unwrap().scan(RingRange::FULL).next().unwrap().unwrap_err();
     assert!(!error.is_fatal() && error.to_string().contains("the key"), "{error}");
+}
+
+#[test]
+fn an_overlay_adds_replaces_and_removes_records_in_order() {
+    let (_, store) = new_memory_store(Durability::EverySec);
+    let key = |point| RecordKey::with_point(Point(point), b"key");
+    store.commit(&[2, 3, 5, 6].map(|point| Op::Put(key(point), record(1, "old")))).unwrap();
+    let snapshot = store.snapshot().unwrap();
+    let new = Record::decode(record(2, "new")).ok();
+    let puts = [1, 3, 4, 7].map(|point| (key(point), new.clone()));
+    snapshot.set_overlay(puts.into_iter().chain([(key(5), None)]).collect());
+    let versions = |first, last| {
+        let entries = snapshot.scan(RingRange::new(Point(first), Point(last)).unwrap());
+        let entries = entries.map(Result::unwrap);
+        Vec::from_iter(entries.filter_map(|(key, record)| Some((key.point().0, record?.version))))
+    };
+    assert_eq!(versions(0, u128::MAX), [(1, 2), (2, 1), (3, 2), (4, 2), (6, 1), (7, 2)]);
+    assert_eq!(versions(3, 4), [(3, 2), (4, 2)]);
+    assert_eq!([3, 5].map(|point| snapshot.get(&key(point)).unwrap()), [new, None]);
 }

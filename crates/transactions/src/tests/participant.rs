@@ -54,7 +54,7 @@ impl Shard {
     /// Expects the attempt to wait for the first of the keys.
     #[track_caller]
     fn queue(&mut self, id: u64, mode: LockMode, keys: &[u16]) {
-        assert_eq!(self.ask(id, mode, keys), Ok(Admission::Queued(Some(point(keys[0])))));
+        assert_eq!(self.ask(id, mode, keys), Ok(Admission::Queued(point(keys[0]))));
     }
 
     fn step(&mut self, id: u64, request: Request) -> Result<Effects, StepError> {
@@ -280,18 +280,13 @@ fn locks_and_intents_are_limited() {
 }
 
 #[test]
-fn a_pause_drains_the_decisions_and_ends_by_itself() {
+fn a_decision_is_listed_until_it_is_forgotten() {
     let mut shard = Shard::new();
     shard.lock(1, Exclusive, &[1]);
-    shard.lock(2, Exclusive, &[2]);
     assert_eq!(shard.decide(1, 1), Ok(Response::Done));
-    shard.participant.pause(POLL_INTERVAL);
-    assert_eq!(shard.decide(2, 2), Ok(Response::Revoked));
-    assert_eq!(shard.ask(3, Exclusive, &[2]), Ok(Admission::Queued(None)));
-    assert!(!shard.participant.allows_snapshot());
+    assert!(shard.participant.decisions().eq([1]));
     assert_eq!(shard.step(1, Request::Forget { home: point(1) }).unwrap().records.len(), 1);
-    assert!(shard.participant.allows_snapshot());
-    assert_eq!(shard.woken_after(POLL_INTERVAL), [3]);
+    assert_eq!(shard.participant.decisions().next(), None);
 }
 
 #[test]
@@ -312,7 +307,7 @@ fn a_damaged_decision_is_not_mistaken_for_an_abort() {
     let decision = TransactionRecord { kind: TransactionRecordKind::Decision, ..intent(1, 1) };
     assert!(!shard.participant.load(decision, None, shard.now));
     assert_eq!(shard.step(1, Request::Resolve { home: point(1) }), Err(StepError::Damaged));
-    assert!(!shard.participant.allows_snapshot());
+    assert!(shard.participant.decisions().eq([1]));
 }
 
 #[test]

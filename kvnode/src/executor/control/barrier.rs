@@ -1,16 +1,15 @@
-//! Shell. Holds commands while a snapshot is taken; the `barrier` crate makes the decisions.
+//! Shell. Holds commands for a snapshot or a marker; the `barrier` crate makes the decisions.
 //!
 //! Only clients' commands are held. Expiry removes keys that no client can see, and a handoff
 //! writes only outside the claims, or changes the claims first.
-//!
-//! A hold needs a shard without decisions. If all shards are held, no intent is committed, so
-//! snapshots that omit the intents contain only whole transactions.
 
 use std::time::Duration;
 
 use barrier::{Gate, Refusal};
+use engine::Marker;
 use shard_api::{Problem, SnapshotId};
 use shell::clock::since_boot;
+use store::TransactionRecordKind;
 
 use super::requests::{BarrierRequest, BegunHold};
 use crate::executor::locks::Locks;
@@ -21,15 +20,13 @@ use crate::executor::transaction::ShardData;
 #[derive(Default)]
 pub(in crate::executor) struct Barrier {
     pub(in crate::executor) gate: Gate<Claims>,
-    /// The snapshot for which transactions across shards were last paused.
-    paused_for: Option<SnapshotId>,
 }
 
-/// What a step of the barrier borrows from the executor. It cannot write records.
+/// What a step of the barrier borrows from the executor.
 pub(super) struct BarrierContext<'a> {
-    pub(super) data: &'a ShardData,
+    pub(super) data: &'a mut ShardData,
     pub(super) range_table: &'a RangeTable,
-    pub(super) locks: &'a mut Locks,
+    pub(super) locks: &'a Locks,
     /// When the step started, as the time since boot.
     pub(super) started_at: Duration,
     /// The time against which TTLs are checked, in Unix milliseconds.
@@ -44,16 +41,11 @@ impl Barrier {
         request: BarrierRequest,
     ) -> bool {
         match request {
-            BarrierRequest::Prepare(id, max_pause, reply) => {
-                drop(reply.send(self.prepare(context, id, max_pause)));
-            }
-            BarrierRequest::Hold(id, max_pause, reply) => {
-                drop(reply.send(self.hold(context, id, max_pause)));
+            BarrierRequest::Prepare(reply) => drop(reply.send(self.check_hold(context))),
+            BarrierRequest::Hold(id, max_pause, marker, reply) => {
+                drop(reply.send(self.hold(context, id, max_pause, marker)));
             }
             BarrierRequest::Release(id, reply) => {
-                if self.paused_for.take_if(|paused_for| *paused_for == id).is_some() {
-                    context.locks.participant.resume();
-                }
                 drop(reply.send(self.gate.release(
                     id.0,
                     &context.range_table.claims(),
@@ -76,44 +68,37 @@ impl Barrier {
             return Err(Problem::new(409, "migrating hash tags", detail));
         }
         if !context.locks.unlisted.is_empty() {
-            return Err(busy(Refusal::Committing));
+            return Err(busy(Refusal::DamagedTransaction));
         }
         self.gate.check(context.started_at).map_err(busy)
     }
 
-    fn prepare(
+    fn hold(
         &mut self,
         context: &mut BarrierContext<'_>,
         id: SnapshotId,
         max_pause: Duration,
-    ) -> Result<bool, Problem> {
-        self.check_hold(context)?;
-        let is_ready = context.locks.participant.allows_snapshot();
-        // A decision whose router has died will not go soon enough to be worth a pause.
-        let abandoned = &context.data.stats.abandoned_transactions;
-        if !is_ready && abandoned.iter().any(|transaction| transaction.slots.is_empty()) {
-            return Err(busy(Refusal::Committing));
-        }
-        if self.paused_for.replace(id) != Some(id) {
-            context.locks.participant.pause(since_boot().saturating_add(max_pause));
-        }
-        Ok(is_ready)
-    }
-
-    fn hold(
-        &mut self,
-        context: &BarrierContext<'_>,
-        id: SnapshotId,
-        max_pause: Duration,
+        marker: Option<Marker>,
     ) -> Result<BegunHold, Problem> {
         self.check_hold(context)?;
-        if !context.locks.participant.allows_snapshot() {
-            return Err(busy(Refusal::Committing));
+        let participant = &context.locks.participant;
+        if let Some(marker) = marker {
+            // For a snapshot, the release finds out whether a damaged record matters.
+            if !participant.damaged().is_empty() {
+                return Err(busy(Refusal::DamagedTransaction));
+            }
+            context.data.writer.seal_with(marker);
         }
         let claims = context.range_table.claims();
         let last_batch = context.data.writer.last_batch();
         let pending = self.gate.hold(id.0, claims, last_batch, since_boot(), max_pause);
-        Ok(BegunHold { pending: pending.map_err(busy)?, now_ms: context.now_ms })
+        let intents = participant.records().filter(|it| it.kind == TransactionRecordKind::Intent);
+        Ok(BegunHold {
+            decisions: participant.decisions().collect(),
+            intents: intents.collect(),
+            pending: pending.map_err(busy)?,
+            now_ms: context.now_ms,
+        })
     }
 }
 

@@ -8,11 +8,12 @@ use std::time::Duration;
 use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
 use commands::collection::PageExtent;
+use engine::Marker;
 use handoff::{HandoffId, Version};
 use ring::{DatabaseSet, PageRange, Point, RangeSet};
 use shard_api::router_protocol::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
-use store::{BatchNo, Flushes, RecordKey};
+use store::{BatchNo, Flushes, RecordKey, TransactionRecord};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::executor::eviction::{ScanResult, ScanStep};
@@ -146,18 +147,20 @@ pub(crate) struct ReplicaSample {
 /// A step of a snapshot's barrier, with the channel for its result.
 #[derive(Debug)]
 pub(crate) enum BarrierRequest {
-    /// Checks that a hold could begin, and admits no new decisions of transactions for at most this
-    /// long. Receives whether the earlier ones are gone. Repeating it does not extend the time.
-    Prepare(SnapshotId, Duration, oneshot::Sender<Result<bool, Problem>>),
-    /// Holds commands for at most this long.
-    Hold(SnapshotId, Duration, oneshot::Sender<Result<BegunHold, Problem>>),
+    /// Checks that a hold could begin.
+    Prepare(oneshot::Sender<Result<(), Problem>>),
+    /// Holds commands for at most this long, and logs the marker if there is one.
+    Hold(SnapshotId, Duration, Option<Marker>, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.
     Release(SnapshotId, oneshot::Sender<Result<Released<Claims>, Unconfirmed>>),
 }
 
 /// Confirms that commands are being held.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct BegunHold {
+    /// The IDs of the transactions that the shard has decided.
+    pub(crate) decisions: Vec<u64>,
+    pub(crate) intents: Vec<TransactionRecord>,
     pub(crate) pending: PendingCommit,
     /// The time against which TTLs are checked, in Unix milliseconds.
     pub(crate) now_ms: u64,

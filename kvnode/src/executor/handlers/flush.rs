@@ -36,6 +36,8 @@ impl Executor {
         let flush = Flushes::new(scope, &ranges, self.data.clock.next_version());
         let batch = self.data.writer.add_flushes(&flush);
         if !matches!(scope, Scope::Database(DATABASES..)) {
+            let databases = (0..DATABASES).filter(|database| scope.includes(*database, &[]));
+            self.data.writer.note_flushed(databases.collect());
             let broker = &self.data.broker;
             self.data.trackers.feeds().for_each(|feed| broker.send(feed, batch, &Event::Flushed));
         }

@@ -157,7 +157,7 @@ impl Executor {
             self.locks.participant.lock(id, lock, LockWaiter::of(session), fresh, since_boot());
         let ticket = match admission.map_err(step_error)? {
             Admission::Granted(ticket) => ticket,
-            Admission::Queued(point) => return Ok(Response::Queued(point)),
+            Admission::Queued(point) => return Ok(Response::Queued(Some(point))),
             Admission::Revoked => return Ok(Response::Revoked),
         };
         self.locks.participant.note_databases(id, databases);

@@ -4,11 +4,13 @@ use shard_api::{Problem, SnapshotId};
 
 use super::*;
 
-pub(super) const ID: SnapshotId = SnapshotId(1);
+const ID: SnapshotId = SnapshotId(1);
 
 impl Fixture {
     pub(super) fn hold(&mut self, max_pause: Duration) -> Result<BegunHold, Problem> {
-        self.control(|reply| ControlRequest::Barrier(BarrierRequest::Hold(ID, max_pause, reply)))
+        self.control(|reply| {
+            ControlRequest::Barrier(BarrierRequest::Hold(ID, max_pause, None, reply))
+        })
     }
 
     /// Returns the confirmed ranges.

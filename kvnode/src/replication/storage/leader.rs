@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{
-    Change, ColumnFamily, Engine, LazyValue, Lease, OnCommit, RawScan, ReadFailures, ReadMode,
-    ReplicaEngine, Scan, Snapshot, Summary, TableStatistics, encode_changes,
+    Change, ColumnFamily, Engine, LazyValue, Lease, LogPage, LogQuery, OnCommit, RawScan,
+    ReadFailures, ReadMode, ReplicaEngine, RetainedLog, Scan, Snapshot, Summary, TableStatistics,
+    encode_changes,
 };
 use parking_lot::Mutex;
 use planted::Bug;
@@ -122,6 +123,14 @@ impl Engine for ReplicatedEngine {
             Durability::Always => Ok(()),
             Durability::EverySec => wait_for(|done| self.propose(barrier(), done)),
         }
+    }
+
+    fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError> {
+        self.disk.read_log(query)
+    }
+
+    fn retained_log(&self) -> RetainedLog {
+        self.disk.retained_log()
     }
 
     fn can_commit_now(&self) -> bool {

@@ -10,7 +10,7 @@ use ring::Point;
 use store::{Kind, RecordKey, TransactionRecord};
 use transactions::{
     Admission, Fetched, Grant, Limits, Lock, LockMode, Participant, Request, Response, StepError,
-    Ticket, TransactionId, Wait, Write,
+    Stored, Ticket, TransactionId, Wait, Write,
 };
 
 use super::history::{Cell, Cells, N_KEYS, live};
@@ -37,6 +37,16 @@ fn key_number(key: &RecordKey) -> usize {
     key.key()[0].into()
 }
 
+fn cells_of(writes: Vec<(RecordKey, Write)>) -> Cells {
+    let cells = writes.into_iter().map(|(key, write)| match write {
+        Write::Put { mut value, expiry_ms, .. } => {
+            (key_number(&key), Some(Cell { writer: value.bytes.get_u64(), expiry_ms }))
+        }
+        _ => (key_number(&key), None),
+    });
+    cells.collect()
+}
+
 pub(super) const fn millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
@@ -47,6 +57,16 @@ pub(super) struct Disk {
     pub(super) records: BTreeMap<TransactionRecord, Bytes>,
     /// The operations that have committed here. Only the checker reads this.
     pub(super) committed: BTreeSet<u64>,
+}
+
+impl Disk {
+    /// The writes of each intent, with the ID of its attempt.
+    pub(super) fn intents(&self) -> impl Iterator<Item = (u64, Cells)> {
+        self.records.iter().filter_map(|(record, value)| match Stored::decode(value)? {
+            Stored::Intent { writes, .. } => Some((record.id, cells_of(writes))),
+            Stored::Decision(_) => None,
+        })
+    }
 }
 
 pub(super) struct Shard {
@@ -138,20 +158,14 @@ impl Shard {
         if let Request::Lock(lock) = &request {
             let response = match self.participant.lock(id, lock, id.0, fresh, now)? {
                 Admission::Granted(ticket) => self.fetch(id, lock, ticket, millis(now)),
-                Admission::Queued(point) => Response::Queued(point),
+                Admission::Queued(point) => Response::Queued(Some(point)),
                 Admission::Revoked => Response::Revoked,
             };
             return Ok((response, 0));
         }
         let commits = matches!(request, Request::Commit { .. }).then_some(id.0);
         let effects = self.participant.step(id, request, now, millis(now))?;
-        let writes = effects.writes.into_iter().map(|(key, write)| match write {
-            Write::Put { mut value, expiry_ms, .. } => {
-                (key_number(&key), Some(Cell { writer: value.bytes.get_u64(), expiry_ms }))
-            }
-            _ => (key_number(&key), None),
-        });
-        let writes: Cells = writes.collect();
+        let writes = cells_of(effects.writes);
         if !writes.is_empty() || !effects.records.is_empty() {
             self.write(&writes, commits);
         }

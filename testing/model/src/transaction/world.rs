@@ -2,7 +2,7 @@
 
 mod recovery;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(super) enum Event {
     Deliver,
     /// A shard's log becomes durable.
     Sync,
-    /// A backup, if all shards allow it.
+    /// A backup or a restore point.
     Snapshot,
     /// A router gives up on a request, which may still arrive.
     Lose,
@@ -67,8 +67,6 @@ pub(super) enum Event {
     Flush,
     /// A disk fills up, or gets room again.
     FillDisk,
-    /// A shard lets its decisions drain for a backup.
-    Pause,
     /// Recovery starts, although the routers may be alive.
     Recover,
 }
@@ -174,7 +172,6 @@ impl World {
             Event::Sweep => self.sweep(id, key),
             Event::Flush => self.flush(id, shard),
             Event::FillDisk => self.shards[shard].is_full ^= true,
-            Event::Pause => self.shards[shard].participant.pause(self.now + TICK),
             Event::Recover => self.recover(shard, self.now + ABANDONED_AFTER),
         }
         self.poll();
@@ -447,15 +444,20 @@ impl World {
         }
     }
 
+    /// A snapshot has the stored values, and the intents for which any shard reports a decision.
     fn check_snapshot(&mut self) -> Result<(), Violation> {
-        if !self.shards.iter().all(|shard| shard.participant.allows_snapshot()) {
-            return Ok(());
-        }
-        if self.shards.iter().any(|shard| !shard.disk.records.is_empty()) {
-            self.history.reached.insert("a snapshot with intents");
-        }
-        let values =
+        let decided: BTreeSet<u64> =
+            self.shards.iter().flat_map(|shard| shard.participant.decisions()).collect();
+        let mut values: [Option<Cell>; N_KEYS] =
             std::array::from_fn(|key| self.shards[self.owners[key % N_SLOTS]].disk.values[key]);
+        for (id, writes) in self.shards.iter().flat_map(|shard| shard.disk.intents()) {
+            if decided.contains(&id) {
+                writes.into_iter().for_each(|(key, cell)| values[key] = cell);
+                self.history.reached.insert("a snapshot that applies an intent");
+            } else {
+                self.history.reached.insert("a snapshot that omits an intent");
+            }
+        }
         let is_committed = |id| self.shards.iter().any(|shard| shard.disk.committed.contains(&id));
         self.history.check(values, is_committed, millis(self.now))
     }

@@ -6,7 +6,6 @@ use store::{TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind};
 
 use super::*;
 use crate::executor::locks::DAMAGED;
-use crate::executor::tests::barrier::ID;
 
 fn start_both(shard: &mut Fixture) {
     shard.store_intent(1, vec![put("a", "new")]);
@@ -110,21 +109,13 @@ fn old_records_are_reported_to_routers() {
 }
 
 #[test]
-fn a_barrier_waits_for_decisions_admits_no_new_ones_and_holds_steps() {
+fn a_barrier_lists_the_unfinished_transactions_and_holds_steps() {
     let mut shard = shard();
     start_both(&mut shard);
-    let late = commit(shard.lock_key(3, "c"), put("c", "new"), &[ELSEWHERE]);
-    let request =
-        |reply| ControlRequest::Barrier(BarrierRequest::Prepare(ID, Duration::MAX, reply));
-    assert!(!shard.control(request).unwrap());
-    assert!(shard.hold(Duration::MAX).is_err());
-    assert_eq!(shard.step(3, &late), Response::Revoked);
-    assert_eq!(shard.step(4, &Request::Lock(lock_of([key("c")]))), Response::Queued(None));
-    shard.step(2, &Request::Forget { home: slot("b") });
-    assert!(shard.control(request).unwrap());
-    shard.hold(Duration::MAX).unwrap();
+    let hold = shard.hold(Duration::MAX).unwrap();
+    assert_eq!(hold.decisions, [2]);
+    assert!(hold.intents.iter().map(|intent| intent.id).eq([1]));
     assert!(matches!(shard.run_step(1, &finish("a")), CommandOutcome::Hold(Hold::Barrier(_))));
     shard.release().unwrap();
-    assert_eq!(shard.wakeups(), [Wakeup::Transaction(4)]);
-    shard.store_decision(4, "c");
+    finish_both(&mut shard);
 }

@@ -5,10 +5,15 @@ use std::sync::Arc;
 use commands::collection::{Builder, Head};
 use engine::MemoryEngine;
 use rdb::{Entry, Item, Limits, Reader, Value};
-use ring::KeyHash;
-use store::{Durability, Op, Store, StoreConfig};
+use ring::{KeyHash, RangeSet};
+use store::{
+    BlockingLimit, Durability, Flushes, Op, Scope, Store, StoreConfig, TRANSACTION_EXPIRY_MS,
+    TransactionRecord, TransactionRecordKind,
+};
+use transactions::{Stored, Write};
 
 use super::*;
+use crate::apply_intents;
 
 const NOW_MS: u64 = 1_000;
 const CONFIG: StoreConfig = StoreConfig::small(Durability::EverySec);
@@ -218,4 +223,68 @@ fn a_damaged_block_is_skipped_only_if_it_holds_nothing_but_unused_pages() {
         let store = open();
         assert_eq!(first_page(&store.snapshot().unwrap()).ok().map(|page| page.n_keys), n_keys);
     }
+}
+
+const fn intent(id: u64) -> TransactionRecord {
+    TransactionRecord { kind: TransactionRecordKind::Intent, id, slot: Point::MIN }
+}
+
+fn put_intent(id: u64, writes: Vec<(RecordKey, Write)>) -> Op {
+    let stored = Stored::Intent { home: Point::MIN, writes }.encode();
+    put(intent(id).key(), Kind::String, &stored, Some(TRANSACTION_EXPIRY_MS))
+}
+
+/// Turns an [`Op::Put`] into the write of a transaction.
+fn write_of(op: &Op) -> (RecordKey, Write) {
+    let record = Record::decode(op.record().unwrap().clone()).unwrap();
+    let value = commands::Value { kind: record.kind, bytes: record.value.unwrap() };
+    let change = commands::Change::Content;
+    (op.key().clone(), Write::Put { value, expiry_ms: record.expiry_ms, change })
+}
+
+fn all_items(snapshot: &Snapshot) -> Vec<Item> {
+    all_pages(snapshot, &[RingRange::FULL], Point::MIN, None).iter().flat_map(items).collect()
+}
+
+#[test]
+fn only_committed_intents_are_applied() {
+    let old = |name, expiry_ms| put(key(0, name), Kind::String, b"old", expiry_ms);
+    let elements = Vec::from_iter((0..200).map(|n| Bytes::from(format!("{n:0500}"))));
+    let mut expected = list(&key(0, "list"), &elements);
+    expected.push(put(key(0, "replaced"), Kind::String, b"new", Some(NOW_MS + 1)));
+    let snapshot = snapshot_of(&[
+        old("replaced", None),
+        old("removed", None),
+        old("persisted", Some(NOW_MS)),
+        old("undecided", None),
+        put_intent(1, expected.iter().map(write_of).collect()),
+        put_intent(2, vec![(key(0, "removed"), Write::Remove)]),
+        put_intent(3, vec![(key(0, "persisted"), Write::SetExpiry(None))]),
+        put_intent(4, vec![(key(0, "undecided"), Write::Remove)]),
+    ]);
+    // Transaction 5 has already finished here.
+    apply_intents(&snapshot, [1, 2, 3, 5].map(intent)).unwrap();
+    expected.extend([old("persisted", None), old("undecided", None)]);
+    assert_eq!(all_items(&snapshot), all_items(&snapshot_of(&expected)));
+}
+
+#[test]
+fn an_earlier_flush_hides_no_intent_and_an_intent_revives_no_flushed_key() {
+    let store = Store::without_thread(Arc::new(MemoryEngine::default()), CONFIG);
+    let new = put(key(0, "new"), Kind::String, b"v", None);
+    let writes = vec![write_of(&new), (key(0, "old"), Write::SetExpiry(None))];
+    store.commit(&[put(key(0, "old"), Kind::String, b"v", None), put_intent(1, writes)]).unwrap();
+    let mut writer = store.writer().unwrap();
+    writer.add_flushes(&Flushes::new(Scope::All, &RangeSet::full(), 9));
+    writer.seal(BlockingLimit::None);
+    let snapshot = store.snapshot().unwrap();
+    apply_intents(&snapshot, [intent(1)]).unwrap();
+    assert_eq!(keys(&[first_page(&snapshot).unwrap()]), [key(0, "new")]);
+}
+
+#[test]
+fn a_malformed_intent_is_an_error() {
+    let damaged = put(intent(1).key(), Kind::String, b"?", Some(TRANSACTION_EXPIRY_MS));
+    let applied = apply_intents(&snapshot_of(&[damaged]), [intent(1)]);
+    assert!(matches!(applied, Err(StoreError::Corrupt(_))));
 }

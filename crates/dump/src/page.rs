@@ -28,7 +28,7 @@ const MAX_PASSED_PAGES: usize = 32;
 
 /// Why a page cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PageError {
+pub enum PageError {
     /// The snapshot has been revoked, or a record is corrupt or unreadable.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -39,7 +39,7 @@ pub(crate) enum PageError {
 
 /// Reads the first page of the records in `ranges` that `query` selects and that are live at
 /// `now_ms`. The ranges must be sorted and disjoint. Blocks on disk reads.
-pub(crate) fn read_page(
+pub fn read_page(
     snapshot: &Snapshot,
     ranges: &[RingRange],
     query: PageQuery,

@@ -1,0 +1,261 @@
+//! Shell. Turns a restore point into an ordinary backup, by replaying one shard at a time into a
+//! scratch store.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+
+use bulk::{Page, Position, Progress};
+use engine::{Change, ColumnFamily, DiskEngine, Engine, OnFailure};
+use futures_util::TryStreamExt as _;
+use ring::{RangeSet, RingRange};
+use shard_api::{ClusterSnapshot, PageQuery, ShardSnapshot, SnapshotPage};
+use shell::blocking;
+use store::{Durability, RecordKey, Snapshot, StoreConfig, TransactionRecordKind};
+use tempfile::TempDir;
+
+use super::catalog::Archive;
+use super::recipe::{Recipe, ShardRecipe};
+use crate::catalog;
+use crate::create::Draft;
+use crate::crypto::{Cipher, Key};
+use crate::error::Error;
+use crate::layout::{BackupId, BackupPath, MANIFEST};
+use crate::location::Location;
+use crate::read::Backup;
+use crate::storage::{Storage, StorageOptions};
+
+const SCRATCH_STORE: StoreConfig = StoreConfig {
+    cache_bytes: 8 << 20,
+    write_buffer_bytes: 48 << 20,
+    disk_reserve_bytes: 0,
+    ..StoreConfig::small(Durability::EverySec)
+};
+
+/// Where a restore rebuilds a point.
+#[derive(Clone, Debug)]
+pub struct Scratch {
+    /// The parent of a temporary directory. The records of one shard are there unencrypted.
+    pub directory: PathBuf,
+    /// A location that keeps the rebuilt backup, for later restores of the same point.
+    pub cache: Option<PathBuf>,
+}
+
+/// The location of a rebuilt backup. Unless that is the cache, dropping this deletes it.
+pub(crate) struct Rebuilt {
+    pub(crate) storage: Storage,
+    pub(crate) path: BackupPath,
+    directory: TempDir,
+}
+
+/// Rebuilds a point, and so checks all its files. The backup has the same ID and key.
+pub(crate) async fn rebuild(
+    archive: Archive<'_>,
+    id: BackupId,
+    key: Option<&Key>,
+    scratch: &Scratch,
+    progress: &Progress,
+) -> Result<Rebuilt, Error> {
+    let directory = temporary_directory(&scratch.directory)?;
+    let location = scratch.cache.clone().unwrap_or_else(|| directory.path().join("backup"));
+    let storage = Storage::new(Location::Directory(location.clone()), &StorageOptions::default())?;
+    storage.prepare().await?;
+    let path = BackupPath { id, cluster_id: archive.path.cluster_id.clone() };
+    let rebuilt = Rebuilt { storage, path, directory };
+    if rebuilt.storage.files(&rebuilt.path.directory()).await?.contains_key(MANIFEST) {
+        return Ok(rebuilt);
+    }
+    catalog::delete(&rebuilt.storage, &rebuilt.path).await?;
+    progress.set_phase("reading manifests", None);
+    progress.set_note(format!("restore point {id}"));
+    let (recipe, cipher) = archive.recipe(id, key).await?;
+    check_space(&recipe, &scratch.directory, &location)?;
+    let replay = Replay { archive: &archive, recipe, cipher, progress };
+    let mut backup = replay.copy_all(&rebuilt, key).await?;
+    backup.manifest.settings = Some(replay.recipe.point.source.settings.clone());
+    backup.manifest.database_keys = backup.check_contents(progress).await?.database_keys();
+    let manifest = backup.manifest.encode(backup.cipher.as_deref())?;
+    rebuilt.storage.put(&rebuilt.path.file(MANIFEST), manifest.into()).await?;
+    Ok(rebuilt)
+}
+
+fn temporary_directory(parent: &Path) -> Result<TempDir, Error> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("ringkv-restore-").permissions(Permissions::from_mode(0o700));
+    let created = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
+    created.map_err(|error| failed(format_args!("cannot write to {}: {error}", parent.display())))
+}
+
+fn check_space(recipe: &Recipe, stores: &Path, backup: &Path) -> Result<(), Error> {
+    let (store_bytes, backup_bytes) = recipe.scratch_bytes();
+    let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
+    let shared_bytes = if device(stores) == device(backup) { backup_bytes } else { 0 };
+    for (path, needed_bytes) in [(stores, store_bytes + shared_bytes), (backup, backup_bytes)] {
+        let space = rustix::fs::statvfs(path).map_err(failed)?;
+        let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+        if free_bytes < needed_bytes {
+            return Err(failed(format_args!(
+                "it needs about {} MiB, but {} has {} MiB free",
+                needed_bytes >> 20,
+                path.display(),
+                free_bytes >> 20
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn failed(cause: impl Display) -> Error {
+    Error::Scratch(cause.to_string())
+}
+
+struct Replay<'a> {
+    archive: &'a Archive<'a>,
+    recipe: Recipe,
+    cipher: Option<Arc<Cipher>>,
+    progress: &'a Progress,
+}
+
+impl Replay<'_> {
+    fn describe(&self) -> ClusterSnapshot {
+        let Recipe { point, shards } = &self.recipe;
+        let shards = point.shards.iter().zip(shards).map(|(shard, recipe)| ShardSnapshot {
+            name: shard.name.clone(),
+            ranges: recipe.ranges.clone(),
+        });
+        ClusterSnapshot {
+            id: point.marker.to_string(),
+            cluster_id: point.source.cluster_id.clone(),
+            cluster_name: point.source.cluster_name.clone(),
+            instance: None,
+            colocated_databases: Some(point.source.colocated_databases),
+            restoring: false,
+            created_at_ms: point.name.unix_ms(),
+            pause_us: 0,
+            shards: shards.collect(),
+        }
+    }
+
+    /// Stores the chunks of all shards, but not the manifest.
+    async fn copy_all<'b>(&self, to: &'b Rebuilt, key: Option<&Key>) -> Result<Backup<'b>, Error> {
+        let Recipe { point, shards } = &self.recipe;
+        let lineage = point.source.lineage.clone();
+        let during_import = point.source.during_import;
+        let draft = Draft::new(&to.storage, &self.describe(), lineage, during_import, key)?;
+        let mut draft = draft.with_id(to.path.id);
+        let total = self.recipe.files().map(|(_, segment)| segment.raw_bytes).sum();
+        self.progress.set_phase("replaying", Some(total));
+        // The next commit or read reports the failure.
+        let on_failure: OnFailure = Arc::new(|_| ());
+        let directory = to.directory.path().join("store");
+        for (index, shard) in shards.iter().enumerate() {
+            self.progress.set_note(format!("shard {} of {}", index + 1, shards.len()));
+            let engine =
+                DiskEngine::open(&directory, SCRATCH_STORE, &on_failure).map_err(failed)?;
+            let store = Arc::new(self.replay(shard, Arc::new(engine)).await?);
+            let read_page = async |_: &str, from, _| {
+                let store = Arc::clone(&store);
+                blocking::run(move || store.page(from)).await?
+            };
+            draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
+            drop(store);
+            fs::remove_dir_all(&directory).map_err(failed)?;
+        }
+        Ok(draft.into_backup())
+    }
+
+    /// Brings an empty engine to the state of a shard at the point.
+    async fn replay(
+        &self,
+        shard: &ShardRecipe,
+        engine: Arc<dyn Engine>,
+    ) -> Result<Replayed, Error> {
+        let point = &self.recipe.point;
+        let owned: RangeSet = shard.ranges.iter().copied().collect();
+        let mut intents = BTreeSet::new();
+        let mut segments = pin!(self.archive.read_all(shard.files(), self.cipher.as_ref()));
+        while let Some(mut loaded) = segments.try_next().await? {
+            let mut changes = std::mem::take(&mut loaded.changes);
+            changes.retain(|change| {
+                let (cf, key, _) = change.parts();
+                let record = RecordKey::from_raw(key.clone()).filter(|_| cf != ColumnFamily::Meta);
+                let Some(key) = record else { return true };
+                intents.extend(key.as_transaction_record().filter(|it| {
+                    it.kind == TransactionRecordKind::Intent && point.committed.contains(&it.id)
+                }));
+                owned.contains(key.point())
+            });
+            let engine = Arc::clone(&engine);
+            blocking::run(move || commit(&*engine, &changes)).await??;
+            self.progress.advance(loaded.segment.raw_bytes);
+            self.progress.add(0, loaded.segment.raw_bytes);
+        }
+        let snapshot = Snapshot::new(engine.snapshot().map_err(failed)?);
+        dump::apply_intents(&snapshot, intents).map_err(failed)?;
+        Ok(Replayed {
+            snapshot,
+            ranges: owned.into(),
+            unix_ms: point.name.unix_ms(),
+            _engine: engine,
+        })
+    }
+}
+
+/// Fails before the disk is full, because the engine would then wait for space.
+fn commit(engine: &dyn Engine, changes: &[Change]) -> Result<(), Error> {
+    if engine.free_bytes().map_err(failed)? < engine.headroom_bytes() {
+        return Err(failed("the scratch directory is almost full"));
+    }
+    engine.commit(changes, false).map_err(failed)
+}
+
+/// The state of one shard at a point.
+struct Replayed {
+    snapshot: Snapshot,
+    ranges: Vec<RingRange>,
+    unix_ms: u64,
+    /// Closing it would revoke the snapshot.
+    _engine: Arc<dyn Engine>,
+}
+
+impl Replayed {
+    fn page(&self, from: Position) -> Result<Page, Error> {
+        let query = PageQuery { from: Some(from.point), to: None, offset: Some(from.offset) };
+        let SnapshotPage { fragment, n_keys, next, next_offset: offset } =
+            dump::read_page(&self.snapshot, &self.ranges, query, self.unix_ms).map_err(failed)?;
+        let next = next.map(|point| Position { point, offset });
+        Ok(Page { fragment, n_keys, next, has_collections: true })
+    }
+}
+
+/// Replays a point into the given engines, and returns all its pages. Unlike a restore, this needs
+/// no thread, and so runs in a simulation.
+///
+/// # Errors
+/// There is no such unencrypted point, or it cannot be rebuilt.
+#[cfg(feature = "testing")]
+pub async fn pages_of(
+    storage: &Storage,
+    id: BackupId,
+    new_engine: impl Fn() -> Arc<dyn Engine>,
+) -> Result<(ClusterSnapshot, Vec<Page>), Error> {
+    let found = super::select::find(storage, id).await?;
+    let (archive, id) = found.ok_or_else(|| Error::Selection(format!("no point {id}")))?;
+    let (recipe, cipher) = archive.recipe(id, None).await?;
+    let replay = Replay { archive: &archive, recipe, cipher, progress: &Progress::new() };
+    let mut pages = Vec::new();
+    for shard in &replay.recipe.shards {
+        let store = replay.replay(shard, new_engine()).await?;
+        let mut next = Some(ring::Point::MIN.into());
+        while let Some(from) = next {
+            let page = store.page(from)?;
+            next = page.next;
+            pages.push(page);
+        }
+    }
+    Ok((replay.describe(), pages))
+}

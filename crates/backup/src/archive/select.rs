@@ -1,0 +1,238 @@
+//! Shell. Finds the restore point that a user means.
+
+use bulk::{Cluster, Progress};
+use ring::DatabaseSet;
+use shell::clock::{Clock as _, SystemClock};
+use tokio::time::{Duration, Instant, sleep};
+
+use super::catalog::{Archive, newest, paths, peek};
+use super::moment::{Moment, format_time};
+use super::names::{ArchivePath, PointName};
+use super::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS};
+use crate::catalog::{self, Selector};
+use crate::error::Error;
+use crate::layout::{BackupId, BackupPath};
+use crate::lineage::stored;
+use crate::manifest::Summary;
+use crate::policy::{self, Listed, State};
+use crate::storage::Storage;
+
+/// An idle cluster gets no new point, so the wait for one ends after this time.
+const MAX_POINT_WAIT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a restore has been asked for.
+pub(crate) struct Wanted {
+    pub(crate) selector: Selector,
+    pub(crate) moment: Option<Moment>,
+    /// What the cluster is being restored from, which is then the latest.
+    pub(crate) pinned: Option<BackupId>,
+    /// The selected databases of the source.
+    pub(crate) databases: DatabaseSet,
+}
+
+/// An archive, and one of its points.
+type Selected<'a> = (Archive<'a>, BackupId);
+/// An archive, and its newest point.
+type Head = (ArchivePath, PointName);
+
+/// Returns `None` if an ordinary backup is meant.
+pub(crate) async fn select<'a>(
+    storage: &'a Storage,
+    cluster: &Cluster,
+    wanted: Wanted,
+    progress: &Progress,
+) -> Result<Option<Selected<'a>>, Error> {
+    let pinned = wanted.pinned.filter(|_| wanted.moment == Some(Moment::Latest));
+    if let (Selector::Id(id), _) | (_, Some(id)) = (wanted.selector, pinned) {
+        return find(storage, id).await;
+    }
+    let now_ms = SystemClock::new().unix_ms();
+    let mut heads = Vec::new();
+    for path in paths(storage).await? {
+        heads.extend(newest(storage, &path, now_ms).await?.map(|name| (path, name)));
+    }
+    heads.sort_by_key(|(_, name)| name.id);
+    let search = Search { storage, cluster, heads, now_ms, progress };
+    match wanted.moment {
+        None => search.mention_newer_point().await.map(|()| None),
+        Some(Moment::Latest) => search.latest().await,
+        Some(Moment::At(unix_ms)) => search.at(unix_ms).await.map(Some),
+        Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms)).await.map(Some),
+        Some(Moment::BeforeFlush) => search.before_flush(wanted.databases).await.map(Some),
+    }
+}
+
+/// Finds the archive with this point, unless the ID is that of an ordinary backup.
+pub(super) async fn find(storage: &Storage, id: BackupId) -> Result<Option<Selected<'_>>, Error> {
+    if catalog::find(storage, id).await?.is_some() {
+        return Ok(None);
+    }
+    for path in paths(storage).await? {
+        let archive = Archive::open(storage, path, 0).await?;
+        if archive.timeline.points().iter().any(|it| it.id == id || it.previous == Some(id)) {
+            return Ok(Some((archive, id)));
+        }
+    }
+    Ok(None)
+}
+
+struct Search<'a, 'b> {
+    storage: &'a Storage,
+    cluster: &'b Cluster,
+    /// Oldest first.
+    heads: Vec<Head>,
+    now_ms: u64,
+    progress: &'b Progress,
+}
+
+impl<'a> Search<'a, '_> {
+    fn refuse(&self, problem: impl std::fmt::Display) -> Error {
+        Error::Selection(format!("{} {problem}", self.storage.location()))
+    }
+
+    fn no_points(&self) -> Error {
+        self.refuse(
+            "has no restore points, which only `ringkv backup --follow` writes; for an ordinary \
+             backup, omit --at and --before-flush",
+        )
+    }
+
+    async fn open(&self, path: &ArchivePath) -> Result<Archive<'a>, Error> {
+        self.progress.set_phase("listing restore points", None);
+        Archive::open(self.storage, path.clone(), 0).await
+    }
+
+    async fn newest_backup(&self) -> Result<Option<BackupId>, Error> {
+        let backups = catalog::list(self.storage).await?;
+        Ok(backups.iter().rfind(|it| it.state != State::Unfinished).map(|it| it.path.id))
+    }
+
+    async fn mention_newer_point(&self) -> Result<(), Error> {
+        let Some((_, point)) = self.heads.last() else { return Ok(()) };
+        let time = format_time(point.unix_ms());
+        let hint = format!("restore points up to {time}; for the newest, pass --at latest");
+        match self.newest_backup().await? {
+            None => return Err(self.refuse(format_args!("has no backup, but {hint}"))),
+            Some(backup) if backup < point.id => self.progress.warn(format!("there are {hint}")),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    async fn latest(&self) -> Result<Option<Selected<'a>>, Error> {
+        if self.heads.last().map(|(_, point)| point.id) <= self.newest_backup().await? {
+            return Ok(None);
+        }
+        let (path, point) = self.newest_head().await?;
+        Ok(Some((self.open(path).await?, point.id)))
+    }
+
+    /// The archive with the newest point, if that passes the checks of lineage for a latest backup.
+    async fn newest_head(&self) -> Result<&Head, Error> {
+        let head = self.heads.last().ok_or_else(|| self.no_points())?;
+        let mut history = catalog::list(self.storage).await?;
+        history.retain(|backup| backup.path.id < head.1.id);
+        for (path, name) in &self.heads {
+            let state = match peek(self.storage, path, *name).await {
+                Ok((point, _)) => State::Complete(Summary {
+                    cluster_name: point.source.cluster_name,
+                    lineage: Some(point.source.lineage),
+                    is_uncounted: true,
+                    ..Summary::default()
+                }),
+                Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
+                Err(error) => return Err(error),
+            };
+            let path = BackupPath { id: name.id, cluster_id: path.cluster_id.clone() };
+            history.push(Listed { path, state });
+        }
+        history.sort_by_key(|backup| backup.path.id);
+        let latest = policy::latest(&history, self.now_ms).map_err(|doubt| self.refuse(doubt))?;
+        latest.warnings.into_iter().for_each(|warning| self.progress.warn(warning));
+        Ok(head)
+    }
+
+    /// The archive of the cluster that is being restored into, if it has one.
+    async fn own_head(&self) -> Result<Option<&Head>, Error> {
+        let lineage = stored::id(self.cluster).await?;
+        Ok(self.heads.iter().find(|(path, _)| Some(&path.lineage) == lineage.as_ref()))
+    }
+
+    async fn at(&self, unix_ms: u64) -> Result<Selected<'a>, Error> {
+        let own = self.own_head().await?.map(|(path, _)| path);
+        let mut found = Vec::new();
+        let mut advice = Vec::new();
+        for (path, _) in &self.heads {
+            let archive = self.open(path).await?;
+            match archive.timeline.at(unix_ms) {
+                Some(id) if own == Some(path) => return Ok((archive, id)),
+                Some(id) => found.push((archive, id)),
+                None => {
+                    advice.push(format!("in {path}, {}", archive.timeline.advice(unix_ms, false)));
+                }
+            }
+        }
+        let time = format_time(unix_ms);
+        if found.len() > 1 {
+            let choices = found.iter().map(|(archive, id)| format!("{id} ({})", archive.path));
+            return Err(self.refuse(format_args!(
+                "has archives of several clusters for {time}; choose one with --id: {}",
+                Vec::from_iter(choices).join(", ")
+            )));
+        }
+        found.pop().ok_or_else(|| match advice.is_empty() {
+            true => self.no_points(),
+            false => self.refuse(format_args!(
+                "cannot restore {time}, which is in a gap or outside the archive; {}",
+                advice.join("; ")
+            )),
+        })
+    }
+
+    /// Gives a running archiver time to store a flush that has just happened, because an earlier
+    /// one would otherwise be taken for the last. Returns the newest point.
+    async fn await_point(
+        &self,
+        path: &ArchivePath,
+        mut point: PointName,
+    ) -> Result<PointName, Error> {
+        self.progress.set_phase("waiting for the next restore point", None);
+        let now_ms = self.cluster.now_ms().await?;
+        let recent = now_ms.saturating_sub(IDLE_INTERVAL_MS + MAX_DISTANCE_MS)..now_ms;
+        let deadline = Instant::now() + MAX_POINT_WAIT;
+        while recent.contains(&point.unix_ms()) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            point = newest(self.storage, path, now_ms).await?.unwrap_or(point);
+        }
+        Ok(point)
+    }
+
+    async fn before_flush(&self, databases: DatabaseSet) -> Result<Selected<'a>, Error> {
+        let (path, newest) = match self.own_head().await? {
+            Some((path, point)) => (path.clone(), self.await_point(path, *point).await?),
+            None => self.newest_head().await?.clone(),
+        };
+        let archive = self.open(&path).await?;
+        let mut flushes = archive.timeline.flushes().into_iter();
+        let flush = flushes.rfind(|it| !(it.databases & databases).is_empty());
+        let flush = flush.ok_or_else(|| {
+            self.refuse(format_args!(
+                "has no flush of the selected databases up to {}; if there was one since, repeat \
+                 this in a few seconds, or pass that time with --at",
+                format_time(newest.unix_ms())
+            ))
+        })?;
+        self.progress.warn(format!(
+            "undoing the flush of database {} between {} and {}; the writes in that period are \
+             not restored",
+            flush.databases,
+            format_time(flush.before.unix_ms()),
+            format_time(flush.after.unix_ms()),
+        ));
+        if archive.timeline.intervals().last().is_some_and(|it| it.first > flush.after) {
+            self.progress.warn("the archive has a later gap, which may hide another flush");
+        }
+        Ok((archive, flush.before))
+    }
+}

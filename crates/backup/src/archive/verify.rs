@@ -1,0 +1,119 @@
+//! Shell. Reads the files of restore points completely, and checks them.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bulk::Progress;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::catalog::{Archive, MAX_CONCURRENT_FILES, paths};
+use super::names::{ArchivePath, PointName};
+use super::segment::Segment;
+use super::select::find;
+use super::timeline::Periods;
+use crate::catalog::Selector;
+use crate::crypto::{Cipher, Key};
+use crate::error::{Defect, Error};
+use crate::storage::Storage;
+
+/// What has been checked of one archive.
+#[derive(Clone, Debug)]
+pub struct Verified {
+    /// Whose archive it is.
+    pub path: ArchivePath,
+    /// The number of restorable points.
+    pub n_points: u64,
+    /// The stored size of their segments.
+    pub n_bytes: u64,
+}
+
+/// Checks the point with the selected ID, if there is one, or else all points of all archives.
+///
+/// # Errors
+/// A file is missing or damaged, the key is not that of the newest point, or the storage failed.
+pub async fn verify(
+    storage: &Storage,
+    selector: Selector,
+    key: Option<&Key>,
+    progress: &Progress,
+) -> Result<Vec<Verified>, Error> {
+    if let Selector::Id(id) = selector {
+        let Some((archive, id)) = find(storage, id).await? else { return Ok(Vec::new()) };
+        progress.set_phase("verifying the restore point", None);
+        let (recipe, cipher) = archive.recipe(id, key).await?;
+        let n_bytes = read(&archive, recipe.files(), cipher.as_ref(), progress).await?;
+        return Ok(vec![Verified { path: archive.path, n_points: 1, n_bytes }]);
+    }
+    let mut archives = Vec::new();
+    for path in paths(storage).await? {
+        archives.push(Archive::open(storage, path, 0).await?);
+    }
+    let heads = archives.iter().filter_map(|it| Some((it, it.timeline.points().last()?.id)));
+    if let Some((archive, id)) = heads.max_by_key(|(_, id)| *id) {
+        archive.point(archive.restorable(id)?, key).await?;
+    }
+    stream::iter(&archives).then(|it| verify_archive(it, key, progress)).try_collect().await
+}
+
+async fn verify_archive(
+    archive: &Archive<'_>,
+    key: Option<&Key>,
+    progress: &Progress,
+) -> Result<Verified, Error> {
+    let timeline = &archive.timeline;
+    if let n_gaps @ 1.. = timeline.intervals().len().saturating_sub(1) {
+        progress.warn(format!("gaps in {}: {n_gaps}; see `ringkv backup list`", archive.path));
+    }
+    let needed = &timeline.needed();
+    let names = timeline.points().iter().filter(|name| needed.contains(name.unix_ms()));
+    progress.set_phase("verifying the archive", Some(names.clone().count() as u64));
+    let mut checks = stream::iter(names)
+        .map(|name| async move { (name.id, read_new(archive, *name, needed, key, progress).await) })
+        .buffered(MAX_CONCURRENT_FILES);
+    let mut verified = Verified { path: archive.path.clone(), n_points: 0, n_bytes: 0 };
+    while let Some((id, result)) = checks.next().await {
+        progress.advance(1);
+        match result {
+            Err(Error::Unusable {
+                defect: Defect::KeyRequired(_) | Defect::WrongKey { .. } | Defect::NotEncrypted,
+                ..
+            }) => progress.warn(
+                "skipped older points whose encryption differs; to verify one, pass its --id",
+            ),
+            result => {
+                verified.n_bytes += result?;
+                verified.n_points += u64::from(timeline.is_restorable(id));
+            }
+        }
+    }
+    Ok(verified)
+}
+
+/// Reads a manifest, and those of its new segments that are needed.
+async fn read_new(
+    archive: &Archive<'_>,
+    name: PointName,
+    needed: &Periods,
+    key: Option<&Key>,
+    progress: &Progress,
+) -> Result<u64, Error> {
+    let (point, cipher) = archive.point(name, key).await?;
+    let segments = point.segments().filter(|segment| needed.contains(segment.id.unix_ms()));
+    read(archive, segments.map(|it| (name.unix_ms(), it)), cipher.as_ref(), progress).await
+}
+
+/// Returns the stored size of the segments.
+async fn read<'a>(
+    archive: &'a Archive<'_>,
+    files: impl Iterator<Item = (u64, &'a Segment)>,
+    cipher: Option<&'a Arc<Cipher>>,
+    progress: &Progress,
+) -> Result<u64, Error> {
+    let mut n_bytes = 0;
+    let mut segments = pin!(archive.read_all(files, cipher));
+    while let Some(loaded) = segments.try_next().await? {
+        progress.add(0, loaded.segment.raw_bytes);
+        n_bytes += loaded.segment.bytes;
+    }
+    Ok(n_bytes)
+}

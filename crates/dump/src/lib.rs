@@ -1,0 +1,8 @@
+//! Pure. Encodes the snapshot of a store as pages of an RDB file. Shards do that for a backup, and
+//! a restore does it for the stores that it has rebuilt from an archive.
+
+mod intents;
+mod page;
+
+pub use intents::apply_intents;
+pub use page::{PageError, read_page};

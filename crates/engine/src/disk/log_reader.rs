@@ -1,0 +1,118 @@
+//! Shell. Reads the WAL for an archiver. The files are indexed on demand, so commits pay nothing.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use bytes::Bytes;
+use shell::durable_file::if_exists;
+
+use super::retention::RETAINED_DIR;
+use crate::archive::index::LogIndex;
+use crate::wal::frame::{Frame, HEADER_BYTES, WalHeader};
+use crate::wal::{list_wal_numbers, wal_path};
+use crate::{FrameLocation, LogPage, LogQuery};
+
+/// How much of a file is indexed at a time, unless a frame is larger.
+const READ_BYTES: u64 = 256 << 10;
+
+#[derive(Default)]
+pub(super) struct LogReader {
+    index: LogIndex,
+    /// The number of the last file that has been indexed, and the end of its last frame.
+    cursor: Option<(u64, u64)>,
+}
+
+impl LogReader {
+    /// Answers a query. `end` is the number of the newest file, and the end of its last frame.
+    pub(super) fn read(
+        &mut self,
+        dir: &Path,
+        end: (u64, u64),
+        query: LogQuery,
+    ) -> io::Result<Option<LogPage>> {
+        // In this order, a file that is being moved is listed twice instead of missed.
+        let mut numbers = list_wal_numbers(dir)?;
+        numbers.extend(if_exists(list_wal_numbers(&dir.join(RETAINED_DIR)))?.unwrap_or_default());
+        numbers.sort_unstable();
+        self.index.forget_before(numbers.first().copied().unwrap_or(0));
+        let unindexed = self.cursor.map_or(0, |(number, _)| number)..=end.0;
+        for number in numbers.into_iter().filter(|number| unindexed.contains(number)) {
+            if let Some(file) = WalFile::open(dir, number)? {
+                self.index_file(&file, if number == end.0 { end.1 } else { file.n_bytes })?;
+            }
+        }
+        self.index.page(query, |span| {
+            let Some(file) = WalFile::open(dir, span.wal_number)? else { return Ok(Vec::new()) };
+            let bytes = file.read(span.offset, span.n_bytes)?;
+            Ok(file.frames(&bytes).map(|frame| bytes.slice_ref(frame.body)).collect())
+        })
+    }
+
+    fn index_file(&mut self, file: &WalFile, end: u64) -> io::Result<()> {
+        let WalHeader { number: wal_number, previous, .. } = file.header;
+        let mut offset = HEADER_BYTES as u64;
+        match self.cursor {
+            Some((number, indexed)) if number == wal_number => offset = indexed,
+            // The missing frames may have superseded some of those before them.
+            cursor if cursor < Some((previous.number, previous.end)) => {
+                self.index.forget_before(wal_number);
+            }
+            _ => {}
+        }
+        let mut wanted = READ_BYTES;
+        loop {
+            self.cursor = Some((wal_number, offset));
+            let start = offset;
+            let bytes = file.read(start, wanted.min(end.saturating_sub(start)))?;
+            for frame in file.frames(&bytes) {
+                let location = FrameLocation { wal_number, offset, n_bytes: frame.len() as u64 };
+                self.index.push(frame.position.index, &bytes.slice_ref(frame.body), location);
+                offset += location.n_bytes;
+            }
+            wanted = match Frame::announced_len(&bytes, &file.header) {
+                _ if offset > start => READ_BYTES,
+                Some(n_bytes) if n_bytes > wanted => n_bytes,
+                _ => return Ok(()),
+            };
+        }
+    }
+}
+
+struct WalFile {
+    file: File,
+    header: WalHeader,
+    n_bytes: u64,
+}
+
+impl WalFile {
+    /// Returns `None` if the file is gone, or has no valid header.
+    fn open(dir: &Path, number: u64) -> io::Result<Option<Self>> {
+        let open = |dir: &Path| if_exists(File::open(wal_path(dir, number))).transpose();
+        let file = open(dir).or_else(|| open(&dir.join(RETAINED_DIR))).transpose()?;
+        let Some(file) = file else { return Ok(None) };
+        let n_bytes = file.metadata()?.len();
+        let mut header = [0; HEADER_BYTES];
+        if n_bytes >= HEADER_BYTES as u64 {
+            file.read_exact_at(&mut header, 0)?;
+        }
+        Ok(WalHeader::decode(&header).ok().map(|header| Self { file, header, n_bytes }))
+    }
+
+    /// Reads less at the end of the file.
+    fn read(&self, offset: u64, n_bytes: u64) -> io::Result<Bytes> {
+        let mut bytes = vec![0; n_bytes.min(self.n_bytes.saturating_sub(offset)) as usize];
+        self.file.read_exact_at(&mut bytes, offset)?;
+        Ok(bytes.into())
+    }
+
+    /// The valid frames at the start of `bytes`.
+    fn frames<'a>(&self, mut bytes: &'a [u8]) -> impl Iterator<Item = Frame<'a>> {
+        std::iter::from_fn(move || {
+            let frame = Frame::read(bytes, &self.header)?;
+            bytes = bytes.get(frame.len()..)?;
+            Some(frame)
+        })
+    }
+}
