@@ -1,4 +1,4 @@
-# Backs a cluster up to S3 every night, encrypted. First create the two Secrets:
+# Backs a cluster up to S3 every night and continuously, encrypted. First create the two Secrets:
 #
 #   kubectl create secret generic s3 --from-env-file=s3.env
 #   openssl rand -hex 32 > backup.key
@@ -19,6 +19,8 @@ spec:
     credentialsSecret: s3
     encryptionKeySecret: backup-key
     schedule: "0 3 * * *"
+    # Also archive every write, so that any moment can be restored.
+    continuous: true
     # Keep a month of backups, and never fewer than seven.
     keepDays: 30
     keepLast: 7
@@ -28,4 +30,5 @@ spec:
     location: s3://my-backups/orders
     credentialsSecret: s3
     encryptionKeySecret: backup-key
+    at: latest
     ifExists: true

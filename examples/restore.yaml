@@ -1,4 +1,4 @@
-# Recreates the cluster of backup.yaml from its latest backup, with more shards and with replication.
+# Recreates the cluster of backup.yaml as it last was, with more shards and with replication.
 # It needs the same two Secrets. Clients get LOADING until the restore has finished:
 #
 #   kubectl apply -f examples/restore.yaml
@@ -18,7 +18,8 @@ spec:
     location: s3://my-backups/orders
     credentialsSecret: s3
     encryptionKeySecret: backup-key
-    id: latest
+    # Or a time, such as "2026-03-14T14:02:55Z". Without `at`, the last nightly backup is restored.
+    at: latest
   # Backups start once the restore has finished. They can go to the same location if the cluster
   # keeps its name and namespace. Otherwise `latest` would be ambiguous there.
   backup:
@@ -26,5 +27,6 @@ spec:
     credentialsSecret: s3
     encryptionKeySecret: backup-key
     schedule: "0 3 * * *"
+    continuous: true
     keepDays: 30
     keepLast: 7

@@ -270,6 +270,8 @@ backup:
   schedule: ""
   timeZone: ""
   suspend: false
+  # Also archive every write, so that any moment can be restored. suspend does not stop this.
+  continuous: false
   # A backup is deleted once neither value keeps it. If both are null, all backups are kept.
   keepLast: null
   keepDays: null
@@ -299,6 +301,10 @@ restore:
   location: ""
   # The ID of the backup. Defaults to latest.
   id: ""
+  # Instead of id, a moment in a continuous backup, such as "2026-03-14T14:02:55Z", or latest.
+  at: ""
+  # Size of a temporary volume for rebuilding that moment. If empty, the node's disk is used.
+  scratchSize: ""
   # Start empty if the location holds no backup, so that these values also serve the first install.
   ifExists: false
   # The databases to restore, such as [{source: 0}, {source: 3, target: 1}]. Defaults to all.

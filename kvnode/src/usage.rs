@@ -1,4 +1,4 @@
-//! Shell. Measures a shard's disk and memory, for its state and for its metrics.
+//! Shell. Measures a shard's disk, memory and archiving, for its state and for its metrics.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use shard_api::Usage;
+use shell::clock::{Clock as _, SystemClock};
 use store::Store;
 use tokio::time::Instant;
 
@@ -43,12 +44,21 @@ impl UsageMeter {
         let space = rustix::fs::statvfs(&self.data_dir).ok()?;
         // With replication, this is the space on a quorum, which may exceed that on this disk.
         let writable_bytes = self.store.free_bytes().ok()?;
+        let available_bytes = space.f_bavail.saturating_mul(space.f_frsize);
+        let retained_bytes = self.store.retained_log().n_bytes;
         Some(Usage {
             disk_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            disk_free_bytes: writable_bytes.min(space.f_bavail.saturating_mul(space.f_frsize)),
+            disk_free_bytes: writable_bytes.min(available_bytes.saturating_add(retained_bytes)),
             disk_full: writable_bytes == 0,
             memory: shard_api::memory_usage(),
+            restorable_ms: self.restorable_ms(),
         })
+    }
+
+    fn restorable_ms(&self) -> Option<u64> {
+        let marker = self.store.marker().ok()??;
+        let is_known = marker.restorable_ms > 0 && marker.is_live(SystemClock::new().unix_ms());
+        is_known.then_some(marker.restorable_ms)
     }
 }
 
@@ -65,6 +75,8 @@ impl Collector for UsageMeter {
             .encode_descriptor("ringkv_disk_full", help, None, MetricType::Gauge)?
             .encode_gauge(&i64::from(self.store.is_disk_full()))?;
         let tables = self.store.table_statistics();
+        let log = self.store.retained_log();
+        let usage = self.usage();
         for (name, help, value) in [
             ("ringkv_tables", "Table files of the store.", tables.n_tables),
             ("ringkv_table_bytes", "Size of the table files.", tables.n_bytes),
@@ -75,6 +87,22 @@ impl Collector for UsageMeter {
                 tables.garbage_bytes,
             ),
             ("ringkv_level0_runs", "Flushes that are waiting for compaction.", tables.n_l0_runs),
+            ("ringkv_retained_log_bytes", "Log that is kept only for an archiver.", log.n_bytes),
+            (
+                "ringkv_retained_log_unarchived_bytes",
+                "Retained log that has yet to be archived.",
+                log.unarchived_bytes,
+            ),
+            (
+                "ringkv_retained_log_limit_bytes",
+                "Size beyond which retained log is deleted, even if that leaves a gap.",
+                log.limit_bytes,
+            ),
+            (
+                "ringkv_restorable_timestamp_seconds",
+                "Time of the newest restore point; 0 if no archiver has reported one for a day.",
+                usage.and_then(|usage| usage.restorable_ms).unwrap_or(0) / 1_000,
+            ),
         ] {
             encoder
                 .encode_descriptor(name, help, None, MetricType::Gauge)?
@@ -87,7 +115,7 @@ impl Collector for UsageMeter {
             None,
             MetricType::Counter,
         )?)?;
-        let Some(usage) = self.usage() else { return Ok(()) };
+        let Some(usage) = usage else { return Ok(()) };
         let help = "Fraction of the disk that is used or reserved. Writes are refused at 1.";
         let mut gauge =
             encoder.encode_descriptor("ringkv_disk_used_ratio", help, None, MetricType::Gauge)?;

@@ -213,7 +213,8 @@ pub(crate) fn between(
     events.extend(of_backups(before, after).chain(of_security(before, after)));
     events.extend(changed(ConditionType::Restored).and_then(|_| of_restore(after)));
     if let Some((_, _, new)) = changed(ConditionType::BackedUp)
-        && [reason::BACKUP_BLOCKED, reason::BACKUP_OVERDUE].contains(&&*new.reason)
+        && [reason::BACKUP_BLOCKED, reason::BACKUP_OVERDUE, reason::ARCHIVE_BEHIND]
+            .contains(&&*new.reason)
     {
         events.push(warning(&new.reason, "BackUp", &new.message));
     }

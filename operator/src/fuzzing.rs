@@ -20,6 +20,7 @@ pub fn cluster(json: &[u8]) {
     let built = || {
         let mut all = objects(&valid, &ObservedState::default(), 3, "ringkv-system");
         all.extend(spec.backup.iter().map(|it| jobs::backup(&valid, it, routers)));
+        all.extend(spec.backup.iter().map(|it| jobs::archiver(&valid, it, routers, 0)));
         all.extend(
             spec.restore
                 .iter()

@@ -1,5 +1,6 @@
-//! Pure. Decisions about the backup and restore Jobs, and the status that follows from them.
+//! Pure. Decisions about the Jobs and the archiver, and the status that follows from them.
 
+pub(crate) mod archive;
 pub(crate) mod backup;
 mod cleanup;
 pub(crate) mod restore;

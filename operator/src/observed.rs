@@ -25,8 +25,8 @@ use shard_api::ShardAddresses;
 use shard_api::health::Findings;
 
 pub(crate) use self::jobs::{
-    JobPod, JobState, LingeringPod, ObservedCronJob, ObservedJob, ObservedJobs, SPEC_HASH,
-    URL_OPTION, http_address,
+    JobPod, JobState, LingeringPod, ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs,
+    SPEC_HASH, URL_OPTION, http_address,
 };
 pub(crate) use self::nodes::{NodeHealth, ObservedNode, ZONE};
 pub(crate) use self::peers::{Activity, Peer};

@@ -355,6 +355,15 @@ function backupFact({ backup, kubernetes, now_ms }) {
   return fact("Last backup", `${format.duration(now_ms - at)} ago`, detail);
 }
 
+/** @param {Overview} overview */
+function restorePointFact({ status, now_ms }) {
+  const times = status?.servers.map((shard) => shard.usage?.restorable_ms ?? 0) ?? [];
+  const at = Math.max(0, ...times);
+  const age = format.duration(Math.max(0, now_ms - at));
+  const detail = note(`${format.date(at)}, ${format.clock(at)}`);
+  return at > 0 && fact("Restore point", `${age} ago`, detail);
+}
+
 /** @type {(certificate: Certificate, now: number) => Description} */
 function certificateFact({ scope, certificate, expires_ms: at }, now) {
   const term = `${scope === "clients" ? "Client" : "Internal"} ${certificate === "ca" ? "CA" : "TLS"}`;
@@ -390,6 +399,7 @@ export function showPanels(overview) {
   render(
     byId("backup"),
     backupFact(overview),
+    restorePointFact(overview),
     ...certificates.map((certificate) => certificateFact(certificate, overview.now_ms)),
     certificates.length === 0 && fact("Certificates", "TLS is off", note(...prose(enableTls))),
     version &&

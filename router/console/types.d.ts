@@ -52,7 +52,13 @@ export interface Shard {
   bytes: number;
   arc_share: number;
   commands_per_second: number;
-  usage: { disk_bytes: number; disk_free_bytes: number; memory: Memory | null } | null;
+  usage: {
+    disk_bytes: number;
+    disk_free_bytes: number;
+    memory: Memory | null;
+    /** The time of the newest restore point, if the cluster is being archived. */
+    restorable_ms?: number;
+  } | null;
   copies?: Replication;
 }
 

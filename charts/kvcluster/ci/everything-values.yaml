@@ -187,6 +187,7 @@ backup:
   schedule: "0 3 * * *"
   timeZone: Europe/Berlin
   suspend: true
+  continuous: true
   keepLast: 7
   keepDays: 30
   holdDays: 21
@@ -206,6 +207,8 @@ backup:
 restore:
   location: /everything
   id: latest
+  at: "2026-03-14 15:02 +01:00"
+  scratchSize: 100Gi
   ifExists: true
   databases: [{source: 1}, {source: 3, target: 0}]
   volumeClaim: backups

@@ -163,6 +163,12 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  continuous:
+                    description: |-
+                      Also archives every write, so that any moment can be restored. `suspend` does not stop this.
+                      Restore points are kept for `keepDays`, and since the oldest backup that `keepLast` keeps.
+                    nullable: true
+                    type: boolean
                   credentialsSecret:
                     description: |-
                       Name of a Secret whose keys become the Job's environment variables, such as
@@ -1986,6 +1992,20 @@ spec:
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
                         'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                  at:
+                    description: |-
+                      The moment to restore from a continuous backup, instead of `id`: a time with a zone, such as
+                      `2026-03-14T14:02:55Z`, or `latest` for the newest restore point or backup.
+                    maxLength: 64
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        restore.at must be latest, or a date and time with a zone, such as
+                        2026-03-14T14:02:55Z or 2026-03-14 15:02 +01:00
+                      rule: >-
+                        self.matches('^(latest|[0-9]{4}-(0[1-9]|1[0-2])-[0-3][0-9][T
+                        ][0-2][0-9]:[0-5][0-9](:[0-9]{2}([.][0-9]+)?)? ?(Z|UTC|[-+][0-9]{2}(:?[0-9]{2})?))$')
                   caSecret:
                     description: Name of a Secret that holds the storage's CA certificate under the key `ca.crt`.
                     maxLength: 253
@@ -2048,14 +2068,16 @@ spec:
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   id:
                     default: latest
-                    description: The ID of the backup, as `ringkv backup list` shows it, or `latest`.
+                    description: |-
+                      The ID of a backup or restore point, as `ringkv backup list` shows it, or `latest` for the
+                      newest backup.
                     maxLength: 128
                     type: string
                   ifExists:
                     description: |-
-                      Starts the cluster empty if `id` is `latest` and the location holds no backup, so that one
-                      manifest serves both the first start and recovery. A location that cannot be read is an
-                      error.
+                      Starts the cluster empty if the location holds no backup, so that one manifest serves both
+                      the first start and recovery. It has no effect with a specific `id` or `at`. A location that
+                      cannot be read is an error.
                     nullable: true
                     type: boolean
                   labels:
@@ -2104,6 +2126,17 @@ spec:
                         maxProperties: 16
                         type: object
                     type: object
+                  scratchSize:
+                    description: |-
+                      Size of a temporary volume of the default storage class, in which the Job rebuilds a restore
+                      point. It must hold one and a half times the largest shard, plus a backup. If unset, the
+                      node's disk is used.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: restore.scratchSize must be a number with a unit suffix, such as 100Gi
+                      rule: isQuantity(self) && self.matches('^[0-9.]+[MGTP]i?$')
                   serviceAccountName:
                     description: |-
                       Name of a ServiceAccount that has access to the storage through workload identity. Only if
@@ -2134,6 +2167,8 @@ spec:
                   rule: >-
                     has(self.credentialsSecret) || has(self.serviceAccountName) ||
                     !self.location.matches('^(s3|gs|az)://')
+                - message: "restore.id and restore.at both select what to restore: remove one of them"
+                  rule: "!has(self.at) || !has(self.id) || self.id == 'latest'"
               router:
                 default:
                   replicas: 2
@@ -3711,6 +3746,24 @@ spec:
                 description: The outcome of the most recent backups, if `spec.backup` is set.
                 nullable: true
                 properties:
+                  archive:
+                    description: >-
+                      The continuous backup. Absent while the cluster is paused, hibernated or being
+                      restored.
+                    nullable: true
+                    properties:
+                      enabledTime:
+                        description: Since when the operator has been expecting restore points.
+                        format: date-time
+                        type: string
+                      restorableTime:
+                        description: The time of the newest restore point. It is updated about once a minute.
+                        format: date-time
+                        nullable: true
+                        type: string
+                    required:
+                    - enabledTime
+                    type: object
                   enabledTime:
                     description: >-
                       When the operator first saw `spec.backup`. The first backup is due

@@ -17,8 +17,9 @@ objects, so delete is granted only for resources that the operator deletes itsel
   resources: [statefulsets, deployments]
   verbs: [get, list, watch, create, patch]
 # The PVC template is immutable, so a new class or size takes a new StatefulSet. The pods stay.
+# The archiver's Deployment is removed with spec.backup.continuous.
 - apiGroups: [apps]
-  resources: [statefulsets]
+  resources: [statefulsets, deployments]
   verbs: [delete]
 # delete: to remove the CronJob with spec.backup, and to replace or clean up the restore Job.
 - apiGroups: [batch]

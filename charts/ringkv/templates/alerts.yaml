@@ -263,6 +263,18 @@ spec:
             summary: Backups of {{ $cluster }} are failing
             description: >-
               The last backup failed, or backups cannot run. The BackedUp condition has the error.
+        # Unlike the shards' metric, this one disappears when archiving is turned off.
+        - alert: RingkvArchiveBehind
+          expr: time() > ringkv_operator_archive_due_timestamp_seconds{{ $of }}
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvarchivebehind
+            summary: {{ $cluster }} has no recent restore point
+            description: >-
+              The continuous backup has had no new restore point for several minutes. The
+              archiver's log says why.
     - name: ringkv-tls
       rules:
         - alert: RingkvTlsNotApplied

@@ -100,17 +100,25 @@ pub(crate) fn report(response: &StatusResponse) -> String {
         }
         _ => problems::text(listed),
     });
-    let changes = leader_changes(&response.status, SystemClock::new().unix_ms());
+    let now_ms = SystemClock::new().unix_ms();
+    let changes = leader_changes(&response.status, now_ms);
     let transactions =
         response.router.as_ref().and_then(|it| transactions(it.transactions.as_ref()?));
     let sections = [
         Some(text(&response.status)),
+        restore_point(&response.status, now_ms),
         transactions,
         changes,
         host_table(&response.status),
         problems,
     ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
+}
+
+/// Says how old the newest restore point is, if the cluster is being archived.
+fn restore_point(status: &Status, now_ms: u64) -> Option<String> {
+    let age = Duration::from_millis(now_ms.saturating_sub(status.restorable_ms()?));
+    Some(format!("newest restore point: {} ago\n", humanize::duration(age)))
 }
 
 /// Describes the router's transactions across shards, unless they are on and idle.
@@ -371,6 +379,17 @@ lost: the volume of kv-2 is missing, with 25.00 % of the keys; \
 restore it, or accept the loss with `ringkv accept-loss kv-2`
 "
         );
+    }
+
+    #[test]
+    fn the_output_has_the_newest_restore_point_that_any_shard_knows() {
+        let shards = [Some(500), Some(1_000), None].map(|restorable_ms| ShardStatus {
+            usage: Some(shard_api::Usage { restorable_ms, ..shard_api::Usage::default() }),
+            ..ShardStatus::default()
+        });
+        let status = Status { shards: shards.into(), ..Status::default() };
+        assert_eq!(restore_point(&status, 4_200).unwrap(), "newest restore point: 3.2 s ago\n");
+        assert_eq!(restore_point(&Status::default(), 0), None);
     }
 
     #[test]

@@ -21,7 +21,7 @@ const MARKERS: [&str; 8] = [
     "<AWSAccessKeyId>",
 ];
 /// The containers whose arguments are known to hold no secret.
-const OWN_CONTAINERS: [&str; 5] = ["node", "router", "backup", "restore", "operator"];
+const OWN_CONTAINERS: [&str; 6] = ["node", "router", "archiver", "backup", "restore", "operator"];
 /// The domains of the annotations that are kept. Others may hold anything, such as a manifest.
 const ANNOTATION_DOMAINS: [&str; 3] = ["ringkv.dev", "kubernetes.io", "k8s.io"];
 /// Annotations in those domains that repeat a manifest or a command line.

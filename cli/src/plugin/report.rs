@@ -189,6 +189,7 @@ fn own_container(pod: &Value) -> Option<(&'static str, Option<u16>)> {
     match text(component) {
         "node" => Some(("node", Some(STORAGE_HTTP_PORT))),
         "router" => Some(("router", Some(ROUTER_HTTP_PORT))),
+        "archiver" => Some(("archiver", None)),
         "backup" => Some(("backup", None)),
         "restore" => Some(("restore", None)),
         _ => is_operator.then_some(("operator", Some(OPERATOR_HTTP_PORT))),
@@ -214,7 +215,9 @@ fn is_own(names: Names<'_>, object: &str) -> bool {
     object == names.0
         || names.ordinal(object).is_some()
         || names.shard_of_pvc(object).is_some()
-        || [names.storage(), names.router(), names.backup(), names.restore()].iter().any(is_under)
+        || [names.storage(), names.router(), names.archiver(), names.backup(), names.restore()]
+            .iter()
+            .any(is_under)
 }
 
 async fn operator_pods(cluster: &Cluster, given: Option<&str>) -> Result<Vec<Value>, Failure> {

@@ -69,6 +69,7 @@ fn summary(cluster: &Value) -> String {
         ("replicas in sync", &status["copies"]),
         ("volume size", &status["volumeSize"]),
         ("last backup", &status["backup"]["lastSuccess"]["time"]),
+        ("restorable up to", &status["backup"]["archive"]["restorableTime"]),
         ("certificate expiry", &status["tls"]["expiresAt"]),
     ];
     let fact = |(title, value): (&str, &Value)| Some(format!("  {title:20}{}", value.as_str()?));

@@ -26,6 +26,10 @@ pub struct Backup {
     /// Suspends the schedule. Backups still become overdue after `maxAgeSeconds`.
     #[serde(default)]
     pub suspend: bool,
+    /// Also archives every write, so that any moment can be restored. `suspend` does not stop this.
+    /// Restore points are kept for `keepDays`, and since the oldest backup that `keepLast` keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub continuous: Option<bool>,
     /// Number of this cluster's newest backups to keep. A backup is deleted once neither this field
     /// nor `keepDays` keeps it. If both are unset, all backups are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,17 +54,39 @@ pub struct Backup {
     pub job: JobSettings,
 }
 
+impl Backup {
+    /// Whether the cluster should have an archiver.
+    #[must_use]
+    pub const fn is_continuous(&self) -> bool {
+        matches!(self.continuous, Some(true))
+    }
+}
+
 /// The backup that a new cluster starts from.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
-    /// The ID of the backup, as `ringkv backup list` shows it, or `latest`.
+    /// The ID of a backup or restore point, as `ringkv backup list` shows it, or `latest` for the
+    /// newest backup.
     #[serde(default = "defaults::id")]
     #[schemars(length(max = 128))]
     pub id: String,
-    /// Starts the cluster empty if `id` is `latest` and the location holds no backup, so that one
-    /// manifest serves both the first start and recovery. A location that cannot be read is an
-    /// error.
+    /// The moment to restore from a continuous backup, instead of `id`: a time with a zone, such as
+    /// `2026-03-14T14:02:55Z`, or `latest` for the newest restore point or backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    #[x_kube(validation = rules::RESTORE_TIME)]
+    pub at: Option<String>,
+    /// Size of a temporary volume of the default storage class, in which the Job rebuilds a restore
+    /// point. It must hold one and a half times the largest shard, plus a backup. If unset, the
+    /// node's disk is used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = rules::SCRATCH_SIZE_IS_A_QUANTITY)]
+    pub scratch_size: Option<String>,
+    /// Starts the cluster empty if the location holds no backup, so that one manifest serves both
+    /// the first start and recovery. It has no effect with a specific `id` or `at`. A location that
+    /// cannot be read is an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub if_exists: Option<bool>,
     /// The databases to restore. By default, all are restored under their own numbers.
@@ -156,6 +182,18 @@ pub struct BackupStatus {
     pub last_success: Option<SucceededJob>,
     /// The most recent backup that failed, unless one has succeeded since.
     pub last_failure: Option<FailedJob>,
+    /// The continuous backup. Absent while the cluster is paused, hibernated or being restored.
+    pub archive: Option<ArchiveStatus>,
+}
+
+/// How far a continuous backup has come.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveStatus {
+    /// Since when the operator has been expecting restore points.
+    pub enabled_time: Time,
+    /// The time of the newest restore point. It is updated about once a minute.
+    pub restorable_time: Option<Time>,
 }
 
 /// A backup or restore that succeeded.

@@ -203,6 +203,7 @@ pub struct KvClusterSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::DIRECTORY_NEEDS_CLAIM)]
     #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
+    #[x_kube(validation = rules::RESTORE_ID_OR_TIME)]
     pub restore: Option<Restore>,
     /// Suspends reconciliation. Storage pods and routers keep running unchanged.
     #[serde(default)]

@@ -19,7 +19,8 @@ mod tls;
 
 pub use accessors::{AcceptedLoss, InvalidDataLossAnnotation, definition};
 pub use backup::{
-    Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase, SucceededJob,
+    ArchiveStatus, Backup, BackupStatus, FailedJob, JobSettings, Restore, RestoredDatabase,
+    SucceededJob,
 };
 pub use cluster::{
     Auth, AutoBalance, ConnectionSecret, Durability, ImagePullPolicy, KvCluster, KvClusterSpec,

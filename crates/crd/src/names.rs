@@ -42,6 +42,8 @@ pub enum Component {
     Backup,
     /// A pod of the restore Job.
     Restore,
+    /// The pod that runs the continuous backup.
+    Archiver,
     /// An idle pod that keeps a node with a volume in use while the cluster is hibernated.
     Placeholder,
 }
@@ -55,6 +57,7 @@ impl Component {
             Self::Router => "router",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::Archiver => "archiver",
             Self::Placeholder => "placeholder",
         }
     }
@@ -96,6 +99,12 @@ impl Names<'_> {
         format!("{}-restore", self.0)
     }
 
+    /// The name of the Deployment that runs the continuous backup.
+    #[must_use]
+    pub fn archiver(self) -> String {
+        format!("{}-archiver", self.0)
+    }
+
     /// The name of a component's own objects, such as its ServiceAccount, Role and RoleBinding.
     #[must_use]
     pub fn account(self, component: Component) -> String {
@@ -104,6 +113,7 @@ impl Names<'_> {
             Component::Router => self.router(),
             Component::Backup => self.backup(),
             Component::Restore => self.restore(),
+            Component::Archiver => self.archiver(),
             Component::Placeholder => format!("{}-placeholder", self.0),
         }
     }

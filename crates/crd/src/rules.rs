@@ -84,6 +84,21 @@ pub(crate) const EVICTING_DATABASES_UNIQUE: Rule = (
     "self.all(one, self.exists_one(other, other.database == one.database))",
     "eviction.databases lists a database twice: remove one of the entries",
 );
+/// A relative time would select another point in each attempt of the Job.
+pub(crate) const RESTORE_TIME: Rule = (
+    "self.matches('^(latest|[0-9]{4}-(0[1-9]|1[0-2])-[0-3][0-9][T ][0-2][0-9]:[0-5][0-9]\
+     (:[0-9]{2}([.][0-9]+)?)? ?(Z|UTC|[-+][0-9]{2}(:?[0-9]{2})?))$')",
+    "restore.at must be latest, or a date and time with a zone, such as 2026-03-14T14:02:55Z or \
+     2026-03-14 15:02 +01:00",
+);
+pub(crate) const RESTORE_ID_OR_TIME: Rule = (
+    "!has(self.at) || !has(self.id) || self.id == 'latest'",
+    "restore.id and restore.at both select what to restore: remove one of them",
+);
+pub(crate) const SCRATCH_SIZE_IS_A_QUANTITY: Rule = (
+    "isQuantity(self) && self.matches('^[0-9.]+[MGTP]i?$')",
+    "restore.scratchSize must be a number with a unit suffix, such as 100Gi",
+);
 pub(crate) const RESTORED_DATABASES_UNIQUE: Rule = (
     "self.all(a, self.exists_one(b, a.source == b.source || \
      (has(a.target) ? a.target : a.source) == (has(b.target) ? b.target : b.source)))",

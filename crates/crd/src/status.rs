@@ -249,7 +249,7 @@ pub enum ConditionType {
     Rebalancing,
     /// No shard has two replicas on the same node or in the same zone.
     Spread,
-    /// The most recent backup succeeded, and is not too old.
+    /// The most recent backup succeeded, and neither it nor the continuous backup is too old.
     BackedUp,
     /// The cluster was filled from a backup.
     Restored,
@@ -383,7 +383,7 @@ pub mod condition_reasons {
     pub const AT_REST: &str = "AtRest";
     /// BackedUp: the most recent backup succeeded within `maxAgeSeconds`.
     pub const BACKUP_SUCCEEDED: &str = "BackupSucceeded";
-    /// Not BackedUp: the first backup has not finished, and is not overdue yet.
+    /// Not BackedUp: the first backup or restore point is missing, but not overdue yet.
     pub const NO_BACKUP_YET: &str = "NoBackupYet";
     /// Not BackedUp: the most recent backup failed. The message has its error.
     pub const BACKUP_FAILED: &str = "BackupFailed";
@@ -391,6 +391,8 @@ pub mod condition_reasons {
     pub const BACKUP_OVERDUE: &str = "BackupOverdue";
     /// Not BackedUp: backups cannot run as specified. The message has the cause.
     pub const BACKUP_BLOCKED: &str = "BackupBlocked";
+    /// Not BackedUp: the continuous backup has no recent restore point.
+    pub const ARCHIVE_BEHIND: &str = "ArchiveBehind";
     /// Restored: the restore Job succeeded, and the cluster serves clients.
     pub const RESTORE_SUCCEEDED: &str = "RestoreSucceeded";
     /// Progressing, not Available and not Restored: the cluster is being filled from a backup.

@@ -148,6 +148,7 @@ pub(crate) fn volume_statuses(observed: &Observed) -> Vec<VolumeStatus> {
             disk_free_bytes: volume.left_bytes(),
             disk_full: volume.left_bytes() == 0,
             memory: volume.memory,
+            restorable_ms: None,
         };
         VolumeStatus { host, replicas: volume.stores.len(), data_bytes, usage }
     });

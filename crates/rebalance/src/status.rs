@@ -100,6 +100,13 @@ impl Status {
         all
     }
 
+    /// The time of the newest restore point, in Unix milliseconds. A point covers all shards, so
+    /// the latest report counts.
+    #[must_use]
+    pub fn restorable_ms(&self) -> Option<u64> {
+        self.shards.iter().filter_map(|shard| shard.usage?.restorable_ms).max()
+    }
+
     /// Changes `Converged` to `Moving`, for use when part of the desired state is still pending.
     pub fn mark_unfinished(&mut self) {
         if self.state == ClusterState::Converged {

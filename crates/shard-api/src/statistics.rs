@@ -121,7 +121,7 @@ pub struct CollectionSize {
     pub length: Option<u64>,
 }
 
-/// The disk and memory usage of the host that serves a shard.
+/// The disk and memory usage of the host that serves a shard, and how far it is archived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// The size of the file system that holds the data.
@@ -132,6 +132,10 @@ pub struct Usage {
     pub disk_full: bool,
     /// `None` on a system that does not report it.
     pub memory: Option<MemoryUsage>,
+    /// The time of the cluster's newest restore point, in Unix milliseconds, if an archiver has
+    /// told the shard within the last day. It trails the archive by one cut.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_ms: Option<u64>,
 }
 
 impl Usage {

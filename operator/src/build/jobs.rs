@@ -1,19 +1,21 @@
-//! Pure. The CronJob that backs a cluster up, and the Job that restores it. Both run the command
-//! line against the routers' HTTP port, and get neither the cluster token nor an API token.
+//! Pure. The CronJob that backs a cluster up, the Deployment that archives it, and the Job that
+//! restores it. All run the command line against the routers' HTTP port, and get neither the
+//! cluster token nor an API token.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use crd::names::{CLUSTER_ID_LABEL, Component, ROUTER_HTTP_PORT};
 use crd::{Backup, JobSettings, PodSettings, Restore};
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use ring::DatabaseSet;
 use serde_json::{Value, json};
 
-use super::pod::{self, MountedSecret, non_empty};
-use super::{Manifest, labels, manifest, metadata};
+use super::pod::{self, HOSTNAME, MountedSecret, extend, non_empty};
+use super::{Manifest, labels, manifest, metadata, selector};
 use crate::observed::{SPEC_HASH, URL_OPTION};
 use crate::validate::ValidCluster;
 
@@ -22,8 +24,12 @@ pub(crate) const ENCRYPTION_KEY: &str = "key";
 /// The key of `caSecret` that holds the certificate.
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
 
+/// The annotation of the archiver's pod that changes with the storage's Secrets.
+const SECRETS_HASH: &str = "ringkv.dev/secrets-hash";
 /// The name of the volume of `volumeClaim`, and its directory in the root of the file system.
 const VOLUME: &str = "backups";
+/// The same for the volume in which a restore point is rebuilt.
+const SCRATCH: &str = "scratch";
 /// The kubelet copies this file into the pod's status, where the operator reads the result.
 const RESULT_FILE: &str = "/dev/termination-log";
 /// How much later than the command the Job times out. Kubernetes then deletes the pod, and with it
@@ -31,16 +37,13 @@ const RESULT_FILE: &str = "/dev/termination-log";
 const DEADLINE_MARGIN_SECONDS: i64 = 120;
 const MAX_BACKUP_RETRIES: u32 = 2;
 const MAX_RESTORE_RETRIES: u32 = 4;
+/// How long the archiver stays on a failed node. The default of 300 s can outlast the retained log.
+const NODE_FAILURE_SECONDS: u32 = 30;
 
 /// Builds the CronJob. `routers` is the cluster IP of their Service, which needs no DNS.
 pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -> Manifest {
-    let retention = [
-        ("--keep-last", backup.keep_last),
-        ("--keep-days", backup.keep_days),
-        ("--hold-days", backup.hold_days),
-    ];
-    let options = retention.into_iter().filter_map(|(name, it)| Some(format!("{name}={}", it?)));
-    let job = job_spec(cluster, Component::Backup, &backup.job, routers, options.collect());
+    let mut job = job_spec(cluster, Component::Backup, &backup.job, routers, retention(backup));
+    share_node(cluster, backup, Component::Archiver, &mut job["template"]["spec"]);
     let spec = json!({
         "schedule": backup.schedule,
         "timeZone": backup.time_zone,
@@ -61,6 +64,64 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
     manifest::<CronJob>(metadata, json!({ "spec": spec }))
 }
 
+/// Builds the archiver's Deployment. The command reads the storage's Secrets only when it starts,
+/// so a new `secrets_hash` replaces the pod.
+pub(crate) fn archiver(
+    cluster: &ValidCluster,
+    backup: &Backup,
+    routers: IpAddr,
+    secrets_hash: u128,
+) -> Manifest {
+    let component = Component::Archiver;
+    let options = ["--follow".to_owned()].into_iter().chain(retention(backup));
+    let mut template = command_template(cluster, component, &backup.job, routers, options);
+    template["metadata"]["annotations"][SECRETS_HASH] = json!(format!("{secrets_hash:032x}"));
+    let pod = &mut template["spec"];
+    pod["restartPolicy"] = json!("Always");
+    share_node(cluster, backup, Component::Backup, pod);
+    let tolerations = ["not-ready", "unreachable"].map(|failure| {
+        json!({
+            "key": format!("node.kubernetes.io/{failure}"),
+            "operator": "Exists",
+            "effect": "NoExecute",
+            "tolerationSeconds": NODE_FAILURE_SECONDS,
+        })
+    });
+    extend(&mut pod["tolerations"], tolerations);
+    let spec = json!({
+        "replicas": 1,
+        "revisionHistoryLimit": 0,
+        "selector": selector(cluster, component),
+        // `Recreate` would wait for a pod on a dead node, and two archivers do no harm.
+        "strategy": {
+            "type": "RollingUpdate",
+            "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 },
+        },
+        "template": template,
+    });
+    let metadata = metadata(cluster, component, cluster.names().archiver());
+    manifest::<Deployment>(metadata, json!({ "spec": spec }))
+}
+
+fn retention(backup: &Backup) -> Vec<String> {
+    let options = [
+        ("--keep-last", backup.keep_last),
+        ("--keep-days", backup.keep_days),
+        ("--hold-days", backup.hold_days),
+    ];
+    options.into_iter().filter_map(|(name, it)| Some(format!("{name}={}", it?))).collect()
+}
+
+/// Draws a pod to the `other` user of `volumeClaim`, since only one node can mount a ReadWriteOnce
+/// volume. A required affinity would tie it to a dead node even if any node could mount the volume.
+fn share_node(cluster: &ValidCluster, backup: &Backup, other: Component, pod: &mut Value) {
+    if backup.is_continuous() && backup.job.volume_claim.is_some() {
+        let term = json!({ "labelSelector": selector(cluster, other), "topologyKey": HOSTNAME });
+        pod["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+            json!([{ "weight": 100, "podAffinityTerm": term }]);
+    }
+}
+
 /// Builds the restore Job. A Job is immutable, so [`SPEC_HASH`] tells when to replace it. The
 /// hash covers the ring's `colocated` databases, because a restore fails without those it needs.
 pub(crate) fn restore(
@@ -70,7 +131,11 @@ pub(crate) fn restore(
     colocated: DatabaseSet,
 ) -> Manifest {
     let options = restore_options(restore);
-    let spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
+    let mut spec = job_spec(cluster, Component::Restore, &restore.job, routers, options);
+    // The ID of a restore point looks like that of a backup.
+    if restore.at.is_some() || restore.id != "latest" {
+        add_scratch(restore.scratch_size.as_deref(), &mut spec["template"]["spec"]);
+    }
     let mut metadata = metadata(cluster, Component::Restore, cluster.names().restore());
     metadata.labels = Some(job_labels(cluster, Component::Restore));
     let settings = colocated.iter().fold(spec.to_string(), |all, it| format!("{all} {it}"));
@@ -78,9 +143,30 @@ pub(crate) fn restore(
     manifest::<Job>(metadata, json!({ "spec": spec }))
 }
 
+/// `TMPDIR` selects the volume, because an older image would reject `--scratch-dir`.
+fn add_scratch(size: Option<&str>, pod: &mut Value) {
+    let volume = match size {
+        None => json!({ "name": SCRATCH, "emptyDir": {} }),
+        Some(size) => {
+            let resources = json!({ "requests": { "storage": size } });
+            let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": resources });
+            json!({ "name": SCRATCH, "ephemeral": { "volumeClaimTemplate": { "spec": claim } } })
+        }
+    };
+    extend(&mut pod["volumes"], [volume]);
+    let path = format!("/{SCRATCH}");
+    let container = &mut pod["containers"][0];
+    extend(&mut container["volumeMounts"], [json!({ "name": SCRATCH, "mountPath": path })]);
+    extend(&mut container["env"], [json!({ "name": "TMPDIR", "value": path })]);
+}
+
 /// An option is passed only if the spec asks for it, because an older image would reject it.
 fn restore_options(restore: &Restore) -> Vec<String> {
-    let mut options = vec![format!("--id={}", restore.id)];
+    let source = match &restore.at {
+        Some(time) => format!("--at={time}"),
+        None => format!("--id={}", restore.id),
+    };
+    let mut options = vec![source];
     options.extend((restore.if_exists == Some(true)).then(|| "--if-exists".to_owned()));
     for database in &restore.databases {
         let target = database.target.unwrap_or(database.source);
@@ -109,18 +195,43 @@ fn job_spec(
     options: Vec<String>,
 ) -> Value {
     let is_restore = component == Component::Restore;
-    let (files, secrets): (Vec<_>, Vec<_>) = secret_files(cluster, job).unzip();
-    let directory = job.volume_claim.as_ref().map(|_| format!("/{VOLUME}"));
-    let mut args = vec![
-        component.as_str().to_owned(),
-        format!("{}{}", directory.as_deref().unwrap_or_default(), job.location),
-        format!("{URL_OPTION}{}", SocketAddr::new(routers, ROUTER_HTTP_PORT)),
+    let unattended = [
         format!("--timeout-seconds={}", job.deadline_seconds),
         format!("--result-file={RESULT_FILE}"),
     ];
+    let mut template = command_template(cluster, component, job, routers, unattended);
+    extend(&mut template["spec"]["containers"][0]["args"], options);
+    let disrupted = json!({ "type": "DisruptionTarget", "status": "True" });
+    json!({
+        "backoffLimit": if is_restore { MAX_RESTORE_RETRIES } else { MAX_BACKUP_RETRIES },
+        "activeDeadlineSeconds": i64::from(job.deadline_seconds) + DEADLINE_MARGIN_SECONDS,
+        // A node drain does not use up a retry.
+        "podFailurePolicy": { "rules": [{ "action": "Ignore", "onPodConditions": [disrupted] }] },
+        "template": template,
+    })
+}
+
+/// The template of a pod that runs `ringkv backup` or `ringkv restore` with these options.
+fn command_template(
+    cluster: &ValidCluster,
+    component: Component,
+    job: &JobSettings,
+    routers: IpAddr,
+    options: impl IntoIterator<Item = String>,
+) -> Value {
+    let is_restore = component == Component::Restore;
+    let command = if is_restore { "restore" } else { "backup" };
+    let (files, secrets): (Vec<_>, Vec<_>) = secret_files(cluster, job).unzip();
+    let directory = job.volume_claim.as_ref().map(|_| format!("/{VOLUME}"));
+    let mut args = vec![
+        command.to_owned(),
+        format!("{}{}", directory.as_deref().unwrap_or_default(), job.location),
+        format!("{URL_OPTION}{}", SocketAddr::new(routers, ROUTER_HTTP_PORT)),
+    ];
+    args.extend(options);
     let is_ambient = job.service_account_name.is_some() && directory.is_none();
     args.extend(is_ambient.then(|| "--ambient-credentials".to_owned()));
-    args.extend(files.into_iter().chain(options));
+    args.extend(files);
     let mount =
         directory.map(|it| json!({ "name": VOLUME, "mountPath": it, "readOnly": is_restore }));
     let credentials = job.credentials_secret.as_ref();
@@ -137,14 +248,7 @@ fn job_spec(
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
     let (secrets, container) = pod::with_reloaded(cluster, component, secrets, container);
-    let disrupted = json!({ "type": "DisruptionTarget", "status": "True" });
-    json!({
-        "backoffLimit": if is_restore { MAX_RESTORE_RETRIES } else { MAX_BACKUP_RETRIES },
-        "activeDeadlineSeconds": i64::from(job.deadline_seconds) + DEADLINE_MARGIN_SECONDS,
-        // A node drain does not use up a retry.
-        "podFailurePolicy": { "rules": [{ "action": "Ignore", "onPodConditions": [disrupted] }] },
-        "template": template(cluster, component, job, &secrets, container),
-    })
+    template(cluster, component, job, &secrets, container)
 }
 
 /// The Secrets to mount, each with the option that names its file.

@@ -44,14 +44,14 @@ pub(super) fn for_storage(
     policy(cluster, Component::Storage, &rules.into())
 }
 
-/// Allows the clients in the spec, or else anyone. The operator, the Jobs and scrapers need only
-/// the HTTP port.
+/// Allows the clients in the spec, or else anyone. The operator, the Jobs, the archiver and
+/// scrapers need only the HTTP port.
 pub(super) fn for_routers(cluster: &ValidCluster, operator_namespace: &str) -> Manifest {
     let settings = cluster.spec.network_policy.clone().unwrap_or_default();
     let clients = settings.clients.as_deref();
     let mut rules = Vec::from_iter(admit(clients, &[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]));
     if clients.is_some() {
-        let jobs = [Component::Backup, Component::Restore];
+        let jobs = [Component::Backup, Component::Restore, Component::Archiver];
         let mut peers = vec![operator(operator_namespace)];
         peers.extend(jobs.map(|job| json!({ "podSelector": selector(cluster, job) })));
         peers.extend(settings.monitoring.iter().flatten().map(|peer| json!(peer)));

@@ -219,7 +219,7 @@ fn overlay(mut defaults: Value, overrides: impl Serialize) -> Value {
 }
 
 /// Appends to a JSON array, which is null while it is empty.
-fn extend(list: &mut Value, items: impl IntoIterator<Item = impl Serialize>) {
+pub(super) fn extend(list: &mut Value, items: impl IntoIterator<Item = impl Serialize>) {
     let mut all = list.as_array().cloned().unwrap_or_default();
     all.extend(items.into_iter().map(|item| json!(item)));
     *list = non_empty(all);

@@ -324,7 +324,8 @@ fn a_list_of_peers_leaves_no_port_open_to_anyone() {
             assert_eq!(rules.iter().any(|rule| rule["from"][0] == shop), peers[0] == shop);
         }
         let rules = build(&spec, "NetworkPolicy", "demo-router")["spec"]["ingress"].to_string();
-        assert!(["ringkv-operator", "backup", "restore"].iter().all(|own| rules.contains(own)));
+        let own = ["ringkv-operator", "backup", "restore", "archiver"];
+        assert!(own.iter().all(|name| rules.contains(name)));
     }
     let disabled = json!({ "networkPolicy": { "enabled": false } });
     let objects = build_with(&disabled, &ObservedState::default());

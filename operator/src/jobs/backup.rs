@@ -1,4 +1,4 @@
-//! Pure. Derives `status.backup` and the `BackedUp` condition from the backup Jobs.
+//! Pure. Derives `status.backup` and the `BackedUp` condition from the Jobs and the archive.
 //!
 //! A CronJob keeps only its last few Jobs, so each status starts from the previous one. Backups do
 //! not affect `Ready`: a cluster whose backups fail still serves.
@@ -9,6 +9,7 @@ use crd::ConditionType::BackedUp;
 use crd::{Backup, BackupStatus, KvClusterStatus, SucceededJob, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use super::archive::Archive;
 use crate::condition::ConditionState;
 use crate::observed::{JobState, ObservedJob};
 
@@ -18,6 +19,7 @@ pub(crate) struct Backups<'a> {
     pub(crate) jobs: &'a [ObservedJob],
     /// Why the CronJob cannot run as specified.
     pub(crate) problem: Option<&'a str>,
+    pub(crate) archive: Option<&'a Archive>,
 }
 
 /// Returns `status` with its backup parts updated, or without them if there are no `backups`.
@@ -32,8 +34,16 @@ pub(crate) fn with_backups(
     let Some(backups) = backups else { return status };
     let jobs = backups.jobs.iter().filter(|job| job.cluster_id == status.cluster_id);
     let jobs: Vec<&ObservedJob> = jobs.collect();
-    let record = record(before.backup.clone(), &jobs, now);
+    let mut record = record(before.backup.clone(), &jobs, now);
+    record.archive = backups.archive.map(|archive| archive.record(record.archive.take(), now));
     let mut state = backups.condition(&record, now);
+    // A fault of the Jobs comes first, because their alert follows the reason.
+    if state.is_true || state.reason == reason::NO_BACKUP_YET {
+        let was_behind =
+            before.condition(BackedUp).is_some_and(|it| it.reason == reason::ARCHIVE_BEHIND);
+        let archive = backups.archive.zip(record.archive.as_ref());
+        state = archive.and_then(|(it, record)| it.fault(record, was_behind, now)).unwrap_or(state);
+    }
     for job in jobs {
         if let JobState::Running { trouble: Some(trouble) } = &job.state {
             state.message += &format!("; Job {} has not finished, and {trouble}", job.name);
@@ -57,8 +67,13 @@ pub(crate) fn due_in(spec: &Backup, record: &BackupStatus, now: &Time) -> Option
 
 /// Adds the finished Jobs to the previous record.
 fn record(previous: Option<BackupStatus>, jobs: &[&ObservedJob], now: &Time) -> BackupStatus {
-    let first = BackupStatus { enabled_time: now.clone(), last_success: None, last_failure: None };
-    let BackupStatus { enabled_time, mut last_success, mut last_failure } =
+    let first = BackupStatus {
+        enabled_time: now.clone(),
+        last_success: None,
+        last_failure: None,
+        archive: None,
+    };
+    let BackupStatus { enabled_time, mut last_success, mut last_failure, archive } =
         previous.unwrap_or(first);
     // A Job's result disappears with its pod, so it never replaces what is recorded for that time.
     let rank = |it: &SucceededJob| (it.time.0, it.id.is_some());
@@ -74,7 +89,7 @@ fn record(previous: Option<BackupStatus>, jobs: &[&ObservedJob], now: &Time) -> 
         }
     }
     last_failure.take_if(|it| last_success.as_ref().is_some_and(|last| last.time >= it.time));
-    BackupStatus { enabled_time, last_success, last_failure }
+    BackupStatus { enabled_time, last_success, last_failure, archive }
 }
 
 impl Backups<'_> {

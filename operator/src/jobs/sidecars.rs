@@ -66,8 +66,12 @@ mod tests {
         let job = lingering(succeeded_job(0, Some("b1")));
         let JobState::Succeeded(success) = &job.state else { panic!() };
         let step = |jobs: &ObservedJobs, last_success| {
-            let backup =
-                Some(BackupStatus { enabled_time: at(0), last_success, last_failure: None });
+            let backup = Some(BackupStatus {
+                enabled_time: at(0),
+                last_success,
+                last_failure: None,
+                archive: None,
+            });
             let cluster_id = job.cluster_id.clone();
             let stored = KvClusterStatus { cluster_id, backup, ..KvClusterStatus::default() };
             sidecar_step(&job, jobs, &stored, &at(GRACE_SECONDS))

@@ -28,9 +28,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use crate::observed::{
-    ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod, ObservedPvc, ObservedRollout,
-    ObservedState, ObservedStatefulSet, Peer, has_revoked_token, http_address, is_rolled_out,
-    serving_router,
+    ObservedArchiver, ObservedCronJob, ObservedJob, ObservedJobs, ObservedPod, ObservedPvc,
+    ObservedRollout, ObservedState, ObservedStatefulSet, Peer, has_revoked_token, http_address,
+    is_rolled_out, serving_router,
 };
 
 /// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
@@ -157,7 +157,7 @@ impl Watched {
         of_cluster(&self.secrets, namespace, cluster)
     }
 
-    /// The backup and restore Jobs of one cluster. The caches must be [synced](Self::synced).
+    /// The Jobs and the archiver of one cluster. The caches must be [synced](Self::synced).
     pub(crate) fn jobs(&self, namespace: &str, cluster: &str) -> ObservedJobs {
         let (names, pods) = (Names(cluster), of_cluster(&self.pods, namespace, cluster));
         let mut jobs = of_cluster(&self.jobs, namespace, cluster);
@@ -182,6 +182,10 @@ impl Watched {
                 .map(|it| ObservedCronJob::of(it)),
             backups: of_component(Component::Backup).collect(),
             restore: of_component(Component::Restore).find(|it| it.name == names.restore()),
+            archiver: of_cluster(&self.deployments, namespace, cluster)
+                .iter()
+                .find(|it| it.name_any() == names.archiver())
+                .map(|it| ObservedArchiver::of(it, pods.iter().map(Arc::as_ref))),
         }
     }
 }

@@ -8,13 +8,16 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::replication::{Labels, labels};
+use crate::jobs::archive;
 use crate::jobs::backup::due_at;
 
-const GAUGES: [(&str, &str); 4] = [
+const GAUGES: [(&str, &str); 6] = [
     ("backup_last_success_timestamp_seconds", "When the last backup succeeded; 0 if none has"),
     ("backup_due_timestamp_seconds", "When the cluster is overdue unless another backup succeeds"),
     ("backup_last_size_bytes", "Size of the last successful backup in the storage"),
     ("backup_failing", "Whether the last backup failed, or backups cannot run as specified"),
+    ("archive_restorable_timestamp_seconds", "The time of the newest restore point; 0 if none"),
+    ("archive_due_timestamp_seconds", "When the continuous backup is behind without a new point"),
 ];
 
 /// The gauges of each cluster that has `spec.backup`.
@@ -43,14 +46,21 @@ impl BackupMetrics {
         let (last, condition) =
             (record.last_success.as_ref(), status.condition(ConditionType::BackedUp));
         let failing = [reason::BACKUP_FAILED, reason::BACKUP_BLOCKED];
+        let continuous = record.archive.as_ref();
         let values = [
-            last.map_or(0, |it| it.time.0.as_second()),
-            due_at(spec, record),
-            last.and_then(|it| it.bytes).unwrap_or(0),
-            condition.is_some_and(|it| failing.contains(&&*it.reason)).into(),
+            Some(last.map_or(0, |it| it.time.0.as_second())),
+            Some(due_at(spec, record)),
+            Some(last.and_then(|it| it.bytes).unwrap_or(0)),
+            Some(condition.is_some_and(|it| failing.contains(&&*it.reason)).into()),
+            continuous.map(|it| it.restorable_time.as_ref().map_or(0, |time| time.0.as_second())),
+            continuous.map(archive::due_at),
         ];
         for (gauge, value) in self.gauges.iter().zip(values) {
-            gauge.get_or_create(&labels(cluster)).set(value);
+            if let Some(value) = value {
+                gauge.get_or_create(&labels(cluster)).set(value);
+            } else {
+                gauge.remove(&labels(cluster));
+            }
         }
     }
 
@@ -71,6 +81,21 @@ mod tests {
     use serde_json::json;
 
     use crate::metrics::Metrics;
+
+    #[test]
+    fn no_restore_point_is_due_once_archiving_is_off() {
+        let metrics = Metrics::new();
+        let cluster = "shop/demo".parse().unwrap();
+        let spec = json!({ "location": "/", "schedule": "@daily" });
+        let spec = serde_json::from_value(spec).unwrap();
+        let time = "1970-01-01T00:00:20Z";
+        let line = "archive_due_timestamp_seconds{kvcluster=\"shop/demo\"} 200\n";
+        for archive in [json!({ "enabledTime": time }), json!(null)] {
+            let status = json!({ "backup": { "enabledTime": time, "archive": archive } });
+            metrics.backup.set(&cluster, Some(&spec), &serde_json::from_value(status).unwrap());
+            assert_eq!(metrics.text().unwrap().contains(line), archive.is_object());
+        }
+    }
 
     #[test]
     fn a_cluster_has_a_due_time_before_its_first_backup() {

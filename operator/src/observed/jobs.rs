@@ -1,12 +1,13 @@
-//! Pure. The observed state of a cluster's backup and restore Jobs, with the results that their
-//! pods left in their termination messages.
+//! Pure. The observed state of a cluster's archiver and of its backup and restore Jobs, with the
+//! results that their pods left in their termination messages.
 
 use std::net::{IpAddr, SocketAddr};
 
-use crd::names::{CLUSTER_ID_LABEL, COMPONENT_LABEL, ROUTER_HTTP_PORT};
+use crd::names::{CLUSTER_ID_LABEL, COMPONENT_LABEL, Component, ROUTER_HTTP_PORT};
 use crd::{FailedJob, SucceededJob};
-use k8s_openapi::api::batch::v1::{CronJob, Job, JobSpec};
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod, Service};
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod, PodTemplateSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use ring::DatabaseSet;
@@ -34,6 +35,17 @@ pub(crate) struct ObservedJobs {
     /// The backup Jobs, both scheduled and manual.
     pub(crate) backups: Vec<ObservedJob>,
     pub(crate) restore: Option<ObservedJob>,
+    pub(crate) archiver: Option<ObservedArchiver>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ObservedArchiver {
+    /// The UID of the Deployment.
+    pub(crate) uid: String,
+    /// The address that it connects to.
+    pub(crate) routers: Option<IpAddr>,
+    /// Why its pod cannot run, or has crashed repeatedly. It may have recovered from the latter.
+    pub(crate) trouble: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -107,8 +119,38 @@ impl ObservedCronJob {
         let annotations = template.and_then(|it| it.metadata.as_ref()?.annotations.as_ref());
         Self {
             uid: cron_job.uid().unwrap_or_default(),
-            routers: template.and_then(|it| routers(it.spec.as_ref()?)),
+            routers: template.and_then(|it| routers(&it.spec.as_ref()?.template)),
             spec_hash: annotations.and_then(|it| it.get(SPEC_HASH)).cloned(),
+        }
+    }
+}
+
+impl ObservedArchiver {
+    /// Summarizes the Deployment. `pods` may include the cluster's other pods.
+    pub(crate) fn of<'a>(deployment: &Deployment, pods: impl Iterator<Item = &'a Pod>) -> Self {
+        let name = Component::Archiver.as_str();
+        let mut pods = pods.filter(|pod| {
+            pod.labels().get(COMPONENT_LABEL).is_some_and(|label| label == name)
+                && JobPod::of(pod).is_some_and(|it| it.deadline.is_none())
+        });
+        let failure = pods.find_map(|pod| {
+            let status = pod.status.as_ref()?;
+            let failure = pod_failure(status)?;
+            let container = status.container_statuses.iter().flatten().find(|it| it.name == name);
+            Some(match container.and_then(|it| it.last_state.as_ref()?.terminated.as_ref()) {
+                Some(exit) => format!("the archiver's last crash: {}", error(exit)),
+                None => format!("the archiver is not running: {failure}"),
+            })
+        });
+        let mut conditions = deployment.status.iter().flat_map(|it| it.conditions.iter().flatten());
+        let refusal = conditions
+            .find(|it| it.type_ == "ReplicaFailure" && it.status == "True")
+            .and_then(|it| it.message.as_ref())
+            .map(|why| format!("the archiver's pod cannot be created: {why}"));
+        Self {
+            uid: deployment.uid().unwrap_or_default(),
+            routers: deployment.spec.as_ref().and_then(|spec| routers(&spec.template)),
+            trouble: failure.or(refusal),
         }
     }
 }
@@ -144,7 +186,7 @@ impl ObservedJob {
             uid,
             cluster_id: job.labels().get(CLUSTER_ID_LABEL).cloned(),
             spec_hash: job.annotations().get(SPEC_HASH).cloned(),
-            routers: job.spec.as_ref().and_then(routers),
+            routers: job.spec.as_ref().and_then(|spec| routers(&spec.template)),
             pod: pods.iter().find_map(|pod| JobPod::of(pod)),
             lingering: pods.last().and_then(|pod| LingeringPod::of(pod)),
             refusal: None,
@@ -172,8 +214,8 @@ pub(crate) fn http_address(service: &Service) -> Option<IpAddr> {
     spec.cluster_ip.as_ref()?.parse().ok()
 }
 
-fn routers(job: &JobSpec) -> Option<IpAddr> {
-    let containers = &job.template.spec.as_ref()?.containers;
+fn routers(template: &PodTemplateSpec) -> Option<IpAddr> {
+    let containers = &template.spec.as_ref()?.containers;
     let mut arguments = containers.iter().flat_map(|it| it.args.iter().flatten());
     let address = arguments.find_map(|it| it.strip_prefix(URL_OPTION))?;
     Some(address.parse::<SocketAddr>().ok()?.ip())
@@ -363,6 +405,21 @@ mod tests {
             let found = ObservedJob::of(&job, [serde_json::from_value(pod).unwrap()].iter());
             assert_eq!(matches!(found.state, JobState::Succeeded(_)), code == 0);
             assert_eq!(found.lingering.is_some(), lingers, "{code} {phase}");
+        }
+    }
+
+    #[test]
+    fn an_archiver_with_an_earlier_image_says_so() {
+        for (component, expected) in [("archiver", Some(true)), ("router", None)] {
+            let crash = exited(64, "unexpected argument '--follow'");
+            let container = json!({ "name": component, "restartCount": 9, "lastState": crash });
+            let pod = json!({
+                "metadata": { "labels": { COMPONENT_LABEL: component } },
+                "status": { "containerStatuses": [container] },
+            });
+            let pods: [Pod; 1] = [serde_json::from_value(pod).unwrap()];
+            let trouble = ObservedArchiver::of(&Deployment::default(), pods.iter()).trouble;
+            assert_eq!(trouble.map(|it| it.contains("spec.image may be too old")), expected);
         }
     }
 

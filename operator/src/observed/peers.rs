@@ -8,7 +8,7 @@ use kube::ResourceExt;
 
 use super::pod_failure;
 
-/// A storage pod, a router, or the pod of a Job.
+/// A storage pod, a router, the archiver, or the pod of a Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     pub(crate) name: String,
@@ -36,7 +36,13 @@ impl Peer {
     /// Returns `None` for a pod that has ended, or that is not one of the operator's.
     pub(crate) fn of(pod: &Pod) -> Option<Self> {
         let label = pod.labels().get(COMPONENT_LABEL)?;
-        let all = [Component::Storage, Component::Router, Component::Backup, Component::Restore];
+        let all = [
+            Component::Storage,
+            Component::Router,
+            Component::Backup,
+            Component::Restore,
+            Component::Archiver,
+        ];
         let component = all.into_iter().find(|it| it.as_str() == label)?;
         let none = PodStatus::default();
         let status = pod.status.as_ref().unwrap_or(&none);
@@ -50,7 +56,10 @@ impl Peer {
         let port = match component {
             Component::Storage => Some(STORAGE_HTTP_PORT),
             Component::Router => Some(ROUTER_HTTP_PORT),
-            Component::Backup | Component::Restore | Component::Placeholder => None,
+            Component::Backup
+            | Component::Restore
+            | Component::Archiver
+            | Component::Placeholder => None,
         };
         let activity = match status.pod_ip.as_ref().and_then(|ip| ip.parse().ok()).zip(port) {
             Some((ip, port)) if is_running => Activity::Serving(SocketAddr::new(ip, port)),

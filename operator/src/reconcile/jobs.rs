@@ -1,10 +1,11 @@
-//! Shell. The step that maintains the backup CronJob and the restore Job. Its failures go into the
-//! conditions `BackedUp` and `Restored`, and do not fail the reconcile.
+//! Shell. The step that maintains the backup CronJob, the archiver and the restore Job. Its
+//! failures go into the conditions `BackedUp` and `Restored`, and do not fail the reconcile.
 
 use std::fmt::Debug;
 
 use crd::{Backup, ConditionType, FailedJob};
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
@@ -143,6 +144,9 @@ impl Reconcile<'_> {
         if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
         }
+        if let Some(uid) = view.unwanted_archiver(jobs) {
+            self.delete::<Deployment>(&cluster.namespace, &cluster.names().archiver(), uid).await?;
+        }
         let Some(backup) = &cluster.spec.backup else { return Ok(()) };
         require_listed(jobs)?;
         check_backup(backup).map_err(ReconcileError::InvalidSpec)?;
@@ -154,7 +158,12 @@ impl Reconcile<'_> {
             let backup = Backup { suspend, ..backup.clone() };
             self.apply_job(jobs::backup(cluster, &backup, routers)).await?;
         }
-        credentials::require_for_job(&self.context.client, cluster, "backup", &backup.job).await
+        let client = &self.context.client;
+        let secrets = credentials::require_for_job(client, cluster, "backup", &backup.job).await?;
+        if let Some(routers) = jobs.routers.filter(|_| view.may_apply_archiver(jobs)) {
+            self.apply_job(jobs::archiver(cluster, backup, routers, secrets)).await?;
+        }
+        Ok(())
     }
 
     async fn restore(

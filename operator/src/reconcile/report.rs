@@ -22,6 +22,7 @@ use crate::error::ReconcileError;
 use crate::error::api::is_conflict_or_gone;
 use crate::events;
 use crate::hibernation::{is_stopped, with_transition};
+use crate::jobs::archive::{Archive, poll_in};
 use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
@@ -160,7 +161,7 @@ impl Reconcile<'_> {
         }
     }
 
-    /// Adds the backups to the status and the metrics, and returns when they will be overdue. The
+    /// Adds the backups to the status and the metrics, and returns when to check them again. The
     /// CronJob also runs while the cluster is paused or a reconcile fails, and so does this.
     fn report_backups(
         &self,
@@ -172,7 +173,8 @@ impl Reconcile<'_> {
         // No backup is due while nothing can be written.
         if is_asleep(resource, &status) && is_stopped(before) {
             self.context.metrics.backup.forget(&cluster);
-            return (status, None);
+            let backup = status.backup.map(|it| crd::BackupStatus { archive: None, ..it });
+            return (KvClusterStatus { backup, ..status }, None);
         }
         let watched = &self.context.watched;
         let jobs = match spec {
@@ -187,11 +189,28 @@ impl Reconcile<'_> {
             None => Vec::new(),
         };
         let (problem, now) = (self.memory.backup_problem.as_deref(), now());
-        let backups = spec.map(|spec| Backups { spec, jobs: &jobs, problem });
+        let is_monitored = spec.is_some_and(|it| it.is_continuous()) && !resource.spec.paused;
+        let archive = is_monitored.then(|| self.archive(&cluster, before)).flatten();
+        let backups =
+            spec.map(|spec| Backups { spec, jobs: &jobs, problem, archive: archive.as_ref() });
         let status = with_backups(status, backups.as_ref(), before, &now);
         self.context.metrics.backup.set(&cluster, spec, &status);
         let due_in = spec.zip(status.backup.as_ref()).and_then(|(spec, it)| due_in(spec, it, &now));
-        (status, due_in)
+        let poll_in =
+            status.backup.as_ref().and_then(|it| Some(poll_in(it.archive.as_ref()?, &now)));
+        (status, due_in.into_iter().chain(poll_in).min())
+    }
+
+    /// Returns `None` during a restore, and until a coordinator first polls the shards.
+    fn archive(&self, cluster: &ClusterName, before: &KvClusterStatus) -> Option<Archive> {
+        let Some(running) = &self.memory.coordinator else {
+            // A reconcile that fails early must not silence the alert.
+            return before.backup.as_ref()?.archive.as_ref().map(|_| Archive::default());
+        };
+        let ring = running.coordinator.status();
+        let jobs = self.context.watched.jobs(&cluster.namespace, &cluster.name);
+        let is_restoring = self.memory.document().is_some_and(|it| it.is_restoring());
+        (!is_restoring).then(|| Archive::of(&ring, &jobs))
     }
 
     /// Writes `status.attemptedMoves` if it has changed. Returns false if it was not stored.

@@ -116,6 +116,8 @@ impl Progress {
 fn lag(peer: &Peer, answer: Option<&Answer>, digests: &[String; 2]) -> Option<Lag> {
     let reports = match (peer.activity, answer) {
         (Activity::Failing, _) => return None,
+        // It retries until it has loaded the files, so it need not delay every step.
+        (Activity::Opaque, _) if peer.component == Component::Archiver => return None,
         (Activity::Opaque, _) => return Some(Lag::Opaque),
         (Activity::Serving(_), None) => return Some(Lag::Silent),
         (Activity::Serving(_), Some(Answer::Unsupported)) => return Some(Lag::Unsupported),

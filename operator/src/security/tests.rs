@@ -274,6 +274,7 @@ fn a_pod_that_cannot_answer_blocks_only_while_it_may_run_with_old_files() {
     for (component, activity, deadline, expected) in [
         (Component::Storage, Activity::Failing, None, [false, false]),
         (Component::Storage, Activity::Opaque, None, [true, false]),
+        (Component::Archiver, Activity::Opaque, None, [false, false]),
         (Component::Backup, Activity::Opaque, None, [true, false]),
         (Component::Backup, Activity::Opaque, Some(START - 1), [false, false]),
         (Component::Router, serving, Some(START + 60), [true, false]),

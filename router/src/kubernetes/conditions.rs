@@ -111,6 +111,7 @@ impl Resource<'_> {
             (reason::RESTORE_FAILED, _) => "The restore failed.",
             (reason::BACKUP_FAILED, _) => "The last backup failed.",
             (reason::BACKUP_OVERDUE, _) => "A backup is overdue.",
+            (reason::ARCHIVE_BEHIND, _) => "The continuous backup is behind.",
             (reason::CLIENT_CA_EXPIRING, _) => "The CA that clients trust expires soon.",
             (_, ConditionType::BackedUp) => "Backups cannot run.",
             (_, ConditionType::Tls) => "The TLS settings have not been applied.",
@@ -122,6 +123,7 @@ impl Resource<'_> {
         let command = match (&*condition.reason, failed_job) {
             (reason::BACKUP_FAILED, Some(failed)) => format!("logs job/{}", failed.job),
             (reason::BACKUP_OVERDUE, _) => format!("describe cronjob/{}", Names(name).backup()),
+            (reason::ARCHIVE_BEHIND, _) => format!("logs deployment/{}", Names(name).archiver()),
             (reason::RESTORE_FAILED, _) => format!("logs job/{}", Names(name).restore()),
             _ => format!("describe kvcluster/{name}"),
         };

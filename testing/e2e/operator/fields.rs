@@ -46,7 +46,9 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         "annotations": { "example.com/a": "b" },
     });
     let restore = json!({ "location": "/demo", "volumeClaim": "backups" });
-    let backup = json!({ "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly" });
+    let backup = json!({
+        "location": "/demo", "volumeClaim": "backups", "schedule": "@yearly", "continuous": true,
+    });
     let auth = json!({ "existingSecret": "ours", "usersSecret": "ours", "allowRemoval": true });
     let eviction = json!({ "databases": [{ "database": 1, "policy": "allkeys-lru" }] });
     let null = || Value::Null;

@@ -57,6 +57,9 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
         shard::run(pod, &pvc_uid).await?;
     } else if component(&pod.object) == "backup" {
         job::run(pod).await?;
+    } else if component(&pod.object) == "archiver" {
+        // Only the sweep has one, and its routers serve no data to archive.
+        while pod.wait_is_live().await {}
     } else if pod.is_in_drill() {
         router::run(pod).await?;
     } else {

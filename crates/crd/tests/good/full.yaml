@@ -108,6 +108,7 @@ spec:
     schedule: "*/30 1-5 * * MON,THU"
     timeZone: Europe/Berlin
     suspend: true
+    continuous: true
     keepLast: 7
     keepDays: 30
     holdDays: 21
@@ -123,6 +124,8 @@ spec:
     location: s3://backups/demo
     credentialsSecret: s3
     id: latest
+    at: "2026-03-14 15:02 +01:00"
+    scratchSize: 100Gi
     ifExists: true
     databases: [{source: 1}, {source: 3, target: 0}]
     serviceAccountName: backups

@@ -111,3 +111,65 @@ fn the_colocation_of_the_backup_is_required_unless_the_spec_has_its_own() {
         assert_eq!(is_required, databases.is_null());
     }
 }
+
+fn archiver_template(spec: &Value, secrets_hash: u128) -> Value {
+    let cluster = valid(spec);
+    let section = cluster.spec.backup.as_ref().unwrap();
+    let object = json!(archiver(&cluster, section, [10, 96, 0, 7].into(), secrets_hash).object);
+    assert_eq!(json!(serde_json::from_value::<Deployment>(object.clone()).unwrap()), object);
+    object["spec"]["template"].clone()
+}
+
+#[test]
+fn the_archiver_has_the_settings_of_a_backup_and_restarts_with_new_secrets() {
+    let spec = json!({ "backup": {
+        "location": "s3://backups/demo", "schedule": "@daily", "continuous": true,
+        "credentialsSecret": "s3", "encryptionKeySecret": "backup-key", "keepDays": 30,
+        "labels": { "app.kubernetes.io/component": "router" },
+    }});
+    let template = archiver_template(&spec, 1);
+    let args = [
+        "backup",
+        "s3://backups/demo",
+        "--url=http://10.96.0.7:5000",
+        "--follow",
+        "--keep-days=30",
+        "--key-file=/etc/ringkv/encryption/key",
+    ];
+    assert_eq!(template["spec"]["containers"][0]["args"], json!(args));
+    assert_eq!(template["metadata"]["labels"]["app.kubernetes.io/component"], "archiver");
+    let job = &cron_job(&spec)["spec"]["jobTemplate"]["spec"]["template"];
+    for field in ["volumes", "securityContext", "automountServiceAccountToken", "affinity"] {
+        assert_eq!(template["spec"][field], job["spec"][field], "{field}");
+    }
+    assert_ne!(template, archiver_template(&spec, 2));
+}
+
+#[test]
+fn the_archiver_and_the_backups_meet_on_the_node_of_their_volume() {
+    let mut spec =
+        json!({ "backup": { "location": "/", "volumeClaim": "a", "schedule": "@daily" } });
+    assert!(!cron_job(&spec).to_string().contains("podAffinity"));
+    spec["backup"]["continuous"] = json!(true);
+    let job = &cron_job(&spec)["spec"]["jobTemplate"]["spec"]["template"];
+    for (template, other) in [(job, "archiver"), (&archiver_template(&spec, 0), "backup")] {
+        assert!(template["spec"]["affinity"]["podAffinity"].to_string().contains(other));
+    }
+}
+
+#[test]
+fn a_restore_that_may_need_a_point_gets_scratch_space() {
+    for (section, option, kind) in [
+        (json!({ "location": "/", "at": "latest" }), "--at=latest", "emptyDir"),
+        (json!({ "location": "/", "id": "one", "scratchSize": "1Gi" }), "--id=one", "ephemeral"),
+    ] {
+        let job = restore_job(&json!({ "restore": section }));
+        let pod = &job["spec"]["template"]["spec"];
+        let container = &pod["containers"][0];
+        let last = |list: &Value| list.as_array().unwrap().last().unwrap().clone();
+        assert_eq!(container["args"].as_array().unwrap()[5..], [json!(option)]);
+        assert!(last(&pod["volumes"])[kind].is_object(), "{pod}");
+        assert_eq!(last(&container["volumeMounts"])["mountPath"], "/scratch");
+        assert_eq!(last(&container["env"]), json!({ "name": "TMPDIR", "value": "/scratch" }));
+    }
+}

@@ -13,6 +13,7 @@ struct History {
     spec: Backup,
     status: KvClusterStatus,
     problem: Option<&'static str>,
+    archive: Option<Archive>,
     /// The reasons of the events so far, with `!` after those of warnings.
     events: Vec<String>,
 }
@@ -22,13 +23,20 @@ impl History {
         let spec = json!({ "location": "/", "schedule": "@daily", "maxAgeSeconds": 100 });
         let cluster_id = Some(ClusterId(7).to_string());
         let status = KvClusterStatus { cluster_id, ..KvClusterStatus::default() };
-        Self { spec: serde_json::from_value(spec).unwrap(), status, problem: None, events: vec![] }
+        Self {
+            spec: serde_json::from_value(spec).unwrap(),
+            status,
+            problem: None,
+            archive: None,
+            events: vec![],
+        }
     }
 
     /// Reconciles at this time, and checks how the condition starts.
     #[track_caller]
     fn expect(&mut self, now: i64, jobs: &[ObservedJob], expected: &str) {
-        let backups = Backups { spec: &self.spec, jobs, problem: self.problem };
+        let archive = self.archive.as_ref();
+        let backups = Backups { spec: &self.spec, jobs, problem: self.problem, archive };
         let next = with_backups(self.status.clone(), Some(&backups), &self.status, &at(now));
         assert_eq!(with_backups(next.clone(), Some(&backups), &next, &at(now)), next);
         self.events.extend(
@@ -40,6 +48,15 @@ impl History {
         let found = self.status.condition(BackedUp).unwrap();
         let found = format!("{} {}: {}", found.status, found.reason, found.message);
         assert!(found.starts_with(expected), "{found}");
+    }
+
+    /// Reconciles with a recent backup and this restore point. Returns the point in the status.
+    #[track_caller]
+    fn expect_point(&mut self, now: i64, newest: Option<i64>, expected: &str) -> Option<i64> {
+        let healthy = Archive { is_observed: true, newest, trouble: None };
+        self.archive.get_or_insert(healthy).newest = newest;
+        self.expect(now, &[succeeded_job(now, None)], expected);
+        Some(self.status.backup.clone()?.archive?.restorable_time?.0.as_second())
     }
 
     fn due_in(&self, now: i64) -> Option<u64> {
@@ -116,4 +133,42 @@ fn a_warning_shows_in_the_condition_and_the_event() {
     let message = "Job job finished backup b1 at 1970-01-01T00:00:00Z; warning: few keys";
     history.expect(1, &[job], &format!("True BackupSucceeded: {message}"));
     assert_eq!(history.events, ["BackupSucceeded!"]);
+}
+
+#[test]
+fn the_newest_point_is_recorded_sparingly_until_the_archiver_stops() {
+    let mut history = History::new();
+    assert_eq!(history.expect_point(0, None, "False NoBackupYet"), None);
+    for (now, newest, recorded) in [(15, 10, 10), (59, 54, 10), (60, 55, 55), (239, 60, 60)] {
+        assert_eq!(history.expect_point(now, Some(newest), "True"), Some(recorded));
+    }
+    let behind = "False ArchiveBehind: the newest restore point is from 1970-01-01T00:01:00Z";
+    history.expect_point(240, None, behind);
+    assert!(history.events.iter().any(|event| event == "ArchiveBehind!"));
+
+    history.archive = None;
+    history.expect(241, &[], "True");
+    assert_eq!(json!(history.status.backup).get("archive"), Some(&json!(null)));
+    history.expect_point(900, Some(60), "False NoBackupYet");
+    history.expect_point(1_080, Some(60), behind);
+}
+
+#[test]
+fn a_crash_of_the_archiver_counts_at_once_and_until_the_next_point() {
+    let mut history = History::new();
+    let trouble = Some("denied".to_owned());
+    history.archive = Some(Archive { is_observed: true, newest: None, trouble });
+    history.expect_point(0, None, "False ArchiveBehind: there is no restore point yet; denied");
+    history.expect_point(20, Some(15), "True");
+}
+
+#[test]
+fn a_restart_of_the_operator_does_not_change_the_state_of_the_archive() {
+    for (newest, expected) in [(500, "True"), (0, "False ArchiveBehind")] {
+        let mut history = History::new();
+        history.expect_point(0, Some(0), "True");
+        history.expect_point(500, Some(newest), expected);
+        history.archive.as_mut().unwrap().is_observed = false;
+        history.expect_point(900, None, expected);
+    }
 }

@@ -31,6 +31,7 @@ fn a_faulty_condition_is_one_problem_with_the_operators_remedy() {
         ("Degraded", "FromANewerOperator", "degraded", describe),
         ("BackedUp", "BackupFailed", "backup failed", "logs job/kv-backup-7"),
         ("BackedUp", "BackupOverdue", "overdue", "describe cronjob/kv-backup"),
+        ("BackedUp", "ArchiveBehind", "is behind", "logs deployment/kv-archiver"),
         ("Tls", "InvalidSecret", "TLS", describe),
         ("Users", "InvalidSecret", "users", describe),
     ] {

@@ -1,6 +1,7 @@
 //! Shell. A cluster is backed up on a schedule, lost with its namespace, and restored from a
 //! manifest. Until its restore has finished, a cluster serves no client and is not backed up.
 
+mod continuous;
 mod jobs;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ fn a_lost_namespace_is_restored_from_its_scheduled_backup() -> anyhow::Result<()
         if !namespace.settings.can_break_nodes("an S3 server runs on a node") {
             return Ok(());
         }
-        let Some(garage) = start_garage(namespace)? else { return Ok(()) };
+        let Some(garage) = start_garage(namespace, S3_PORT)? else { return Ok(()) };
         let storage = json!({
             "location": garage.location("demo"),
             "credentialsSecret": "s3",
@@ -148,14 +149,14 @@ fn back_up(
 }
 
 /// Starts Garage in the network namespace of a node, where every pod can reach it.
-fn start_garage(namespace: &Namespace) -> anyhow::Result<Option<Garage>> {
+fn start_garage(namespace: &Namespace, port: u16) -> anyhow::Result<Option<Garage>> {
     let nodes = Kubectl::cluster(namespace.settings).list(&["nodes"])?;
     let node = nodes.first().context("there is no node")?;
     let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
     let address = addresses.find(|it| it["type"] == "InternalIP");
     let address = address.and_then(|it| it["address"].as_str()).context("no node address")?;
     let network = format!("--net=/run/netns/ringkv-{}", pod::name(node));
-    Garage::start_at(&format!("{address}:{S3_PORT}"), &["nsenter", &network])
+    Garage::start_at(&format!("{address}:{port}"), &["nsenter", &network])
 }
 
 fn every_minute(storage: &Value) -> Value {

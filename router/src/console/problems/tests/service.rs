@@ -37,7 +37,7 @@ fn a_disk_is_reported_before_and_when_it_is_full() {
                 disk_bytes: size * GIB,
                 disk_free_bytes: free * GIB,
                 disk_full: free == 0,
-                memory: None,
+                ..Usage::default()
             });
             assert_eq!(case.kinds(), expected.as_slice(), "{free} of {size} GiB");
         }

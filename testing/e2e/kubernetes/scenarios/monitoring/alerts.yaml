@@ -440,6 +440,26 @@ tests:
               description: >-
                 The last backup failed, or backups cannot run. The BackedUp condition has the error.
 
+  - name: one archive falls behind, and another is turned off
+    interval: 1m
+    input_series:
+      - series: ringkv_operator_archive_due_timestamp_seconds{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/demo"}
+        values: 600x20
+      - series: ringkv_operator_archive_due_timestamp_seconds{namespace="ringkv-system", service="ringkv-metrics", kvcluster="shop/quiet"}
+        values: 600x13 stale
+    alert_rule_test:
+      - {alertname: RingkvArchiveBehind, eval_time: 15m, exp_alerts: []}
+      - alertname: RingkvArchiveBehind
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ringkv-system, service: ringkv-metrics, kvcluster: shop/demo}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvarchivebehind
+              summary: KvCluster shop/demo has no recent restore point
+              description: >-
+                The continuous backup has had no new restore point for several minutes. The
+                archiver's log says why.
+
   - name: one TLS change is stuck, and another completes
     interval: 1m
     input_series:

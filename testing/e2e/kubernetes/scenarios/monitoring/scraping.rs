@@ -86,6 +86,7 @@ fn start_cluster(namespace: &Namespace) -> anyhow::Result<Cluster> {
         "volumeClaim": "backups",
         "schedule": "@daily",
         "suspend": true,
+        "continuous": true,
     });
     let cluster = Cluster::start(namespace, "demo", &spec)?;
     cluster.wait_tls("Required")?;
