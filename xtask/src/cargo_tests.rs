@@ -107,6 +107,7 @@ pub(crate) fn unoptimized(report: &mut Report, options: Options) -> anyhow::Resu
 pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = end_to_end_tests(options.build, options);
     tests.envs(options.full.then_some(("RINGKV_BACKUPS", FULL_BACKUPS)));
+    tests.envs(options.full.then_some(("RINGKV_LONG", "1")));
     report.run("load tests", tests.arg(LOAD_TESTS))
 }
 

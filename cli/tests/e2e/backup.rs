@@ -1,6 +1,7 @@
 //! Backup, restore and export, run as a user runs them.
 
 mod collections;
+mod continuous;
 mod damage;
 mod drill;
 mod instant;

@@ -55,7 +55,10 @@ async fn balanced_status(cluster: &LocalCluster) -> anyhow::Result<Value> {
 }
 
 /// Hash tags that all lie on the first shard.
-async fn crowded_tags(cluster: &LocalCluster, count: usize) -> anyhow::Result<Vec<String>> {
+pub(crate) async fn crowded_tags(
+    cluster: &LocalCluster,
+    count: usize,
+) -> anyhow::Result<Vec<String>> {
     let ring = Ring::from_document(&cluster.membership().await?.document)?;
     let tags = (0..).map(|number| format!("t{number}"));
     let tags = tags.filter(|tag| ring.owner(Point::of(tag.as_bytes())) == "kv-0");

@@ -1,5 +1,6 @@
 //! Shell. A local cluster goes from the previous release to this one, back, and forward again, with
-//! transfers running throughout. `cargo xtask test --only rollback` provides both binaries.
+//! transfers running throughout, and an archiver from the upgrade on.
+//! `cargo xtask test --only rollback` provides both binaries.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use anyhow::{Context as _, ensure};
+use e2e::archiver::{Archiver, Point};
 use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::contents::every_type::Written;
@@ -14,7 +16,7 @@ use e2e::contents::{self, Contents, Record};
 use e2e::random::Random;
 use e2e::transfers::Transfers;
 use e2e::{scenario, wait};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Slow enough to catch a handoff in progress.
 const THROTTLED_BYTES_PER_SECOND: u64 = 300_000;
@@ -67,15 +69,21 @@ async fn roll_back(options: Options) -> anyhow::Result<()> {
     cluster.kill_supervisor().await?;
     cluster.start_with(&["--max-bytes-per-second=0"]).await?;
     written.verify(&cluster.resp).await?;
+    let backup = Ringkv::new(["backup"]).arg(backups.path()).url(&cluster);
+    let archiver = Archiver::start(backup.clone())?;
+    archiver.next_point(&cluster).await?;
+    // This also leaves retained WAL files, which the previous release must tolerate.
     compact(&cluster).await?;
     written.read(&cluster.resp).await?;
     rebuild_a_replica(&mut cluster).await?;
-    Ringkv::new(["backup"]).arg(backups.path()).url(&cluster).json().await?;
+    let saved = backup.json().await?;
+    let point = archiver.next_point(&cluster).await?;
     cluster.wait_version("0.3", "Open").await?;
     // The previous release must also replay this release's write-ahead logs.
     cluster.kill_all().await?;
 
-    restore_with_previous(backups.path(), &written).await?;
+    restore_with_previous(backups.path(), &saved, &written).await?;
+    restore_point(backups.path(), &point, &written).await?;
     start_previous(&mut cluster).await?;
     written.add(&cluster.resp, "withdrawn").await?;
     transfers.wait_progress().await?;
@@ -85,7 +93,11 @@ async fn roll_back(options: Options) -> anyhow::Result<()> {
 
     cluster.start_with(&[]).await?;
     cluster.wait_version("0.3", "Open").await?;
+    // The archive must not miss what the previous release has written.
+    let point = archiver.next_point(&cluster).await?;
+    archiver.stop().await?;
     cluster.stop().await?;
+    restore_point(backups.path(), &point, &written).await?;
     cluster.start_with(&["--cluster-version=0.4"]).await?;
     cluster.wait_version("0.4", "Finalized").await?;
     written.add(&cluster.resp, "finalized").await?;
@@ -148,10 +160,30 @@ async fn rebuild_a_replica(cluster: &mut LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn restore_with_previous(backups: &Path, written: &Written) -> anyhow::Result<()> {
+async fn restore_point(backups: &Path, point: &Point, written: &Written) -> anyhow::Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let mut cluster = LocalCluster::start(Options::shards(1)).await?;
+    let restore = Ringkv::new(["restore", "--id", &point.id]).arg(backups).url(&cluster);
+    restore.arg("--scratch-dir").arg(scratch.path()).json().await?;
+    written.verify(&cluster.resp).await?;
+    cluster.stop().await
+}
+
+/// The previous release must see only the `saved` backup, and not the newer archive beside it.
+async fn restore_with_previous(
+    backups: &Path,
+    saved: &Value,
+    written: &Written,
+) -> anyhow::Result<()> {
+    let listed = Ringkv::new(["backup", "list"]).arg(backups).program(previous()?).json().await?;
+    ensure!(
+        listed["backups"][0]["id"] == saved["id"] && listed["backups"][1].is_null(),
+        "{listed}"
+    );
     let mut cluster = LocalCluster::prepare(Options::shards(2))?;
     start_previous(&mut cluster).await?;
-    Ringkv::new(["restore"]).arg(backups).url(&cluster).program(previous()?).json().await?;
+    let restore = Ringkv::new(["restore"]).arg(backups).url(&cluster).program(previous()?);
+    ensure!(restore.json().await?["id"] == saved["id"]);
     written.verify(&cluster.resp).await?;
     cluster.stop().await
 }

@@ -4,6 +4,7 @@
 //! The harness does not use the code under test to parse or check replies. It does use [`ring`]
 //! to compute the expected owner of each key, and the product's types for the shards' admin API.
 
+pub mod archiver;
 pub mod canonical;
 pub mod cli;
 pub mod clients;

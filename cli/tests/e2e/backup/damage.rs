@@ -110,7 +110,7 @@ fn a_full_directory_fails_the_backup_and_keeps_the_previous_one() -> anyhow::Res
     })
 }
 
-fn flip_a_bit(bytes: &[u8], random: &mut Random) -> anyhow::Result<Vec<u8>> {
+pub(super) fn flip_a_bit(bytes: &[u8], random: &mut Random) -> anyhow::Result<Vec<u8>> {
     let mut bytes = bytes.to_vec();
     let position = random.below(bytes.len().try_into()?) as usize;
     bytes[position] ^= 1 << random.below(8);

@@ -27,13 +27,13 @@ use crate::transactions::bank::{self, Bank};
 /// The environment variable that overrides [`MIN_BACKUPS`].
 const BACKUPS_VARIABLE: &str = "RINGKV_BACKUPS";
 const MIN_BACKUPS: u32 = 6;
-const CLIENTS: usize = 4;
+pub(super) const CLIENTS: usize = 4;
 const KEYS_PER_CLIENT: u64 = 32;
 /// Makes handoffs and the transfers to new replicas last long enough to overlap with backups.
 const TRANSFER_BYTES_PER_SECOND: u64 = 20_000;
 
 /// The values in a backup, by key.
-type Numbers = BTreeMap<String, u64>;
+pub(super) type Numbers = BTreeMap<String, u64>;
 
 /// What the clients, the faults and the backups know of each other.
 #[derive(Default)]
@@ -52,7 +52,8 @@ fn load_test_every_backup_is_one_instant() -> anyhow::Result<()> {
         let options = Options { extra_args: vec!["--copies=3".into()], ..Options::shards(3) };
         let options = options.longest_lease().bytes_per_second(TRANSFER_BYTES_PER_SECOND);
         let (cluster, progress) = (LocalCluster::start(options).await?, Progress::default());
-        let clients = try_join_all((0..CLIENTS).map(|client| count(&cluster, client, &progress)));
+        let counters = progress.acknowledged.iter().enumerate();
+        let clients = try_join_all(counters.map(|(client, last)| count(&cluster, client, last)));
         let bank = Bank::open(vec![cluster.resp.clone()]).await?;
         let result = tokio::select! {
             result = bank.run() => result,
@@ -71,14 +72,18 @@ fn key(client: usize, number: u64) -> String {
 }
 
 /// Counts up from 1, and repeats each write until it is acknowledged. Returns only on failure.
-async fn count(cluster: &LocalCluster, client: usize, progress: &Progress) -> anyhow::Result<()> {
+pub(super) async fn count(
+    cluster: &LocalCluster,
+    client: usize,
+    acknowledged: &Cell<u64>,
+) -> anyhow::Result<()> {
     let mut connection = cluster.client().await?;
     loop {
-        let number = progress.acknowledged[client].get() + 1;
+        let number = acknowledged.get() + 1;
         let command = format!("SET {} {number}", key(client, number));
         wait::until(&command, SETTLE_TIMEOUT, async || connection.require(&command, "OK").await)
             .await?;
-        progress.acknowledged[client].set(number);
+        acknowledged.set(number);
     }
 }
 
@@ -88,12 +93,8 @@ async fn inject_faults(cluster: &LocalCluster, progress: &Progress) -> anyhow::R
     loop {
         for shards in [4, 3] {
             cluster.change("/scale", json!({ "servers": shards })).await?;
-            let status = cluster.wait_settled(shards).await?;
-            let shard = random.one_of(&status.shards);
-            let host = shard.replication.as_ref().and_then(|it| it.leader.as_ref());
-            let leader = replica_name(&shard.name, host.context("a settled shard has no leader")?);
+            kill_a_leader(cluster, shards, &mut random).await?;
             let backups = progress.backups.get();
-            send(cluster.process_of(&Party::Shard(leader))?, Signal::KILL)?;
             // A backup starts over only a few times, so each one faces at most one kill.
             wait::until("a backup finishes", SETTLE_TIMEOUT, async || {
                 (progress.backups.get() > backups).then_some(()).ok_or(backups)
@@ -102,6 +103,19 @@ async fn inject_faults(cluster: &LocalCluster, progress: &Progress) -> anyhow::R
         }
         progress.has_seen_all_faults.set(true);
     }
+}
+
+/// Waits until the cluster has settled at this size, and kills the leader of a random shard.
+pub(super) async fn kill_a_leader(
+    cluster: &LocalCluster,
+    shards: usize,
+    random: &mut Random,
+) -> anyhow::Result<()> {
+    let status = cluster.wait_settled(shards).await?;
+    let shard = random.one_of(&status.shards);
+    let host = shard.replication.as_ref().and_then(|it| it.leader.as_ref());
+    let leader = replica_name(&shard.name, host.context("a settled shard has no leader")?);
+    send(cluster.process_of(&Party::Shard(leader))?, Signal::KILL)
 }
 
 async fn check_backups(
@@ -131,7 +145,7 @@ async fn check_backups(
 }
 
 /// Checks that a client's keys hold the result of its first writes, and returns their number.
-fn require_prefix(numbers: &Numbers, client: usize) -> anyhow::Result<u64> {
+pub(super) fn require_prefix(numbers: &Numbers, client: usize) -> anyhow::Result<u64> {
     let mut found = numbers.clone();
     found.retain(|key, _| key.starts_with(&format!("count:{client}:")));
     let last = found.values().copied().max().unwrap_or_default();

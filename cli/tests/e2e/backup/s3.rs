@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use e2e::archiver::Archiver;
 use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::garage::Garage;
@@ -54,6 +55,42 @@ fn encrypted_backups_in_s3_are_listed_verified_pruned_and_restored() -> anyhow::
         let own = s3(backup(&target, &location)).args([&key, "--keep-last=1"]).json().await?;
         ensure!(complete_ids(s3(list(&location))).await? == [ids[1].clone(), text(&own, "id")?]);
         Ok(())
+    })
+}
+
+#[test]
+fn an_archive_in_s3_gets_the_points_that_were_cut_while_it_hung() -> anyhow::Result<()> {
+    scenario(async {
+        let Some(garage) = Garage::start()? else { return Ok(()) };
+        let directory = tempfile::tempdir()?;
+        let key = key_flag(directory.path(), 0x81)?;
+        let location = garage.location("some/prefix");
+        let s3 = |command: Ringkv| command.envs(garage.environment());
+        let source = start_with(2, &contents::sample()).await?;
+        let archiver = Archiver::start(s3(backup(&source, &location)).arg(&key))?;
+        archiver.next_point(&source).await?;
+
+        freeze(garage.id())?;
+        let mut client = source.client().await?;
+        client.require("SET twin during", "OK").await?;
+        // The first cut that is reported may precede the write.
+        archiver.next_event("cut").await?;
+        let cut = text(&archiver.next_event("cut").await?, "id")?;
+        let expected = contents::read(&mut client).await?;
+        client.require("SET twin afterwards", "OK").await?;
+        send(garage.id(), Signal::CONT)?;
+        archiver.next_point(&source).await?;
+        archiver.stop().await?;
+
+        let listed = s3(list(&location)).json().await?["archives"][0].take();
+        ensure!(listed["gaps"] == json!([]), "{listed}");
+        let verified = s3(verify(&location)).arg(&key).json().await?;
+        ensure!(verified["archives"][0]["points"] == listed["points"], "{verified}");
+        let (time, _) = cut.split_once('-').context("the ID has no time")?;
+        let target = LocalCluster::start(Options::shards(1)).await?;
+        let command = s3(restore(&target, &location)).args(["--at", time, &key]);
+        command.arg("--scratch-dir").arg(directory.path()).json().await?;
+        require_contents(&target, &expected).await
     })
 }
 
