@@ -37,10 +37,11 @@ const REPLICATED_WORKLOADS: [&str; 7] =
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
 /// The situations that even the seeds of CI must reach.
-const COMMON_SITUATIONS: [&str; 16] = [
+const COMMON_SITUATIONS: [&str; 17] = [
     "FailoverDuringHandoff",
     "FieldExpired",
     "FieldTtlsTakenOver",
+    "FinalPointCompared",
     "ForwardedBetweenRouters",
     "ForwardedWithinRouter",
     "FunctionReplaced",

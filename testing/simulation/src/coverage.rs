@@ -90,6 +90,15 @@ pub(crate) enum Situation {
     FieldTtlsTakenOver,
     /// A client replaced a function, and at once called it on another connection.
     FunctionReplaced,
+    ArchiverKilled,
+    /// A cut in the fault phase became a restore point.
+    PointDuringFaults,
+    PointAmongTransactions,
+    /// A restore point reported a flush, or a gap, since the previous one.
+    PointAfterFlush,
+    PointAfterGap,
+    /// After the final reads, a restore point was compared with snapshots, key by key.
+    FinalPointCompared,
 }
 
 #[derive(Default)]

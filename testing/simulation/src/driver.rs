@@ -25,6 +25,8 @@ const GARBAGE_POLL_INTERVAL_MS: u64 = 500;
 const COMMIT_AMBUSH_TIMEOUT_MS: u64 = 500;
 /// Time allowed for the final reads.
 const FINAL_READS_TIMEOUT_MS: u64 = 300_000;
+/// Time allowed for the archiver's last points. It may have to wait out several lost requests.
+const ARCHIVE_TIMEOUT_MS: u64 = 180_000;
 
 /// The summary of one run, printed as JSON.
 #[derive(Debug, Default, Serialize)]
@@ -148,8 +150,7 @@ fn run_phases(
     advance_clocks(shared);
     shared.phase.set(Phase::ReadAll);
     let until_ms = cluster.now_ms() + FINAL_READS_TIMEOUT_MS;
-    let n_hot_key_clients = if shared.plan.is_replicated { shared.plan.routers } else { 0 };
-    while shared.n_finished.get() < shared.plan.clients + n_hot_key_clients {
+    while !shared.have_clients_finished() {
         cluster.step()?;
         require!(cluster.now_ms() <= until_ms, EventuallyDone, "the final reads do not finish");
     }
@@ -164,6 +165,11 @@ fn run_phases(
     }
     cluster.wait_for(GARBAGE_TIMEOUT_MS, GARBAGE_POLL_INTERVAL_MS, |cluster| {
         checks::no_garbage(shared, &cluster.stores())
+    })?;
+    cluster.wait_for(ARCHIVE_TIMEOUT_MS, POLL_INTERVAL_MS, |_| {
+        let is_done = !shared.plan.has_archiver || shared.is_archive_checked.get();
+        require!(is_done, EventuallyDone, "restore points do not resume after the faults");
+        Ok(())
     })
 }
 

@@ -72,6 +72,8 @@ pub(crate) struct Plan {
     pub(crate) has_strict_pipelines: bool,
     /// Whether the transaction workload's clocks differ only as much as its guarantees tolerate.
     pub(crate) has_close_clocks: bool,
+    /// Whether an archiver's restore points take the place of snapshots.
+    pub(crate) has_archiver: bool,
     /// Initial number of shards.
     pub(crate) shards: usize,
     pub(crate) routers: usize,
@@ -193,6 +195,8 @@ impl Plan {
             has_strict_pipelines: seed % 7 < 2,
             has_close_clocks: false,
             has_observers: !seed.is_multiple_of(5),
+            // No workload or schedule has this period, so the archiver meets them all.
+            has_archiver: matches!(seed % 11, 1 | 4 | 9),
             shards: rng.between(1, 4) as usize,
             routers,
             workers: std::array::from_fn(|_| settings.one_of(&WORKERS)),

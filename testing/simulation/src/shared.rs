@@ -103,8 +103,10 @@ pub(crate) struct Shared {
     pub(crate) routers: RefCell<BTreeMap<usize, Process>>,
     /// Whether the fault phase has ended.
     pub(crate) is_healed: Cell<bool>,
-    /// Whether the last snapshot has been taken, which may have slowed a link.
+    /// Whether backups have stopped disturbing the clients, with barriers or a slow link.
     pub(crate) has_backup_ended: Cell<bool>,
+    /// Whether the archiver's final point has been checked.
+    pub(crate) is_archive_checked: Cell<bool>,
     /// Whether some leaders confirm every read with a quorum.
     pub(crate) reads_without_lease: Cell<bool>,
     pub(crate) phase: Cell<Phase>,
@@ -156,6 +158,7 @@ impl Shared {
             routers: RefCell::default(),
             is_healed: Cell::new(false),
             has_backup_ended: Cell::new(false),
+            is_archive_checked: Cell::new(false),
             reads_without_lease: Cell::new(false),
             phase: Cell::new(Phase::Workload),
             n_idle: Cell::new(0),
@@ -172,6 +175,12 @@ impl Shared {
     /// Whether the shards' clocks have so far been close enough to give each request one time.
     pub(crate) fn has_close_clocks(&self) -> bool {
         self.plan.has_close_clocks && self.phase.get() == Phase::Workload
+    }
+
+    /// Whether all clients have finished the final reads.
+    pub(crate) fn have_clients_finished(&self) -> bool {
+        let n_hot_key_clients = if self.plan.is_replicated { self.plan.routers } else { 0 };
+        self.n_finished.get() >= self.plan.clients + n_hot_key_clients
     }
 
     pub(crate) fn network(&self, seed: u64) -> turmoil::Builder {

@@ -1,7 +1,7 @@
 //! Pure. Checks that a snapshot of the cluster is one instant. A client writes the keys of steps
 //! 1, 2, 3 and so on, one at a time, so every state of the cluster has a prefix of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::{bail, ensure};
@@ -42,11 +42,49 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// Checks that a restore point agrees with the snapshots before and after it on each key on which
+/// those agree with each other, including the keys that both lack.
+pub(crate) fn check_between(
+    before: &[Entry],
+    point: &[Entry],
+    after: &[Entry],
+) -> anyhow::Result<()> {
+    let [before, point, after] = [before, point, after].map(by_key);
+    for key in before.keys().chain(point.keys()) {
+        let expected = before.get(key);
+        let found = point.get(key);
+        let is_explained = found == expected || after.get(key) != expected;
+        ensure!(is_explained, "the point has {found:?}, but the snapshots have {expected:?}");
+    }
+    Ok(())
+}
+
+fn by_key(entries: &[Entry]) -> BTreeMap<(u32, &[u8]), &Entry> {
+    entries.iter().map(|entry| ((entry.database, &entry.key[..]), entry)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use ring::RingRange;
 
     use super::*;
+
+    #[test]
+    fn a_point_may_differ_from_the_snapshots_only_where_they_differ() {
+        let passes = |values: [Option<&'static str>; 3]| {
+            let entry = |value: &'static str| Entry {
+                database: 0,
+                key: "k".into(),
+                expiry_ms: None,
+                value: rdb::Value::String(value.into()),
+            };
+            let [before, point, after] = values.map(|value| value.map(entry));
+            check_between(before.as_slice(), point.as_slice(), after.as_slice()).is_ok()
+        };
+        let [a, b] = [Some("a"), Some("b")];
+        assert_eq!([[a, a, a], [a, None, None], [None, a, b]].map(passes), [true; 3]);
+        assert_eq!([[a, b, a], [a, None, a], [None, a, None]].map(passes), [false; 3]);
+    }
 
     #[test]
     fn only_a_prefix_that_ends_during_the_request_passes() {

@@ -30,6 +30,7 @@ pub(crate) enum Invariant {
     ExactCounters,
     KeysExpireOnTime,
     OneInstant,
+    Restorable,
     // Queues and messages.
     PoppedOnce,
     NoSilentGap,

@@ -1,5 +1,7 @@
-//! Shell. Takes snapshots of the cluster through the routers' HTTP API and checks them, while a
-//! second client writes numbered keys one after another.
+//! Shell. Takes snapshots of the cluster through the routers' HTTP API, or restore points with the
+//! [`archiver`], and checks them, while a second client writes numbered keys one after another.
+
+mod archiver;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -40,17 +42,25 @@ const MAX_READ_DELAY_MS: u64 = 300;
 /// makes some holds lapse.
 const MAX_SLOW_LATENCY_MS: u64 = 400;
 
-/// Takes snapshots until the final reads begin. Fails if a snapshot is wrong.
+/// Runs the archiver, or takes snapshots until the final reads begin. Fails on a violation.
 pub(crate) async fn run(shared: Rc<Shared>) -> turmoil::Result {
     let backup = Backup {
         shared,
         http: HttpClient::new(TIMEOUT),
         writer_router: watch::Sender::new(None),
         n_acknowledged: Cell::new(0),
+        last_step: Cell::new(u64::MAX),
+    };
+    let checks = async {
+        if backup.shared.plan.has_archiver {
+            Box::pin(archiver::run(&backup)).await
+        } else {
+            backup.take_snapshots().await
+        }
     };
     tokio::select! {
         never = backup.count_up() => match never {},
-        result = backup.take_snapshots() => result.map_err(ClientFailure)?,
+        result = checks => result.map_err(ClientFailure)?,
     }
     backup.shared.has_backup_ended.set(true);
     std::future::pending().await
@@ -63,11 +73,37 @@ struct Backup {
     writer_router: watch::Sender<Option<usize>>,
     /// The steps up to this one are acknowledged. At most one more has been sent.
     n_acknowledged: Cell<u64>,
+    /// The writer stops by itself after this step.
+    last_step: Cell<u64>,
+}
+
+/// How far the run has come.
+#[derive(Clone, Copy)]
+struct Moment {
+    /// The logical time of the history.
+    time: u64,
+    n_acknowledged: u64,
+    is_healed: bool,
+}
+
+/// The time from the request for a barrier to its response.
+#[derive(Clone, Copy)]
+struct Window {
+    start: Moment,
+    end: Moment,
 }
 
 impl Backup {
     fn log(&self, text: &str) {
         self.shared.log(&format!("backup {text}"));
+    }
+
+    fn now(&self) -> Moment {
+        Moment {
+            time: self.shared.history.borrow_mut().tick(),
+            n_acknowledged: self.n_acknowledged.get(),
+            is_healed: self.shared.is_healed.get(),
+        }
     }
 
     async fn count_up(&self) -> Infallible {
@@ -92,6 +128,9 @@ impl Backup {
             ensure!(matches!(reply, Value::Simple(_)), "{reply:?}");
             self.log(&format!("step {step} is acknowledged"));
             self.n_acknowledged.set(step);
+            if step >= self.last_step.get() {
+                self.writer_router.send_replace(None);
+            }
         }
         Ok(())
     }
@@ -102,32 +141,43 @@ impl Backup {
             let router = below(self.shared.plan.routers);
             self.writer_router.send_replace(Some((router + 1) % self.shared.plan.routers));
             sleep(Duration::from_millis(next_u64() % (10 * self.shared.plan.latency_max_ms))).await;
-            let first = self.n_acknowledged.get();
-            let called = self.shared.history.borrow_mut().tick();
+            let start = self.now();
             let taken = self.run_barrier(router).await?;
-            let replied = self.shared.history.borrow_mut().tick();
-            let steps = first..=self.n_acknowledged.get() + 1;
+            let window = Window { start, end: self.now() };
             self.writer_router.send_replace(None);
             let Some(taken) = taken else { continue };
             sleep(Duration::from_millis(next_u64() % MAX_READ_DELAY_MS)).await;
             if let Some(entries) = self.read(&taken).await? {
-                let is_lost = |key: &str| self.shared.history.borrow().is_lost(key);
-                snapshot::check(&taken.shards, &entries, steps, is_lost)
-                    .context(Invariant::OneInstant)?;
-                let action = logs::in_snapshot(&entries);
-                if !action.is_empty() {
-                    self.shared.coverage.count(Situation::SnapshotAmongTransactions);
-                }
-                self.shared.history.borrow_mut().snapshots.push(Snapshot {
-                    action,
-                    called,
-                    replied,
-                });
+                self.check(&taken, &entries, window)?;
                 self.log(&format!("checked a snapshot of {} keys", entries.len()));
                 self.shared.n_snapshots.set(self.shared.n_snapshots.get() + 1);
             }
             self.send(Method::DELETE, router, &format!("/{}", taken.id), Bytes::new()).await?;
         }
+        Ok(())
+    }
+
+    /// Checks the numbered keys of a snapshot or a point, and adds its logs to the history.
+    fn check(
+        &self,
+        taken: &ClusterSnapshot,
+        entries: &[Entry],
+        window: Window,
+    ) -> anyhow::Result<()> {
+        let Window { start, end } = window;
+        let mut history = self.shared.history.borrow_mut();
+        let steps = start.n_acknowledged..=end.n_acknowledged + 1;
+        snapshot::check(&taken.shards, entries, steps, |key| history.is_lost(key))
+            .context(Invariant::OneInstant)?;
+        let action = logs::in_snapshot(entries);
+        if !action.is_empty() {
+            if !self.shared.plan.has_archiver {
+                self.shared.coverage.count(Situation::SnapshotAmongTransactions);
+            } else if !end.is_healed {
+                self.shared.coverage.count(Situation::PointAmongTransactions);
+            }
+        }
+        history.snapshots.push(Snapshot { action, called: start.time, replied: end.time });
         Ok(())
     }
 
@@ -163,14 +213,7 @@ impl Backup {
                 from = next.map(|next| anyhow::Ok(next.to_str()?.parse()?)).transpose()?;
                 let skipped = page.headers().get(OFFSET_HEADER);
                 offset = skipped.map_or(Ok(0), |it| anyhow::Ok(it.to_str()?.parse()?))?;
-                for item in Reader::from_fragment(page.into_body(), Limits::default()) {
-                    match item? {
-                        Item::Entry(entry) => entries.push(entry),
-                        Item::Part(part) => add_part(&mut entries, part),
-                        Item::Script(_) | Item::Library(_) => {}
-                        Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
-                    }
-                }
+                add_page(&mut entries, page.into_body())?;
             }
         }
         Ok(Some(entries))
@@ -205,7 +248,19 @@ impl Backup {
     }
 }
 
-/// Joins the parts of a list. Of other collections, only the keys are checked.
+fn add_page(entries: &mut Vec<Entry>, fragment: Bytes) -> anyhow::Result<()> {
+    for item in Reader::from_fragment(fragment, Limits::default()) {
+        match item? {
+            Item::Entry(entry) => entries.push(entry),
+            Item::Part(part) => add_part(entries, part),
+            Item::Script(_) | Item::Library(_) => {}
+            Item::Skipped(skipped) => bail!("a page cannot be read: {skipped}"),
+        }
+    }
+    Ok(())
+}
+
+/// Joins the parts of a list. Of other collections, only the first part is checked.
 fn add_part(entries: &mut Vec<Entry>, part: Part) {
     if part.offset == 0 {
         entries.push(part.entry);
