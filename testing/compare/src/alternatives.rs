@@ -1,6 +1,7 @@
 //! Shell. Benchmarks ringkv against similar systems in one run, and lists the performance goals
 //! that it misses.
 
+mod archive;
 mod backup;
 mod cached;
 mod chart_files;
@@ -71,6 +72,9 @@ pub(crate) enum Comparison {
     /// Backups of 5 shards: `ringkv backup` against Redis' BGSAVE, `ringkv restore` against
     /// `redis-cli --pipe`, and what a backup costs the clients
     Backup(backup::BackupBenchmark),
+    /// Continuous backup in the production profile: its cost to the clients, the age of the newest
+    /// restore point, and the speed of replay
+    Archive(archive::ArchiveBenchmark),
     /// The cost of TLS: the share of plaintext throughput that ringkv with 3 shards keeps, against
     /// the share that a single Valkey server keeps
     Tls(encryption::TlsBenchmark),
@@ -148,6 +152,7 @@ pub(crate) struct Report {
 pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
+        Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
         _ => PROGRAMS.to_vec(),
     };
     packages::ensure_installed(&required, options.install)?;
@@ -178,6 +183,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
             None,
             Comparison::Copies(_)
             | Comparison::Transactions(_)
+            | Comparison::Archive(_)
             | Comparison::Tls(_)
             | Comparison::Features(_),
         ) => 100_000,
@@ -196,6 +202,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         }
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
+        Comparison::Archive(archive) => archive.run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),

@@ -28,7 +28,7 @@ use crate::traffic::{during, percentile};
 
 const SHARDS: usize = 5;
 /// Timeout for loading, saving or restoring the data.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3_600);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A cluster is idle once it uses less than this much of a core for [`IDLE_WINDOW`].
 const MAX_IDLE_CORES: f64 = 0.1;
@@ -39,7 +39,7 @@ const BARRIERS: usize = 10;
 const BARRIER_INTERVAL: Duration = Duration::from_millis(1_500);
 const MAX_PAUSE_MS: f64 = 20.0;
 const MIN_THROUGHPUT_SHARE: f64 = 0.8;
-const MAX_RSS_MIB: f64 = 256.0;
+pub(super) const MAX_RSS_MIB: f64 = 256.0;
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupBenchmark {
@@ -50,9 +50,9 @@ pub(crate) struct BackupBenchmark {
 }
 
 /// A finished `ringkv backup` or `ringkv restore`.
-struct Run {
-    seconds: f64,
-    peak_mib: f64,
+pub(super) struct Run {
+    pub(super) seconds: f64,
+    pub(super) peak_mib: f64,
     result: Value,
 }
 
@@ -192,7 +192,18 @@ fn disposable_backup(
 }
 
 /// Runs a backup or a restore, and checks that it covered all keys.
-fn ringkv(
+pub(super) fn ringkv(
+    setup: &Setup<'_>,
+    cluster: &LocalCluster,
+    words: &[&str],
+    location: &Path,
+) -> anyhow::Result<Run> {
+    let run = run_command(setup, cluster, words, location)?;
+    ensure!(run.result["keys"] == setup.keys, "expected {} keys: {}", setup.keys, run.result);
+    Ok(run)
+}
+
+pub(super) fn run_command(
     setup: &Setup<'_>,
     cluster: &LocalCluster,
     words: &[&str],
@@ -210,7 +221,6 @@ fn ringkv(
     process.wait_for_success(REPLY_TIMEOUT)?;
     let result = std::fs::read(setup.directory.join("command/result.json"))?;
     let result: Value = serde_json::from_slice(&result)?;
-    ensure!(result["keys"] == setup.keys, "expected {} keys: {result}", setup.keys);
     Ok(Run { seconds, peak_mib, result })
 }
 

@@ -98,7 +98,7 @@ impl Sampling {
     }
 
     /// Runs the load for one sample. Any error reply fails the measurement.
-    fn run(self, side: &Side<'_>) -> anyhow::Result<Sample> {
+    pub(super) fn run(self, side: &Side<'_>) -> anyhow::Result<Sample> {
         let progress = &Progress::default();
         thread::scope(|scope| {
             let mut clients = Clients::new();

@@ -39,7 +39,11 @@ const PIPELINES: [(&str, &[&str]); 5] = [
 /// Repeats the commands until they fill a pipeline.
 pub(super) fn pipeline(commands: &[&str]) -> String {
     let commands = Vec::from_iter(commands.iter().copied().cycle().take(PIPELINE_DEPTH));
-    commands.join(";").replace("VALUE", &"v".repeat(VALUE_BYTES as usize))
+    with_values(&commands.join(";"))
+}
+
+fn with_values(request: &str) -> String {
+    request.replace("VALUE", &"v".repeat(VALUE_BYTES as usize))
 }
 
 /// Starts a cluster that holds the keys, and has them in its caches.
@@ -165,8 +169,24 @@ impl Production {
         Ok(curves)
     }
 
+    /// Takes one sample of the clients' throughput.
+    pub(crate) fn requests_per_second(
+        &self,
+        routers: &[Router],
+        request: &str,
+    ) -> anyhow::Result<f64> {
+        let request = with_values(request);
+        let side = self.side("clients", routers, requests(&request))?;
+        Ok(self.sampling.run(&side)?.per_second)
+    }
+
+    /// The base URL of the HTTP API.
+    pub(crate) fn url(&self) -> &str {
+        &self.cluster.url
+    }
+
     /// Starts the routers of the profile.
-    fn routers(&self, options: &str) -> anyhow::Result<Vec<Router>> {
+    pub(crate) fn routers(&self, options: &str) -> anyhow::Result<Vec<Router>> {
         self.cluster.start_routers(self.profile.routers, self.profile.router_threads, options)
     }
 
