@@ -114,6 +114,7 @@ pub async fn follow(
         run: OsRng.next_u64(),
         n_cuts: Cell::new(0),
         request: RefCell::new(request),
+        newest_cut: RefCell::default(),
         writer: RefCell::default(),
         cut_closed: Notify::new(),
     };
@@ -139,6 +140,7 @@ struct Archiver<'a> {
     n_cuts: Cell<u64>,
     /// What the next cut tells the shards. It reflects only stored points.
     request: RefCell<CutRequest>,
+    newest_cut: RefCell<Option<Cut>>,
     writer: RefCell<Option<Rc<Writer<'a>>>>,
     cut_closed: Notify,
 }
@@ -233,7 +235,11 @@ impl<'a> Archiver<'a> {
                  new base is complete"
             ));
         };
-        self.retry(async || writer.ship_logs(&self.cluster(), cut, &on_gap).await).await?;
+        let may_give_up = |shard: &str| {
+            self.newest_cut.borrow().as_ref().is_some_and(|newest| cut.may_give_up(shard, newest))
+        };
+        let ship = async || writer.ship_logs(&self.cluster(), cut, &may_give_up, &on_gap).await;
+        self.retry(ship).await?;
         if let Some(point) = writer.close(cut) {
             self.retry(async || writer.put_manifest(&point).await).await?;
             let archived = point.shards.iter().map(|shard| (shard.name.clone(), shard.index));

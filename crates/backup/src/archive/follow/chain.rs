@@ -33,6 +33,15 @@ pub(super) struct Cut {
     pub(super) shards: BTreeMap<String, ShardCut>,
 }
 
+impl Cut {
+    /// Whether to stop waiting for the log of a shard that does not respond. One that no longer
+    /// owns a range may never return, and must not delay the later points, which do not need it.
+    pub(super) fn may_give_up(&self, shard: &str, newest: &Self) -> bool {
+        !newest.shards.contains_key(shard)
+            && newest.id.unix_ms() > self.id.unix_ms() + MAX_DISTANCE_MS
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct ShardCut {
     /// Shared with the previous cut if it is equal, because many cuts may wait for the storage.

@@ -44,6 +44,7 @@ pub(super) async fn take_all(
                 }
                 // If the queue is full, a later cut covers this part of the log.
                 let _ = queue.try_send(taken.0.clone());
+                archiver.newest_cut.replace(Some(taken.0.clone()));
                 previous = Some(taken);
                 sleep_until(started + archiver.options.interval).await;
             }

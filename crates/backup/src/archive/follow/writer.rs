@@ -89,10 +89,11 @@ impl<'a> Writer<'a> {
         &self,
         cluster: &Cluster,
         cut: &Cut,
+        may_give_up: &dyn Fn(&str) -> bool,
         on_gap: &dyn Fn(&str),
     ) -> Result<(), Error> {
-        let logs =
-            stream::iter(cut.shards.keys()).map(|it| self.ship_log(cluster, it, cut, on_gap));
+        let logs = stream::iter(cut.shards.keys())
+            .map(|shard| self.ship_log(cluster, shard, cut, may_give_up, on_gap));
         let results: Vec<_> = logs.buffer_unordered(MAX_CONCURRENT_LOGS).collect().await;
         results.into_iter().collect()
     }
@@ -102,12 +103,16 @@ impl<'a> Writer<'a> {
         cluster: &Cluster,
         shard: &str,
         cut: &Cut,
+        may_give_up: &dyn Fn(&str) -> bool,
         on_gap: &dyn Fn(&str),
     ) -> Result<(), Error> {
         let next_query = || self.chain.borrow().next_log_page(shard, cut);
         while let Some(query) = next_query() {
             let read = async |max_bytes| cluster.log_page(shard, query, max_bytes).await;
-            let (page, _permit) = self.read_page(read).await?;
+            let (page, _permit) = match self.read_page(read).await {
+                Err(_) if may_give_up(shard) => (None, None),
+                page => page?,
+            };
             if let Some(LogPage { changes, last_index, next }) = page {
                 let (segment, findings) = self.put_segment(cut.id.unix_ms(), changes).await?;
                 let shipped = Shipped { segment, findings, last_index, next };

@@ -151,6 +151,19 @@ fn a_lost_log_is_a_gap_until_that_shard_has_a_new_base() {
 }
 
 #[test]
+fn an_unreachable_shard_is_given_up_only_after_it_has_been_drained() {
+    let waiting = cut_of(3, &["a", "b"]);
+    assert!(!waiting.may_give_up("a", &cut_of(900, &["a", "b"])));
+    assert!(!waiting.may_give_up("a", &cut_of(33, &["b"])));
+    assert!(waiting.may_give_up("a", &cut_of(34, &["b"])));
+
+    let mut fixture = Fixture::with_point();
+    assert_eq!(fixture.cut(3, Log::Gone), None);
+    fixture.shards.remove(0);
+    assert!(fixture.cut(4, Log::Idle).unwrap().follows_gap);
+}
+
+#[test]
 fn a_joining_shard_needs_a_base_even_if_it_has_had_one() {
     let mut fixture = Fixture::with_point();
     fixture.shards.pop();
