@@ -115,8 +115,11 @@ impl Retention {
         let days = self.keep_days.filter(|days| *days > 0);
         let by_age = days.map(|days| now_ms.saturating_sub(u64::from(days) * DAY_MS));
         let past = backups.iter().rev().filter(|backup| !backup.is_in_the_future(now_ms));
-        let kept = past.take(self.keep_last.unwrap_or(0) as usize);
-        kept.map(|backup| backup.path.id.unix_ms()).chain(by_age).min()
+        let n_kept = self.keep_last.unwrap_or(0) as usize;
+        if by_age.is_none() && past.clone().count() < n_kept {
+            return None;
+        }
+        past.take(n_kept).map(|backup| backup.path.id.unix_ms()).chain(by_age).min()
     }
 
     /// The last encrypted backup of a lineage and its successor, if that is recent.

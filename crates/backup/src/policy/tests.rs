@@ -205,3 +205,21 @@ fn the_last_encrypted_backup_is_held_like_one_before_a_loss() {
     assert_eq!(kept(12 * DAY_MS - 1), [1, 2, 4]);
     assert_eq!(kept(12 * DAY_MS), [4]);
 }
+
+#[test]
+fn keep_last_prunes_no_point_until_there_are_that_many_backups() {
+    let backups = [10, 20, 900].map(|day| backup(day, "a", complete(None, 1)));
+    for (keep_last, keep_days, oldest_day) in [
+        (Some(0), None, None),
+        (Some(1), None, Some(20)),
+        (Some(2), None, Some(10)),
+        (Some(3), None, None),
+        (Some(3), Some(25), Some(5)),
+        (Some(3), Some(1), Some(10)),
+        (None, Some(1), Some(29)),
+    ] {
+        let retention = Retention { keep_last, keep_days, ..Retention::default() };
+        let oldest_ms = retention.oldest_kept_ms(&backups, 30 * DAY_MS);
+        assert_eq!(oldest_ms.map(|ms| ms / DAY_MS), oldest_day, "{retention:?}");
+    }
+}
