@@ -143,7 +143,10 @@ mod tests {
                 "version": {
                     "current": "0.3", "oldestRelease": "0.3.0", "stage": "Open", "message": "2 d",
                 },
-                "backup": { "lastSuccess": { "time": "2030-01-01T03:00:00Z" } },
+                "backup": {
+                    "lastSuccess": { "time": "2030-01-01T03:00:00Z" },
+                    "archive": { "restorableTime": "2030-01-01T09:30:00Z" },
+                },
                 "conditions": [
                     condition("Ready", "False", "RoutersUnavailable", "no router is ready"),
                     condition("Available", "False", "RoutersUnavailable", "no router is ready"),
@@ -167,6 +170,7 @@ mod tests {
 kvcluster/demo in namespace shop: Unavailable
   shards ready        1/2
   last backup         2030-01-01T03:00:00Z
+  restorable up to    2030-01-01T09:30:00Z
 cluster version 0.3: 2 d
 the operator has not seen the latest spec; check that it is running
 Available is False (RoutersUnavailable): no router is ready

@@ -1,10 +1,12 @@
 //! Backups and restores after an administrator's mistakes: copies, flushes and wrong settings.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use bulk::{Marker, MarkerState, OnConflict, Operation, Write};
 use serde_json::{Value, json};
+use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::bulk::{client, string};
 use crate::local::Cluster;
@@ -131,5 +133,70 @@ async fn the_largest_field_can_be_loaded_with_the_largest_value() {
         .await
         .unwrap();
     assert_eq!(cluster.send_commands("HLEN hash"), ":1\r\n");
+    cluster.stop();
+}
+
+/// Archives the cluster to `saved` until there is a point, and returns its Unix time.
+async fn archive_one_point(cluster: &Cluster) -> u64 {
+    let command = cluster.command("backup saved --follow --json --interval-seconds 2");
+    let mut command = tokio::process::Command::from(command);
+    let mut archiver = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("runs");
+    let mut lines = BufReader::new(archiver.stdout.take().expect("a pipe")).lines();
+    let point = async {
+        loop {
+            let line = lines.next_line().await.expect("readable").expect("an event");
+            let event: Value = serde_json::from_str(&line).expect("JSON");
+            if event["event"] == "point" {
+                return event["unix_ms"].as_u64().expect("a time");
+            }
+        }
+    };
+    let unix_ms = tokio::time::timeout(testkit::TIMEOUT, point).await.expect("a point");
+    archiver.kill().await.expect("killed");
+    unix_ms
+}
+
+#[tokio::test]
+async fn lost_colocation_is_refused_before_a_point_is_rebuilt() {
+    let cluster = Cluster::start("--nodes 1 --colocate-db 1 --max-value-bytes 1024");
+    cluster.send_commands("SELECT 1\r\nRPUSH queue job");
+    archive_one_point(&cluster).await;
+    let strict = "restore saved --at latest --require-colocation --scratch-dir scratch";
+    assert_fails(&cluster, &format!("{strict} --db 1:2"), "does not colocate [2]");
+    assert!(!cluster.dir.path().join("scratch").exists());
+    assert_eq!(run(&cluster, &format!("{strict} --db 1 --only *"))["existing"], 1);
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_new_lineage_records_until_when_its_data_was_archived() {
+    let cluster = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    cluster.send_commands("SET a 1");
+    let point_ms = archive_one_point(&cluster).await;
+    // Without a readable record, the next backup starts a lineage.
+    let key = format!("{LINEAGE_PREFIX}record");
+    let damage = resp::Command::new(&["SET", key.as_str(), "?"]);
+    client(&cluster).call(MARKER_DATABASE, damage).await.unwrap();
+
+    let created = run(&cluster, "backup saved");
+    let [cluster_id, id] = ["cluster_id", "id"].map(|field| created[field].as_str().unwrap());
+    let path = cluster.dir.path().join(format!("saved/{cluster_id}/{id}/manifest.json"));
+    let manifest: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+    let lineage = &manifest["lineage"];
+    assert!(lineage["parent"]["until_ms"].as_u64() >= Some(point_ms), "{lineage}");
+    cluster.stop();
+}
+
+#[test]
+fn an_archive_without_a_point_is_not_taken_for_an_empty_location() {
+    let cluster = Cluster::start("--nodes 1");
+    let archive = format!("saved/{}/log/{}", "c".repeat(32), "1".repeat(16));
+    fs::create_dir_all(cluster.dir.path().join(archive).join("segments")).unwrap();
+    for command in ["restore saved --if-exists", "restore saved --if-exists --at latest"] {
+        assert_fails(&cluster, command, "move the directory");
+    }
+    let directory = cluster.dir.path().join("saved").join("c".repeat(32));
+    fs::rename(directory, cluster.dir.path().join("elsewhere")).unwrap();
+    assert_eq!(run(&cluster, "restore saved --if-exists --at latest")["no_backup"], true);
     cluster.stop();
 }

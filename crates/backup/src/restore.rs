@@ -101,10 +101,15 @@ pub async fn restore(
         return load(cluster, storage, &path, target, options, progress).await;
     };
     // A refusal must not wait for the replay, during which the cluster may also change.
-    if let Some(target) = target {
-        target.step(Source { id, databases: &options.databases }).map_err(Error::Target)?;
-    }
+    let source = Source { id, databases: &options.databases };
+    let step = target.map(|it| it.step(source)).transpose().map_err(Error::Target)?;
     let key = options.key.as_ref();
+    if options.require_colocation && step != Some(Step::AlreadyFinished) {
+        let sources = archive.colocated_databases(id, key).await?;
+        let max_pause = if step == Some(Step::Write) { MAX_PAUSE } else { MAX_PAUSE_IN_USE };
+        // Warnings are left to the check after the replay.
+        Box::pin(check::colocation(cluster, sources, options, max_pause, &Progress::new())).await?;
+    }
     let rebuilt = Box::pin(archive::rebuild(archive, id, key, &options.scratch, progress)).await?;
     let target = observe_unless_merging(cluster, options).await?;
     let restored =

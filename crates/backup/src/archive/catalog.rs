@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use engine::Change;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use ring::DatabaseSet;
 
 use super::names::{ArchivePath, PointName, day_of, hour_of, is_lineage, segment_name};
 use super::point::Point;
@@ -168,6 +169,16 @@ impl<'a> Archive<'a> {
             problem: format!("a manifest that point {id} needs is missing, or has been pruned"),
             advice: self.timeline.advice(id.unix_ms(), false),
         })
+    }
+
+    /// The databases that were colocated at a point.
+    pub(crate) async fn colocated_databases(
+        &self,
+        id: BackupId,
+        key: Option<&Key>,
+    ) -> Result<DatabaseSet, Error> {
+        let (point, _) = self.point(self.restorable(id)?, key).await?;
+        Ok(point.source.colocated_databases)
     }
 
     /// Reads the manifests that a point needs, and checks that its segments exist.

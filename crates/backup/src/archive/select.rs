@@ -49,11 +49,27 @@ pub(crate) async fn select<'a>(
     }
     let now_ms = SystemClock::new().unix_ms();
     let mut heads = Vec::new();
+    let mut unfinished = None;
     for path in paths(storage).await? {
-        heads.extend(newest(storage, &path, now_ms).await?.map(|name| (path, name)));
+        match newest(storage, &path, now_ms).await? {
+            Some(name) => heads.push((path, name)),
+            None => unfinished = Some(path),
+        }
     }
     heads.sort_by_key(|(_, name)| name.id);
     let search = Search { storage, cluster, heads, now_ms, progress };
+    if let Some(path) = unfinished
+        && search.heads.is_empty()
+        && search.newest_backup().await?.is_none()
+    {
+        return Err(search.refuse(format_args!(
+            "has no complete backup, and the archive {path} has no restore points up to now: its \
+             archiver has not finished the first, files are missing, or this machine's clock is \
+             behind; to start without that cluster's data, move the directory {} out of the \
+             location",
+            path.cluster_id
+        )));
+    }
     match wanted.moment {
         None => search.mention_newer_point().await.map(|()| None),
         Some(Moment::Latest) => search.latest().await,
@@ -230,6 +246,13 @@ impl<'a> Search<'a, '_> {
             format_time(flush.before.unix_ms()),
             format_time(flush.after.unix_ms()),
         ));
+        let earlier = archive.timeline.get(flush.before).map(|it| it.flushed).unwrap_or_default();
+        if !(earlier & flush.databases & databases).is_empty() {
+            self.progress.warn(
+                "this point directly follows an earlier flush, or the start of the same one; to \
+                 undo that, pass --at with its time from `ringkv backup list`",
+            );
+        }
         if archive.timeline.intervals().last().is_some_and(|it| it.first > flush.after) {
             self.progress.warn("the archive has a later gap, which may hide another flush");
         }

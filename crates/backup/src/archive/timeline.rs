@@ -21,7 +21,7 @@ pub struct Interval {
 }
 
 /// A FLUSHDB or FLUSHALL. Those of one database in consecutive points count as one, because a point
-/// can hold half of a flush.
+/// can hold half of a flush, unless there is a gap between the points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flush {
     /// What it has emptied.
@@ -101,7 +101,8 @@ impl Timeline {
         let mut flushes: Vec<Flush> = Vec::new();
         for point in self.points.iter().filter(|point| !point.flushed.is_empty()) {
             let Some(before) = point.previous else { continue };
-            let continued = self.get(before).map(|it| it.flushed).unwrap_or_default();
+            let adjacent = self.get(before).filter(|_| !point.follows_gap);
+            let continued = adjacent.map(|it| it.flushed).unwrap_or_default();
             let flush = Flush { databases: point.flushed - continued, before, after: point.id };
             // Another archiver has seen the same one.
             let is_known = |it: &Flush| it.databases == flush.databases && it.after > before;

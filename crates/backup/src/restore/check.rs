@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bulk::{Digest, Write};
+use bulk::{Cluster, Digest, Progress, Write};
 use rdb::Part;
 use resp::{Command, Value};
 use ring::DatabaseSet;
 
-use super::Run;
+use super::{RestoreOptions, Run};
 use crate::error::Error;
 use crate::policy::is_sharp_drop;
 
@@ -27,29 +27,39 @@ struct Presence {
     found: u64,
 }
 
+/// Warns or fails if the restore would spread out one of the `sources`, which were colocated.
+pub(super) async fn colocation(
+    cluster: &Cluster,
+    sources: DatabaseSet,
+    options: &RestoreOptions,
+    max_pause: Duration,
+    progress: &Progress,
+) -> Result<(), Error> {
+    let targets = sources.iter().filter_map(|source| options.databases.target(source.into()));
+    let wanted: DatabaseSet = targets.filter_map(|target| u8::try_from(target).ok()).collect();
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let snapshot = cluster.snapshot_for_restore(max_pause).await?;
+    let colocated = snapshot.info().colocated_databases;
+    snapshot.close().await;
+    match colocated.map(|colocated| wanted - colocated) {
+        Some(DatabaseSet::EMPTY) => {}
+        Some(missing) if options.require_colocation => {
+            return Err(Error::NotColocated(missing));
+        }
+        Some(missing) => progress.warn(Error::NotColocated(missing).to_string()),
+        None => progress.warn(format!(
+            "check with `ringkv status` that the cluster colocates the databases {wanted:?}"
+        )),
+    }
+    Ok(())
+}
+
 impl Run<'_> {
-    /// Warns or fails if the restore would spread out a database that was colocated.
     pub(super) async fn check_colocation(&self, max_pause: Duration) -> Result<(), Error> {
-        let sources = self.backup.manifest.colocated_databases.iter();
-        let targets = sources.filter_map(|source| self.options.databases.target(source.into()));
-        let wanted: DatabaseSet = targets.filter_map(|target| u8::try_from(target).ok()).collect();
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let snapshot = self.cluster.snapshot_for_restore(max_pause).await?;
-        let colocated = snapshot.info().colocated_databases;
-        snapshot.close().await;
-        match colocated.map(|colocated| wanted - colocated) {
-            Some(DatabaseSet::EMPTY) => {}
-            Some(missing) if self.options.require_colocation => {
-                return Err(Error::NotColocated(missing));
-            }
-            Some(missing) => self.progress.warn(Error::NotColocated(missing).to_string()),
-            None => self.progress.warn(format!(
-                "check with `ringkv status` that the cluster colocates the databases {wanted:?}"
-            )),
-        }
-        Ok(())
+        let sources = self.backup.manifest.colocated_databases;
+        colocation(self.cluster, sources, self.options, max_pause, self.progress).await
     }
 
     /// Checks that the target databases have exactly the `expected` contents.

@@ -47,6 +47,15 @@ fn a_flush_counts_once_even_if_it_spans_points_or_two_archivers_see_it() {
     assert_eq!(Vec::from_iter(flushes), [(1, 10), (2, 20), (1, 40)]);
 }
 
+#[test]
+fn flushes_on_both_sides_of_a_gap_count_separately() {
+    let flushed = DatabaseSet::from_bits(1);
+    let first = PointName { flushed, ..name(20, 10, 1) };
+    let second = PointName { flushed, follows_gap: true, ..name(90, 20, 1) };
+    let flushes = Timeline::new(vec![name(10, 0, 1), first, second]).flushes();
+    assert_eq!(Vec::from_iter(flushes.iter().map(|it| it.before.unix_ms())), [10, 20]);
+}
+
 /// Two archivers that replace their bases, resume each other's points, and lose some manifests.
 fn random_points(random: &mut SplitMix64) -> Vec<PointName> {
     let mut points = vec![name(1, 0, 0)];
