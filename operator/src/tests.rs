@@ -88,6 +88,7 @@ pub(crate) fn job(state: JobState) -> ObservedJob {
         routers: None,
         pod: None,
         lingering: None,
+        obsolete_pods: Vec::new(),
         refusal: None,
         to_colocate: None,
         state,

@@ -172,6 +172,7 @@ impl Watched {
             http_address(self.services.get(&ObjectRef::new(name).within(namespace))?.as_ref())
         });
         let cron_jobs = of_cluster(&self.cron_jobs, namespace, cluster);
+        let now = Timestamp::now().as_second();
         ObservedJobs {
             is_listed: self.jobs.wait_until_ready().now_or_never().is_some()
                 && self.cron_jobs.wait_until_ready().now_or_never().is_some(),
@@ -185,7 +186,7 @@ impl Watched {
             archiver: of_cluster(&self.deployments, namespace, cluster)
                 .iter()
                 .find(|it| it.name_any() == names.archiver())
-                .map(|it| ObservedArchiver::of(it, pods.iter().map(Arc::as_ref))),
+                .map(|it| ObservedArchiver::of(it, pods.iter().map(Arc::as_ref), now)),
         }
     }
 }

@@ -24,6 +24,10 @@ pub(crate) const URL_OPTION: &str = "--url=http://";
 /// Maximum length of a Job's error or warning, in characters. It leaves room for a remedy.
 const MAX_ERROR: usize = 600;
 
+/// After this many seconds without a crash, the archiver has recovered. The kubelet then resets its
+/// backoff too, but reports the crashes for as long as the pod exists.
+const RECOVERY_SECONDS: i64 = 600;
+
 /// The Jobs of one cluster, and what they depend on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ObservedJobs {
@@ -44,7 +48,7 @@ pub(crate) struct ObservedArchiver {
     pub(crate) uid: String,
     /// The address that it connects to.
     pub(crate) routers: Option<IpAddr>,
-    /// Why its pod cannot run, or has crashed repeatedly. It may have recovered from the latter.
+    /// Why its pod cannot run, or has crashed repeatedly and recently.
     pub(crate) trouble: Option<String>,
 }
 
@@ -70,6 +74,8 @@ pub(crate) struct ObservedJob {
     /// The pod that it is waiting for. Even a Job that has failed waits for its pod to end.
     pub(crate) pod: Option<JobPod>,
     pub(crate) lingering: Option<LingeringPod>,
+    /// The names and UIDs of the failed pods that hold a PVC, except the one with the last error.
+    pub(crate) obsolete_pods: Vec<(String, String)>,
     /// Why the API server refuses to create its pod, for example because of a quota.
     pub(crate) refusal: Option<String>,
     /// The databases that a restore has asked to have colocated before it writes.
@@ -126,8 +132,13 @@ impl ObservedCronJob {
 }
 
 impl ObservedArchiver {
-    /// Summarizes the Deployment. `pods` may include the cluster's other pods.
-    pub(crate) fn of<'a>(deployment: &Deployment, pods: impl Iterator<Item = &'a Pod>) -> Self {
+    /// Summarizes the Deployment. `pods` may include the cluster's other pods. `now` is in Unix
+    /// seconds.
+    pub(crate) fn of<'a>(
+        deployment: &Deployment,
+        pods: impl Iterator<Item = &'a Pod>,
+        now: i64,
+    ) -> Self {
         let name = Component::Archiver.as_str();
         let mut pods = pods.filter(|pod| {
             pod.labels().get(COMPONENT_LABEL).is_some_and(|label| label == name)
@@ -137,6 +148,11 @@ impl ObservedArchiver {
             let status = pod.status.as_ref()?;
             let failure = pod_failure(status)?;
             let container = status.container_statuses.iter().flatten().find(|it| it.name == name);
+            let running = container.and_then(|it| it.state.as_ref()?.running.as_ref());
+            let started = running.and_then(|it| it.started_at.as_ref());
+            if started.is_some_and(|time| time.0.as_second() + RECOVERY_SECONDS <= now) {
+                return None;
+            }
             Some(match container.and_then(|it| it.last_state.as_ref()?.terminated.as_ref()) {
                 Some(exit) => format!("the archiver's last crash: {}", error(exit)),
                 None => format!("the archiver is not running: {failure}"),
@@ -189,6 +205,7 @@ impl ObservedJob {
             routers: job.spec.as_ref().and_then(|spec| routers(&spec.template)),
             pod: pods.iter().find_map(|pod| JobPod::of(pod)),
             lingering: pods.last().and_then(|pod| LingeringPod::of(pod)),
+            obsolete_pods: obsolete_pods(&pods),
             refusal: None,
             to_colocate: pods.iter().rev().find_map(|pod| {
                 serde_json::from_value(result(exit(pod)?)["colocate"].clone()).ok()
@@ -219,6 +236,19 @@ fn routers(template: &PodTemplateSpec) -> Option<IpAddr> {
     let mut arguments = containers.iter().flat_map(|it| it.args.iter().flatten());
     let address = arguments.find_map(|it| it.strip_prefix(URL_OPTION))?;
     Some(address.parse::<SocketAddr>().ok()?.ip())
+}
+
+/// The PVC of an ephemeral volume lasts as long as its pod. `pods` are oldest first.
+fn obsolete_pods(pods: &[&Pod]) -> Vec<(String, String)> {
+    let last_error = pods.iter().rfind(|pod| exit(pod).is_some_and(|it| it.exit_code != 0));
+    let obsolete = pods.iter().filter(|pod| {
+        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.any(|volume| volume.ephemeral.is_some())
+            && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Failed")
+            && pod.metadata.deletion_timestamp.is_none()
+            && last_error.is_none_or(|it| it.metadata.name != pod.metadata.name)
+    });
+    obsolete.map(|pod| (pod.name_any(), pod.uid().unwrap_or_default())).collect()
 }
 
 /// `pods` are the Job's attempts, oldest first.
@@ -301,140 +331,4 @@ fn one_line(text: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn state_of(condition: Option<(&str, &str)>, containers: &[Value]) -> JobState {
-        job_with(condition, containers).state
-    }
-
-    /// A Job that has this condition, and one pod in each of these container states.
-    fn job_with(condition: Option<(&str, &str)>, containers: &[Value]) -> ObservedJob {
-        let conditions = condition.map(|(kind, reason)| {
-            let time = "2030-01-01T00:00:00Z";
-            json!([{
-                "type": kind, "reason": reason, "status": "True", "lastTransitionTime": time,
-            }])
-        });
-        let job = json!({
-            "metadata": { "name": "demo-backup-1", "uid": "1" },
-            "status": { "conditions": conditions },
-        });
-        let pod = |number: usize, owner: &str, state: &Value| {
-            let pod = json!({
-                "metadata": {
-                    "name": number.to_string(),
-                    "labels": { COMPONENT_LABEL: "backup" },
-                    "ownerReferences": [{ "uid": owner }],
-                },
-                "status": { "containerStatuses": [{ "name": "backup", "state": state }] },
-            });
-            serde_json::from_value::<Pod>(pod).unwrap()
-        };
-        let own = containers.iter().enumerate().map(|(number, state)| pod(number, "1", state));
-        let pods: Vec<Pod> = own.chain([pod(9, "2", &exited(1, "of another Job"))]).collect();
-        ObservedJob::of(&serde_json::from_value(job).unwrap(), pods.iter())
-    }
-
-    fn exited(code: i32, message: &str) -> Value {
-        json!({ "terminated": { "exitCode": code, "message": message } })
-    }
-
-    #[test]
-    fn a_success_has_its_result_as_long_as_the_pod_exists() {
-        let pods = [exited(1, "{}"), exited(0, r#"{"id": "b1", "keys": 5, "bytes": 70}"#)];
-        for (pods, expected) in
-            [(&pods[..], json!(["b1", 5, 70])), (&[], json!([null, null, null]))]
-        {
-            let JobState::Succeeded(it) = state_of(Some(("Complete", "")), pods) else { panic!() };
-            assert_eq!(json!([it.id, it.keys, it.bytes]), expected);
-        }
-    }
-
-    #[test]
-    fn a_failure_has_the_error_of_the_last_attempt() {
-        let denied = exited(1, r#"{"error": "access denied"}"#);
-        let killed = json!({ "terminated": { "exitCode": 137, "reason": "OOMKilled" } });
-        for (reason, pods, expected) in [
-            ("", vec![exited(1, "earlier"), denied.clone()], "access denied"),
-            ("", vec![exited(2, "unknown\n  command\n")], "exit code 2 unknown command"),
-            ("", vec![exited(2, &"é".repeat(4_000))], "exit code 2 é"),
-            ("", vec![exited(64, "unexpected argument")], "spec.image may be too old"),
-            ("", vec![killed], "it ran out of memory"),
-            ("", vec![], "its pods are gone"),
-            ("DeadlineExceeded", vec![denied], "it did not finish within deadlineSeconds"),
-        ] {
-            let JobState::Failed(it) = state_of(Some(("Failed", reason)), &pods) else { panic!() };
-            assert!(it.message.starts_with(expected), "{}", it.message);
-            assert!(it.message.chars().count() <= MAX_ERROR);
-        }
-    }
-
-    #[test]
-    fn an_unfinished_job_says_what_holds_it_up() {
-        let (denied, running) = (exited(1, r#"{"error": "denied"}"#), json!({ "running": {} }));
-        let waiting = json!({ "waiting": { "reason": "ErrImagePull" } });
-        for (pods, trouble) in [
-            (vec![running.clone()], None),
-            (vec![denied.clone(), running], Some("an attempt failed: denied")),
-            (vec![denied, waiting], Some("its pod is not running: ErrImagePull")),
-        ] {
-            let trouble = trouble.map(str::to_owned);
-            assert_eq!(state_of(None, &pods), JobState::Running { trouble });
-        }
-    }
-
-    #[test]
-    fn beside_a_sidecar_the_exit_of_the_command_decides() {
-        let job = serde_json::from_value(json!({ "metadata": { "uid": "1" } })).unwrap();
-        for (code, phase, lingers) in
-            [(0, "Running", true), (0, "Failed", false), (1, "Running", true), (1, "Failed", false)]
-        {
-            let mut state = exited(code, "{}");
-            state["terminated"]["finishedAt"] = json!("2030-01-01T00:00:00Z");
-            let containers = json!([{ "name": "proxy" }, { "name": "backup", "state": state }]);
-            let pod = json!({
-                "metadata": {
-                    "labels": { COMPONENT_LABEL: "backup" },
-                    "ownerReferences": [{ "uid": "1" }],
-                },
-                "status": { "phase": phase, "containerStatuses": containers },
-            });
-            let found = ObservedJob::of(&job, [serde_json::from_value(pod).unwrap()].iter());
-            assert_eq!(matches!(found.state, JobState::Succeeded(_)), code == 0);
-            assert_eq!(found.lingering.is_some(), lingers, "{code} {phase}");
-        }
-    }
-
-    #[test]
-    fn an_archiver_with_an_earlier_image_says_so() {
-        for (component, expected) in [("archiver", Some(true)), ("router", None)] {
-            let crash = exited(64, "unexpected argument '--follow'");
-            let container = json!({ "name": component, "restartCount": 9, "lastState": crash });
-            let pod = json!({
-                "metadata": { "labels": { COMPONENT_LABEL: component } },
-                "status": { "containerStatuses": [container] },
-            });
-            let pods: [Pod; 1] = [serde_json::from_value(pod).unwrap()];
-            let trouble = ObservedArchiver::of(&Deployment::default(), pods.iter()).trouble;
-            assert_eq!(trouble.map(|it| it.contains("spec.image may be too old")), expected);
-        }
-    }
-
-    #[test]
-    fn a_job_has_failed_even_if_its_pod_never_ends() {
-        let condition = Some(("FailureTarget", "DeadlineExceeded"));
-        assert!(matches!(state_of(condition, &[json!({ "running": {} })]), JobState::Failed(_)));
-    }
-
-    #[test]
-    fn a_result_may_have_warnings_or_ask_for_colocation() {
-        let pods = [exited(1, r#"{"colocate": [2]}"#), exited(0, r#"{"warnings": ["a", "b"]}"#)];
-        let job = job_with(Some(("Complete", "")), &pods);
-        assert_eq!(job.to_colocate, Some([2].into_iter().collect()));
-        let JobState::Succeeded(success) = job.state else { panic!() };
-        assert_eq!(success.warning.as_deref(), Some("a; b"));
-    }
-}
+mod tests;

@@ -166,7 +166,7 @@ impl Reconcile<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::{Arc, Mutex};
 
     use kube::runtime::events::Recorder;
@@ -180,7 +180,7 @@ mod tests {
     use crate::replicas::infrastructure::Infrastructure;
     use crate::tests::{client, error_response, replicated_cluster};
 
-    fn context(client: kube::Client) -> Context {
+    pub(in crate::reconcile) fn context(client: kube::Client) -> Context {
         let (image, namespaces, identity, own_namespace) = Default::default();
         let http_address = ([127, 0, 0, 1], 0).into();
         Context {

@@ -135,7 +135,21 @@ impl Reconcile<'_> {
         result
     }
 
+    /// Older RBAC rules forbid deleting the archiver, which must not hold up the CronJob.
     pub(super) async fn schedule_backups(
+        &mut self,
+        view: View<'_>,
+        jobs: &ObservedJobs,
+    ) -> Result<(), ReconcileError> {
+        let name = view.cluster.names().archiver();
+        let deleted = match view.unwanted_archiver(jobs) {
+            Some(uid) => self.delete::<Deployment>(&view.cluster.namespace, &name, uid).await,
+            None => Ok(()),
+        };
+        self.apply_backup_spec(view, jobs).await.and(deleted)
+    }
+
+    async fn apply_backup_spec(
         &mut self,
         view: View<'_>,
         jobs: &ObservedJobs,
@@ -143,9 +157,6 @@ impl Reconcile<'_> {
         let cluster = view.cluster;
         if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
-        }
-        if let Some(uid) = view.unwanted_archiver(jobs) {
-            self.delete::<Deployment>(&cluster.namespace, &cluster.names().archiver(), uid).await?;
         }
         let Some(backup) = &cluster.spec.backup else { return Ok(()) };
         require_listed(jobs)?;
@@ -179,7 +190,13 @@ impl Reconcile<'_> {
             RestoreStep::Delete(uid) => {
                 self.delete::<Job>(&cluster.namespace, &cluster.names().restore(), uid).await?;
             }
-            RestoreStep::Wait | RestoreStep::Create(_) => {}
+            RestoreStep::Wait => {
+                let pods = jobs.restore.as_ref().map(|job| job.obsolete_pods.as_slice());
+                for (name, uid) in pods.unwrap_or_default() {
+                    self.delete::<Pod>(&cluster.namespace, name, uid).await?;
+                }
+            }
+            RestoreStep::Create(_) => {}
         }
         let Some(restore) = cluster.spec.restore.as_ref().filter(|_| view.is_restoring()) else {
             return Ok(());
@@ -239,4 +256,45 @@ fn require_pod(section: &str, job: &ObservedJob) -> Result<(), ReconcileError> {
          its resources",
         job.name
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+    use crate::observed::ObservedArchiver;
+    use crate::reconcile::act::tests::context;
+    use crate::reconcile::context::ClusterMemory;
+    use crate::tests::{Case, client, error_response, stable_cluster};
+
+    #[tokio::test]
+    async fn the_cron_job_is_applied_even_if_the_archiver_cannot_be_deleted() {
+        let mut case = stable_cluster(1);
+        let backup = json!({ "location": "/", "volumeClaim": "a", "schedule": "@daily" });
+        case.cluster.spec.backup = serde_json::from_value(backup).unwrap();
+        let Case { cluster, observed, document, ring } = &case;
+        let view = View { cluster, observed, document: document.as_ref(), ring };
+        let routers = Some([10, 96, 0, 7].into());
+        let archiver = Some(ObservedArchiver { uid: "1".to_owned(), routers, trouble: None });
+        let jobs = ObservedJobs { is_listed: true, routers, archiver, ..ObservedJobs::default() };
+
+        let applied = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&applied);
+        let context = context(client(move |method, _, sent| match method {
+            "GET" => error_response(404),
+            "PATCH" => {
+                log.lock().unwrap().push(sent["kind"].clone());
+                (200, sent)
+            }
+            _ => (403, json!({ "status": "Failure", "code": 403, "reason": "Forbidden" })),
+        }));
+        let resource = crate::validate::tests::cluster("demo", &json!({}));
+        let object = serde_json::from_value(json!(resource)).unwrap();
+        let mut memory = ClusterMemory::default();
+        let mut reconcile = Reconcile { context: &context, object: &object, memory: &mut memory };
+        let error = reconcile.schedule_backups(view, &jobs).await.unwrap_err();
+        assert!(error.to_string().contains("delete Deployment"), "{error}");
+        assert_eq!(*applied.lock().unwrap(), [json!("CronJob")]);
+    }
 }
