@@ -276,7 +276,7 @@ fn scan(
 ) -> Result<Step, StoreError> {
     let after = recount.after.take();
     let mut n_bytes = 0;
-    let describe = |pages: PageRange| describe_collection(store, pages);
+    let describe = |key: &RecordKey, pages: PageRange| describe_collection(store, key, pages);
     let entries = recount.ranges.iter().flat_map(|range| store.scan_lazy(range, after.as_ref()));
     let flushes = store.flushes()?;
     for (n_records, entry) in (1..).zip(entries) {
@@ -292,7 +292,11 @@ fn scan(
                     false => stored_bytes(&key, &record, header.expiry_ms.is_some()),
                 };
                 if let Some((range, number)) = key.as_page() {
-                    recount.contents.add_page(range, number, header.value_bytes as u64, &describe);
+                    if number == OWNER_PAGE {
+                        recount.contents.end_collection(&describe);
+                        recount.contents.begin_collection(range, record.into_owner());
+                    }
+                    recount.contents.add_page(range, number, header.value_bytes as u64);
                     recount.contents.add_size(key.point(), header.value_bytes as u64, stored_bytes);
                 } else if let Some(database) = key.database().filter(|it| *it < DATABASES) {
                     let bytes = (key.key().len() + header.value_bytes) as u64;
@@ -319,10 +323,9 @@ fn stored_bytes(key: &RecordKey, record: &LazyRecord, has_ttl: bool) -> u64 {
 }
 
 /// The store reports a failed read itself, so here it only leaves the key unlisted.
-fn describe_collection(store: &Store, pages: PageRange) -> Option<(RecordKey, CollectionSize)> {
-    let value_of = |key: &RecordKey| store.get(key).ok()??.value;
-    let key = RecordKey::from_raw(value_of(&RecordKey::page(pages, OWNER_PAGE))?)?;
-    let kind = store.header(&key, ReadMode::Blocking).ok()?.filter(|it| it.kind.is_tree())?.kind;
-    let head = Head::decode(&value_of(&key)?).ok().filter(|it| it.pages(&key) == Some(pages))?;
-    Some((key, CollectionSize { kind: kind.name().to_owned(), length: head.n_elements(kind) }))
+fn describe_collection(store: &Store, key: &RecordKey, pages: PageRange) -> Option<CollectionSize> {
+    let kind = store.header(key, ReadMode::Blocking).ok()?.filter(|it| it.kind.is_tree())?.kind;
+    let value = store.get(key).ok()??.value?;
+    let head = Head::decode(&value).ok().filter(|it| it.pages(key) == Some(pages))?;
+    Some(CollectionSize { kind: kind.name().to_owned(), length: head.n_elements(kind) })
 }

@@ -1,5 +1,7 @@
 //! Shell. The data thread's metrics, for /metrics and INFO.
 
+mod databases;
+
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
@@ -11,6 +13,9 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
 use shard_api::EvictionUsage;
 use shard_api::router_protocol::Lookups;
+
+pub(crate) use databases::DatabaseFigures;
+use databases::DatabaseMetrics;
 
 /// A metric family with a single label.
 pub(crate) type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
@@ -34,6 +39,7 @@ pub(crate) struct Metrics {
     pub(crate) commit_seconds: Histogram,
     pub(crate) hottest_key_share: Gauge<f64, AtomicU64>,
     pub(crate) transactions: TransactionGauges,
+    pub(crate) databases: DatabaseMetrics,
     hits: Counter,
     misses: Counter,
     expired: Counter,
@@ -148,6 +154,7 @@ impl Metrics {
                 "Fraction of recent commands that named the hottest key; 0 if no key is hot",
             ),
             transactions: TransactionGauges::register(registry),
+            databases: DatabaseMetrics::register(registry),
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),

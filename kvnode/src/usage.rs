@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use shard_api::Usage;
+use shard_api::{StorageUsage, Usage};
 use shell::clock::{Clock as _, SystemClock};
 use store::Store;
 use tokio::time::Instant;
@@ -46,12 +46,22 @@ impl UsageMeter {
         let writable_bytes = self.store.free_bytes().ok()?;
         let available_bytes = space.f_bavail.saturating_mul(space.f_frsize);
         let retained_bytes = self.store.retained_log().n_bytes;
+        let tables = self.store.table_statistics();
         Some(Usage {
             disk_bytes: space.f_blocks.saturating_mul(space.f_frsize),
             disk_free_bytes: writable_bytes.min(available_bytes.saturating_add(retained_bytes)),
             disk_full: writable_bytes == 0,
             memory: shard_api::memory_usage(),
             restorable_ms: self.restorable_ms(),
+            storage: Some(StorageUsage {
+                tables: tables.n_tables,
+                table_bytes: tables.n_bytes,
+                tombstones: tables.n_tombstones,
+                garbage_bytes: tables.garbage_bytes,
+                level0_runs: tables.n_l0_runs,
+                compactions: tables.n_compactions,
+                retained_log_bytes: retained_bytes,
+            }),
         })
     }
 

@@ -1,5 +1,6 @@
 //! Pure. What the console and `GET /status` show about a cluster.
 
+pub(crate) mod databases;
 pub(crate) mod history;
 pub(crate) mod problems;
 pub(crate) mod ring_layout;

@@ -1,9 +1,11 @@
 //! Shell. `ringkv status`: shows the shards, their data, and any rebalance in progress.
 
+mod usage;
+
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::{ColocatedDatabase, EvictionPolicy, ListedKey, OversizedSlot, ShardStatus, Status};
+use rebalance::{ColocatedDatabase, ListedKey, OversizedSlot, ShardStatus, Status};
 use ring::DatabaseSet;
 use router::TransactionStatus;
 use shard_api::CollectionSize;
@@ -27,8 +29,8 @@ pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
-    /// colocated_databases, standalone_databases, eviction_policies, balance, version, hot_keys,
-    /// large_keys, problems and router
+    /// databases, colocated_databases, standalone_databases, eviction_policies, balance, version,
+    /// hot_keys, large_keys, problems and router
     #[arg(long)]
     json: bool,
 }
@@ -106,10 +108,11 @@ pub(crate) fn report(response: &StatusResponse) -> String {
         response.router.as_ref().and_then(|it| transactions(it.transactions.as_ref()?));
     let sections = [
         Some(text(&response.status)),
+        usage::database_table(&response.status),
         restore_point(&response.status, now_ms),
         transactions,
         changes,
-        host_table(&response.status),
+        usage::host_table(&response.status),
         problems,
     ];
     sections.into_iter().flatten().collect::<Vec<_>>().join("\n")
@@ -159,23 +162,6 @@ fn leader_changes(status: &Status, now_ms: u64) -> Option<String> {
     Some(lines.collect::<String>()).filter(|text| !text.is_empty())
 }
 
-/// Renders the usage of the hosts, if any reports it.
-fn host_table(status: &Status) -> Option<String> {
-    let size = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), humanize::bytes);
-    let rows = status.host_usage().into_iter().map(|(host, usage)| {
-        vec![
-            host.to_owned(),
-            format!("{:.0} %", usage.disk_used_share() * 100.0),
-            humanize::bytes(usage.disk_free_bytes),
-            size(usage.memory.map(|memory| memory.bytes)),
-            size(usage.memory.and_then(|memory| memory.limit_bytes)),
-        ]
-    });
-    let rows: Vec<_> = rows.collect();
-    let header = ["host", "disk used", "disk left", "memory", "memory limit"];
-    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
-}
-
 fn text(status: &Status) -> String {
     let keys = status.shards.iter().map(|shard| shard.keys).sum();
     let caveat = if status.rebalance.is_some() {
@@ -197,9 +183,6 @@ fn text(status: &Status) -> String {
     for ColocatedDatabase { database, shard } in &status.colocated_databases {
         let shard = shard.as_deref().unwrap_or("an unreachable shard");
         text.push_str(&format!("database {database} is colocated on {shard}\n"));
-    }
-    for EvictionPolicy { database, policy } in &status.eviction_policies {
-        text.push_str(&format!("database {database} evicts keys by {policy}\n"));
     }
     text.extend(status.standalone_databases.map(discovery));
     if let Some(rebalance) = &status.rebalance {

@@ -185,6 +185,12 @@ fn replicated_shards_evict_what_transactions_write_and_report_it() -> anyhow::Re
             let n_evicted: u64 = info(&mut client, "evicted_keys").await?.parse()?;
             ensure!((100..200).contains(&n_keys) && n_evicted > 0, "{n_keys}, {n_evicted}");
             ensure!(info(&mut client, "maxmemory").await? == (3 << 18).to_string());
+            let status = Ringkv::new(["status"]).url(&cluster).json().await?;
+            let rows = &status["databases"];
+            ensure!(rows[0]["keys"] == 1 && rows[0]["bytes"] == 14, "{rows}");
+            ensure!(rows[0]["evicted_keys"] == 0, "{rows}");
+            ensure!(rows[1]["evicted_keys"].as_u64() >= Some(n_evicted), "{rows}");
+            ensure!(rows[1]["eviction_policy"] == "allkeys-lfu", "{rows}");
             Ok(())
         })
         .await?;

@@ -161,7 +161,7 @@ fn retention_discounts_caches_and_locks_but_not_one_large_key() {
         cluster.run("backup backups --keep-last 1")
     };
     back_up_after(&commands);
-    assert!(cluster.run("status").contains("database 1 evicts keys by allkeys-lru"));
+    assert!(cluster.run("status").contains("allkeys-lru"));
     assert!(back_up_after("SELECT 1\r\nFLUSHDB\r\nSELECT 2\r\nFLUSHDB").contains("pruned"));
     assert!(!back_up_after("DEL large").contains("pruned"));
 

@@ -47,6 +47,9 @@ pub struct MemoryUsage {
     pub bytes: u64,
     /// The limit at which the kernel kills a process.
     pub limit_bytes: Option<u64>,
+    /// Identifies the container or process, which several hosts and a router may share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<u64>,
 }
 
 impl Volume {

@@ -47,8 +47,8 @@ pub use observer::{Observer, Survey};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, EvictionPolicy, Excess,
-    HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot,
+    BalanceStatus, ChangeError, ClusterState, ColocatedDatabase, DatabaseStatus, EvictionPolicy,
+    Excess, HandoffProgress, HandoffState, ListedKey, LostVolume, MemberChange, OversizedSlot,
     PairProgress, Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume, Rebalance,
     ReplicationStatus, ShardRole, ShardStatus, ShardVersions, Status, SurvivingReplica,
     UpgradeStage, VersionStatus, VolumeStatus,

@@ -149,6 +149,7 @@ pub(crate) fn volume_statuses(observed: &Observed) -> Vec<VolumeStatus> {
             disk_full: volume.left_bytes() == 0,
             memory: volume.memory,
             restorable_ms: None,
+            storage: None,
         };
         VolumeStatus { host, replicas: volume.stores.len(), data_bytes, usage }
     });

@@ -1,6 +1,7 @@
 //! Pure. The public status of a cluster and the results of scaling requests, served as JSON.
 
 mod balance;
+mod database;
 mod preview;
 mod version;
 
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use shard_api::{EvictionUsage, HotKey, LargeKey, LeaderChange, Problem, SyncState, Usage};
 
 pub use balance::{BalanceStatus, Excess, OversizedSlot};
+pub use database::{ColocatedDatabase, DatabaseStatus, EvictionPolicy};
 pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume};
 pub use version::{ShardVersions, UpgradeStage, VersionStatus};
 
@@ -59,6 +61,9 @@ pub struct Status {
     /// The policy of each database that evicts keys. Filled in by the router.
     #[serde(default)]
     pub eviction_policies: Vec<EvictionPolicy>,
+    /// The databases that are in use or configured, in ascending order. Filled in by the router.
+    #[serde(default)]
+    pub databases: Vec<DatabaseStatus>,
     /// The state of balancing by size and load.
     #[serde(default)]
     pub balance: BalanceStatus,
@@ -134,24 +139,6 @@ pub struct VolumeStatus {
     pub data_bytes: u64,
     /// The host's disk and memory usage.
     pub usage: Usage,
-}
-
-/// A colocated database and its location.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ColocatedDatabase {
-    /// The database number.
-    pub database: u8,
-    /// The shard that holds all of its keys; `None` while that shard is unreachable.
-    pub shard: Option<String>,
-}
-
-/// A database that evicts keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EvictionPolicy {
-    /// The database number.
-    pub database: u8,
-    /// The name of its policy, such as `allkeys-lru`.
-    pub policy: String,
 }
 
 /// A hot key or a large key, and the shard that reported it.

@@ -38,8 +38,8 @@ pub use secret::{MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, cred
 pub use server::{DeltaQuery, serve, serve_with_half_close};
 pub use standalone::{STANDALONE_DATABASES, STANDALONE_KEY};
 pub use statistics::{
-    Activity, CollectionSize, EvictionUsage, HotKey, KeyName, LargeKey, MAX_KEY_NAME_BYTES,
-    MAX_LISTED_KEYS, Usage,
+    Activity, CollectionSize, DatabaseActivity, EvictionUsage, HotKey, KeyName, LargeKey,
+    MAX_KEY_NAME_BYTES, MAX_LISTED_KEYS, StorageUsage, Usage,
 };
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;

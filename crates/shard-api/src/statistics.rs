@@ -29,6 +29,18 @@ pub struct Activity {
     pub lag_ms: BTreeMap<String, u64>,
 }
 
+/// A shard's recent load and its evictions in one database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DatabaseActivity {
+    /// The rate of client commands on keys during the last interval, rounded up.
+    pub commands_per_second: u64,
+    /// The rate of evictions during that interval, rounded up.
+    pub evictions_per_second: u64,
+    /// The keys evicted since the shard's process started.
+    pub evicted_keys: u64,
+}
+
 /// A key in a form that is safe to print.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyName {
@@ -136,6 +148,9 @@ pub struct Usage {
     /// told the shard within the last day. It trails the archive by one cut.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restorable_ms: Option<u64>,
+    /// The state of the shard's storage engine. `None` for a whole volume, and in release 0.3.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageUsage>,
 }
 
 impl Usage {
@@ -143,6 +158,26 @@ impl Usage {
     pub fn disk_used_share(&self) -> f64 {
         self.disk_bytes.saturating_sub(self.disk_free_bytes) as f64 / self.disk_bytes.max(1) as f64
     }
+}
+
+/// The files of one replica's storage engine, and its compactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageUsage {
+    /// The number of table files.
+    pub tables: u64,
+    /// Their size on disk.
+    pub table_bytes: u64,
+    /// The number of deletions in them.
+    pub tombstones: u64,
+    /// The estimated space that compaction would free.
+    pub garbage_bytes: u64,
+    /// The number of memtable flushes that are waiting for compaction.
+    pub level0_runs: u64,
+    /// The number of compactions since the process started.
+    pub compactions: u64,
+    /// The size of the log that is kept only for an archiver.
+    pub retained_log_bytes: u64,
 }
 
 /// How a shard's data compares with its eviction limit. Sizes are uncompressed.

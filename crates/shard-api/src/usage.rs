@@ -25,8 +25,14 @@ pub fn process_usage() -> Option<ProcessUsage> {
 #[must_use]
 pub fn memory_usage() -> Option<MemoryUsage> {
     Some(match shell::memory::used_and_limit_bytes() {
-        Some((bytes, limit)) => MemoryUsage { bytes, limit_bytes: Some(limit) },
-        None => MemoryUsage { bytes: process_usage()?.resident_bytes, limit_bytes: None },
+        Some((bytes, limit)) => {
+            MemoryUsage { bytes, limit_bytes: Some(limit), source: shell::memory::cgroup_id() }
+        }
+        None => MemoryUsage {
+            bytes: process_usage()?.resident_bytes,
+            limit_bytes: None,
+            source: shell::memory::process_id(),
+        },
     })
 }
 

@@ -3,6 +3,8 @@
 mod budget;
 
 use std::fs::read_to_string;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub use budget::{MemoryBudget, Reservation, Reserved, TooLarge};
@@ -28,6 +30,25 @@ pub fn used_and_limit_bytes() -> Option<(u64, u64)> {
     let (limit, file) = effective_limit()?;
     let statistics = read_to_string(file.with_file_name("memory.stat")).ok()?;
     Some((anonymous_bytes(&statistics)?, limit))
+}
+
+/// Identifies the cgroup that sets [`limit_bytes`], among those of all machines.
+pub fn cgroup_id() -> Option<u64> {
+    kernel_object_id(effective_limit()?.1.parent()?, None)
+}
+
+/// Identifies this process, among those of all containers and machines.
+pub fn process_id() -> Option<u64> {
+    kernel_object_id(Path::new("/proc/self/ns/pid"), Some(std::process::id()))
+}
+
+/// Uses the inode, because paths and PIDs repeat in every container. The result has 53 bits, so
+/// that JavaScript reads it exactly.
+fn kernel_object_id(path: &Path, pid: Option<u32>) -> Option<u64> {
+    let boot = read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let mut hasher = DefaultHasher::new();
+    (boot, path.metadata().ok()?.ino(), pid).hash(&mut hasher);
+    Some(hasher.finish() >> (u64::BITS - f64::MANTISSA_DIGITS))
 }
 
 fn anonymous_bytes(statistics: &str) -> Option<u64> {

@@ -37,6 +37,11 @@ impl LazyRecord {
     pub fn header(&self) -> ScannedHeader {
         newest_header(&self.record.summary()?, self.separate_header.as_deref())
     }
+
+    /// Reads the key of a collection from its owner page. Returns `None` if that is unreadable.
+    pub fn into_owner(self) -> Option<RecordKey> {
+        RecordKey::from_raw(Record::decode(self.record.load().ok()?).ok()?.value?)
+    }
 }
 
 /// A view of the engine that combines records with their separately stored headers.

@@ -26,8 +26,18 @@ pub(super) const MAX_STEPS_WITHOUT_DELAY: u64 = 16;
 /// That delay ends early once there has been one write for this many records.
 const RECORDS_PER_WRITE: u64 = 4;
 
-/// Looks up the collection that has its pages in a range, and its key.
-pub(super) type Describe<'a> = &'a dyn Fn(PageRange) -> Option<(RecordKey, CollectionSize)>;
+/// Looks up the collection at a key, if it still has its pages in this range.
+pub(super) type Describe<'a> = &'a dyn Fn(&RecordKey, PageRange) -> Option<CollectionSize>;
+
+/// A collection whose pages are being scanned.
+#[derive(Debug)]
+struct Collection {
+    key: RecordKey,
+    database: u8,
+    pages: PageRange,
+    /// The size of its tree so far.
+    n_bytes: u64,
+}
 
 /// What a scan has found.
 #[derive(Debug, Default)]
@@ -36,8 +46,7 @@ pub(super) struct Contents {
     n_records: u64,
     /// The largest keys, largest first.
     large_keys: Vec<(Point, LargeKey)>,
-    /// The collection whose pages are being scanned, with the bytes so far.
-    collection: Option<(PageRange, u64)>,
+    collection: Option<Collection>,
     slots: LargestSlots,
     /// The bytes that the records take on disk, in all and in the largest slots.
     stored_bytes: f64,
@@ -59,32 +68,32 @@ impl Contents {
         self.add_if_large(key, database, bytes, None);
     }
 
-    /// Adds a page. Those of one collection are adjacent, and the first names its key.
-    pub(super) fn add_page(
-        &mut self,
-        range: PageRange,
-        number: u64,
-        n_bytes: u64,
-        describe: Describe<'_>,
-    ) {
+    /// Attributes the following pages to `owner`. Those of one collection are adjacent, and the
+    /// first names its key.
+    pub(super) fn begin_collection(&mut self, pages: PageRange, owner: Option<RecordKey>) {
+        self.collection = owner.and_then(|key| {
+            let database = key.database().filter(|database| *database < DATABASES)?;
+            Some(Collection { key, database, pages, n_bytes: 0 })
+        });
+    }
+
+    /// Adds a page. One without an owner is garbage, and belongs to no database.
+    pub(super) fn add_page(&mut self, range: PageRange, number: u64, n_bytes: u64) {
         self.n_records += 1;
-        self.tally.add_bytes(n_bytes);
-        if number == OWNER_PAGE {
-            self.end_collection(describe);
-            self.collection = Some((range, 0));
-        } else if let Some((.., bytes)) = self.collection.as_mut().filter(|it| it.0 == range) {
-            *bytes += n_bytes;
+        let collection = self.collection.as_mut().filter(|it| it.pages == range);
+        self.tally.add_bytes(collection.as_ref().map(|it| it.database), n_bytes);
+        if let Some(collection) = collection.filter(|_| number != OWNER_PAGE) {
+            collection.n_bytes += n_bytes;
         }
     }
 
-    /// Must be called after the last page.
+    /// Must be called after a collection's last page.
     pub(super) fn end_collection(&mut self, describe: Describe<'_>) {
-        if let Some((range, bytes)) = self.collection.take()
-            && bytes >= MIN_LARGE_KEY_BYTES
-            && let Some((key, collection)) = describe(range)
-            && let Some(database) = key.database().filter(|database| *database < DATABASES)
+        if let Some(Collection { key, database, pages, n_bytes }) = self.collection.take()
+            && n_bytes >= MIN_LARGE_KEY_BYTES
+            && let Some(size) = describe(&key, pages)
         {
-            self.add_if_large(&key, database, bytes, Some(collection));
+            self.add_if_large(&key, database, n_bytes, Some(size));
         }
     }
 

@@ -4,20 +4,28 @@ use std::iter;
 
 use shard_api::router_protocol::Stored;
 
-/// A vector of figures: the bytes, followed by the keys and the keys with a TTL of each database.
+/// The offsets of a database's figures: its keys, those with a TTL, and its bytes.
+const KEYS: usize = 0;
+const EXPIRING: usize = 1;
+const BYTES: usize = 2;
+const FIGURES_PER_DATABASE: usize = 3;
+
+/// A vector of figures: the total bytes, followed by the figures of each database.
 /// Missing trailing figures are zero. Counts are exact, since they stay far below 2^53.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally(Vec<f64>);
 
 impl Tally {
     pub(super) fn add_key(&mut self, database: u8, has_ttl: bool, n_bytes: u64) {
-        let index = 1 + 2 * usize::from(database);
-        self.add_at(index + 1, f64::from(u8::from(has_ttl)));
-        self.add_at(index, 1.0);
-        self.add_bytes(n_bytes);
+        self.add_bytes(Some(database), n_bytes);
+        self.add_at(index_of(database, EXPIRING), f64::from(u8::from(has_ttl)));
+        self.add_at(index_of(database, KEYS), 1.0);
     }
 
-    pub(super) fn add_bytes(&mut self, n_bytes: u64) {
+    pub(super) fn add_bytes(&mut self, database: Option<u8>, n_bytes: u64) {
+        if let Some(database) = database {
+            self.add_at(index_of(database, BYTES), n_bytes as f64);
+        }
         self.add_at(0, n_bytes as f64);
     }
 
@@ -38,7 +46,7 @@ impl Tally {
 
     /// The keys of all databases.
     pub(super) fn n_keys(&self) -> f64 {
-        self.0.iter().skip(1).step_by(2).sum()
+        self.of_each_database(KEYS).sum()
     }
 
     /// Combines the corresponding figures of two tallies.
@@ -49,17 +57,24 @@ impl Tally {
 
     /// The largest magnitude of any number of keys.
     pub(super) fn max_keys(&self) -> f64 {
-        self.0.iter().skip(1).map(|figure| figure.abs()).fold(0.0, f64::max)
+        let counts = self.of_each_database(KEYS).chain(self.of_each_database(EXPIRING));
+        counts.map(f64::abs).fold(0.0, f64::max)
     }
 
     /// Rounds the figures, and omits empty databases. A negative estimate becomes zero.
     pub(super) fn to_stored(&self) -> Stored {
-        let whole = |index: usize| self.0.get(index).map_or(0, |figure| figure.round() as u64);
-        let databases = (0..).zip((1..self.0.len()).step_by(2)).filter_map(|(database, index)| {
-            let keys = whole(index);
-            (keys > 0).then(|| (database, (keys, whole(index + 1).min(keys))))
-        });
-        Stored { databases: databases.collect(), bytes: whole(0) }
+        let whole = |offset| self.of_each_database(offset).map(|figure| figure.round() as u64);
+        let counts = whole(KEYS).zip(whole(EXPIRING));
+        let counts = counts.map(|(keys, expiring)| (keys, expiring.min(keys)));
+        Stored {
+            databases: (0..).zip(counts).filter(|(_, (keys, _))| *keys > 0).collect(),
+            bytes: self.n_bytes().round() as u64,
+            database_bytes: (0..).zip(whole(BYTES)).filter(|(_, bytes)| *bytes > 0).collect(),
+        }
+    }
+
+    fn of_each_database(&self, offset: usize) -> impl Iterator<Item = f64> {
+        self.0.iter().copied().skip(index_of(0, offset)).step_by(FIGURES_PER_DATABASE)
     }
 
     fn figures(&self) -> impl Iterator<Item = f64> {
@@ -72,4 +87,8 @@ impl Tally {
         }
         self.0[index] += amount;
     }
+}
+
+fn index_of(database: u8, offset: usize) -> usize {
+    1 + FIGURES_PER_DATABASE * usize::from(database) + offset
 }

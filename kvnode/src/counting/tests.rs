@@ -69,7 +69,7 @@ impl Fixture {
             {
                 let bytes = (key.key().len() + value.len()) as u64;
                 let databases = [(database, (1, u64::from(record.expiry_ms.is_some())))].into();
-                stored += &Stored { databases, bytes };
+                stored += &Stored { databases, bytes, database_bytes: [(database, bytes)].into() };
                 large_keys.push(LargeKey {
                     name: KeyName::new(database, key.key()),
                     bytes,
@@ -195,4 +195,32 @@ fn a_huge_slice_is_counted_again_only_after_a_delay_or_many_writes() {
         fixture.remove(&tagged(0, 0, number));
     }
     assert_eq!(fixture.round(usize::MAX).stored.bytes, 0);
+}
+
+#[test]
+fn pages_count_towards_the_database_of_their_owner() {
+    let mut fixture = Fixture::new();
+    let point = tagged(0, 0, 0).point();
+    fixture.owned = point.slot().into();
+    let page = |generation, number| RecordKey::page(PageRange::new(point, generation), number);
+    // The first collection takes two steps, and the last has no owner.
+    for (generation, n_pages) in [(1, MAX_STEP_RECORDS as u64), (2, 5), (3, 7)] {
+        (1..=n_pages).for_each(|number| fixture.put(page(generation, number), Some(1), None));
+    }
+    let mut set_owner = |generation, database| {
+        let value = Some(tagged(database, 0, 0).as_bytes().clone());
+        let expiry_ms = Some(store::OWNER_EXPIRY_MS);
+        let record = Record { version: 1, expiry_ms, kind: Kind::String, value };
+        let put = Op::Put(page(generation, OWNER_PAGE), record.encode());
+        fixture.counter.store.commit(&[put]).unwrap();
+        fixture.settle().stored
+    };
+    let owner_bytes = tagged(0, 0, 0).as_bytes().len() as u64;
+    let first = owner_bytes + MAX_STEP_RECORDS as u64;
+    let second = owner_bytes + 5;
+    assert_eq!(set_owner(1, 3).database_bytes, BTreeMap::from([(3, first)]));
+    assert_eq!(set_owner(2, 15).database_bytes, BTreeMap::from([(3, first), (15, second)]));
+    let moved = set_owner(1, 15);
+    assert_eq!(moved.database_bytes, BTreeMap::from([(15, first + second)]));
+    assert_eq!(moved.bytes, first + second + 7);
 }

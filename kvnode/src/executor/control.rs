@@ -11,6 +11,7 @@ mod transactions;
 use std::time::Duration;
 
 use invariant::invariant;
+use resp::redis::DATABASES;
 use shard_api::ShardView;
 use shell::clock::since_boot;
 use store::{BlockingLimit, Durability};
@@ -23,6 +24,7 @@ use super::{
     ControlRequest, EvictionRequest, Executor, OpenedCapture, PublishedView, RangeTable,
     ReplicaSample, eviction,
 };
+use crate::metrics::DatabaseFigures;
 
 impl Executor {
     /// Handles a request from the control thread. Returns whether held commands should be retried.
@@ -160,6 +162,7 @@ impl Executor {
             self.renames.iter().all(|(key, _)| self.range_table.ranges.get(key.point()).is_some()),
             "only the renames in owned ranges are indexed"
         );
+        self.export_databases();
         self.publish_view();
     }
 
@@ -188,8 +191,22 @@ impl Executor {
             self.metrics.hottest_key_share.set(load.hot_keys.first().map_or(0.0, |key| key.share));
             activity.commands_per_second = load.commands_per_second;
             activity.hot_keys = load.hot_keys;
+            self.data.stats.databases.end_interval(load.duration, &self.traffic.commands);
         }
+        self.export_databases();
         self.publish_view();
+    }
+
+    fn export_databases(&self) {
+        let Stats { stored, eviction, databases, .. } = &self.data.stats;
+        self.metrics.databases.set((0..DATABASES).map(|database| DatabaseFigures {
+            keys: stored.databases.get(&database).map_or(0, |(keys, _)| *keys),
+            bytes: stored.database_bytes.get(&database).copied().unwrap_or(0),
+            commands: self.traffic.commands[usize::from(database)],
+            evicted_keys: databases.evictions[usize::from(database)],
+            eviction_policy: eviction.policies.get(&database).cloned(),
+            is_colocated: self.range_table.colocated.contains(database),
+        }));
     }
 
     /// Publishes a new view to routers if its content has changed.

@@ -156,5 +156,8 @@ fn evict(
     transaction.remove(key);
     commands::notify(&mut transaction, (EventClasses::EVICTED, "evicted"), key);
     context.data.stats.lookups.evicted += 1;
+    if let Some(database) = key.database() {
+        context.data.stats.databases.count_eviction(database);
+    }
     Ok(Outcome::Removed)
 }

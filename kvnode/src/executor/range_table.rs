@@ -13,6 +13,8 @@ use shard_api::router_protocol::{
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 
+use super::traffic::DatabaseMeter;
+
 /// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
@@ -106,6 +108,7 @@ impl RangeTable {
             lookups: stats.lookups,
             eviction: stats.eviction.clone(),
             activity: stats.activity.clone(),
+            databases: Some(stats.databases.activity.clone()),
             large_keys: stats.large_keys.clone(),
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
@@ -131,6 +134,7 @@ pub(crate) struct Stats {
     pub(super) lookups: Lookups,
     pub(super) eviction: EvictionSettings,
     pub(super) activity: Activity,
+    pub(super) databases: DatabaseMeter,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
     pub(super) notifications: NotificationSetting,

@@ -4,6 +4,7 @@
 //! Agrawal and El Abbadi, 2005), in a table that is cleared after each interval. Balancing needs a
 //! larger sample, but only of the slots, which are much cheaper to record.
 
+mod databases;
 mod recent;
 mod sampler;
 
@@ -13,6 +14,8 @@ use resp::redis::DATABASES;
 use shard_api::{HotKey, KeyName, MAX_LISTED_KEYS};
 use store::RecordKey;
 
+use databases::Counts;
+pub(super) use databases::DatabaseMeter;
 pub(crate) use recent::RecentLoad;
 use sampler::{Sampler, Samples};
 
@@ -66,7 +69,10 @@ pub(super) struct Load {
 pub(super) struct Traffic {
     /// `None` until the first call of [`Self::end_interval`].
     started: Option<Duration>,
-    n_commands: u64,
+    /// The running totals of commands.
+    pub(super) commands: Counts,
+    /// Their sum at the start of the interval.
+    n_earlier_commands: u64,
     n_accesses: usize,
     key_sampler: Sampler,
     counters: Vec<Counter>,
@@ -116,7 +122,8 @@ impl Traffic {
     pub(super) const fn new() -> Self {
         Self {
             started: None,
-            n_commands: 0,
+            commands: [0; DATABASES as usize],
+            n_earlier_commands: 0,
             n_accesses: 0,
             key_sampler: Sampler::new(TARGET_SAMPLES),
             counters: Vec::new(),
@@ -135,10 +142,8 @@ impl Traffic {
     /// Counts a command on `keys`. Ignores the reserved databases, whose commands are internal.
     #[inline]
     pub(super) fn record(&mut self, database: u8, keys: &[RecordKey]) {
-        if database >= DATABASES {
-            return;
-        }
-        self.n_commands += 1;
+        let Some(n_commands) = self.commands.get_mut(usize::from(database)) else { return };
+        *n_commands += 1;
         self.n_accesses += keys.len();
         self.key_sampler.offer(keys, &mut self.counters);
         self.slot_sampler.offer(keys, &mut self.recent);
@@ -152,23 +157,24 @@ impl Traffic {
             return None;
         }
         let seconds = duration.as_secs_f64();
+        let total = self.commands.iter().sum::<u64>() - self.n_earlier_commands;
         let hot = self.take_hot_keys(seconds);
         let describe = |(key, n_accesses): &(RecordKey, f64)| {
             // A command can name a key more than once.
-            let n_commands = n_accesses.min(self.n_commands as f64);
+            let n_commands = n_accesses.min(total as f64);
             Some(HotKey {
                 name: KeyName::new(key.database()?, key.key()),
                 commands_per_second: (n_commands / seconds).ceil() as u64,
-                share: (n_commands / self.n_commands as f64 * 1e3).round() / 1e3,
+                share: (n_commands / total as f64 * 1e3).round() / 1e3,
             })
         };
         let hot_keys = hot.iter().filter_map(describe).collect();
-        let commands_per_second = (self.n_commands as f64 / seconds).ceil() as u64;
-        self.recent.end_interval(duration, self.n_commands);
+        let commands_per_second = (total as f64 / seconds).ceil() as u64;
+        self.recent.end_interval(duration, total);
         self.listed = hot.into_iter().map(|(key, _)| key).collect();
         self.expect_accesses(self.n_accesses);
         self.started = Some(now);
-        self.n_commands = 0;
+        self.n_earlier_commands += total;
         self.n_accesses = 0;
         Some(Load { duration, commands_per_second, hot_keys })
     }

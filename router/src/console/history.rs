@@ -12,6 +12,7 @@ use ring::RangeMap;
 use serde::Serialize;
 use shard_api::{LeaderChangeCause, ShardView};
 
+use super::databases::Evictions;
 use crate::routing::table::Table;
 
 /// The time between two samples.
@@ -117,6 +118,7 @@ pub(crate) struct History {
     /// The ownership at which the scaling in progress ends.
     target: Option<RangeMap<String>>,
     processes: BTreeMap<String, Process>,
+    pub(crate) evictions: Evictions,
 }
 
 impl History {
@@ -184,6 +186,7 @@ impl History {
         if !view.admitted {
             return;
         }
+        self.evictions.observe(view);
         let known = self.processes.remove(name).filter(|known| known.incarnation == incarnation);
         let mut placement = Placement::Unreplicated;
         match known {

@@ -7,7 +7,7 @@ use std::mem::take;
 use handoff::Incarnation;
 use serde::{Deserialize, Serialize};
 use shard_api::router_protocol::{EvictionSettings, Lookups, Stored};
-use shard_api::{Activity, KeyName, LargeKey, ShardView};
+use shard_api::{Activity, DatabaseActivity, KeyName, LargeKey, ShardView};
 
 use crate::routing::table::{Owner, Table};
 
@@ -24,6 +24,8 @@ pub(crate) struct ShardStatistics {
     pub(crate) eviction: EvictionSettings,
     /// Empty while the shard is unreachable or not serving.
     pub(crate) activity: Activity,
+    /// `None` if the shard's release does not report it. The rates hold only while it is serving.
+    pub(crate) databases: Option<BTreeMap<u8, DatabaseActivity>>,
     pub(crate) large_keys: Vec<LargeKey>,
 }
 
@@ -90,6 +92,7 @@ impl Reports {
             lookups: take(&mut view.lookups),
             eviction: take(&mut view.eviction),
             activity: take(&mut view.activity),
+            databases: view.databases.take(),
             large_keys: take(&mut view.large_keys),
         };
         if view.admitted {

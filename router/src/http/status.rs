@@ -26,6 +26,7 @@ use super::routes::Routes;
 use super::transactions::TransactionStatus;
 use super::{Administration, Api, HttpError};
 use crate::Config;
+use crate::console::databases;
 use crate::console::problems::{
     Certificate, Credentials, Facts, Marker, Problem, Service, Tracker,
 };
@@ -133,8 +134,12 @@ pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, H
         #[cfg(feature = "kubernetes")]
         Administration::Kubernetes { inspector, .. } => inspector.status(recount).await?,
     };
-    figures::add(&mut status, &api.statistics(), recount);
-    api.0.router.metrics.history.lock().observe_status(&status);
+    let statistics = api.statistics();
+    figures::add(&mut status, &statistics, recount);
+    let mut history = api.0.router.metrics.history.lock();
+    status.databases =
+        databases::table(&statistics, &history.evictions, &status.colocated_databases);
+    history.observe_status(&status);
     Ok(status)
 }
 

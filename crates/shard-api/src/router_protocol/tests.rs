@@ -144,6 +144,7 @@ fn the_view_has_a_stable_wire_format() {
         lookups: Lookups::default(),
         eviction: EvictionSettings::default(),
         activity: Activity::default(),
+        databases: None,
         large_keys: Vec::new(),
         replication: Replication::default(),
     };

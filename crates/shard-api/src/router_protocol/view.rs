@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::notifications::NotificationSetting;
 use crate::delta::{Polled, Tag};
-use crate::statistics::{Activity, LargeKey};
+use crate::statistics::{Activity, DatabaseActivity, LargeKey};
 
 /// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`ShardView`] as a JSON
 /// bulk string as soon as its view number differs from `view`, or after at most a second.
@@ -72,6 +72,10 @@ pub struct ShardView {
     /// The recent load and replication lag.
     #[serde(default)]
     pub activity: Activity,
+    /// The activity of each database that has any. `None` in release 0.3.0, which also leaves
+    /// [`Stored::database_bytes`] empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub databases: Option<BTreeMap<u8, DatabaseActivity>>,
     /// The largest keys in the ranges that the shard owns, largest first.
     #[serde(default)]
     pub large_keys: Vec<LargeKey>,
@@ -93,8 +97,16 @@ pub struct ShardView {
 }
 
 impl Polled for ShardView {
-    const VOLATILE: &[&str] =
-        &["view", "stored", "lookups", "eviction", "activity", "large_keys", "replication"];
+    const VOLATILE: &[&str] = &[
+        "view",
+        "stored",
+        "lookups",
+        "eviction",
+        "activity",
+        "databases",
+        "large_keys",
+        "replication",
+    ];
 }
 
 /// A transaction whose intents or decision a shard has stored for too long.
@@ -177,6 +189,10 @@ pub struct Stored {
     pub databases: BTreeMap<u8, (u64, u64)>,
     /// Bytes of keys and values.
     pub bytes: u64,
+    /// Those bytes by database, including the pages of its collections. The pages of a deleted
+    /// collection may count only in the total.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub database_bytes: BTreeMap<u8, u64>,
 }
 
 impl AddAssign<&Self> for Stored {
@@ -185,6 +201,10 @@ impl AddAssign<&Self> for Stored {
         for (database, (keys, expiring)) in &other.databases {
             let sum = self.databases.entry(*database).or_default();
             *sum = (sum.0.saturating_add(*keys), sum.1.saturating_add(*expiring));
+        }
+        for (database, bytes) in &other.database_bytes {
+            let sum = self.database_bytes.entry(*database).or_default();
+            *sum = sum.saturating_add(*bytes);
         }
     }
 }

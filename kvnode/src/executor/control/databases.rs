@@ -92,7 +92,8 @@ mod tests {
             (1_001, 1_000 * (KEEP_RATIO - 1), false, false),
             (1, 0, false, false),
         ] {
-            let stored = Stored { databases: [(0, (own, 0)), (9, (others, 0))].into(), bytes: 0 };
+            let databases = [(0, (own, 0)), (9, (others, 0))].into();
+            let stored = Stored { databases, ..Stored::default() };
             let found = [DatabaseSet::EMPTY, DatabaseSet::from_iter([0])]
                 .map(|indexed| small_databases(&stored, indexed).contains(0));
             assert_eq!(found, [is_built, is_kept], "{own} beside {others}");

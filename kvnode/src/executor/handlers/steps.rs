@@ -149,7 +149,7 @@ impl Executor {
         self.check_memory()?;
         let keys = lock.keys.iter().map(|(key, _)| key);
         let databases = keys.clone().chain(&lock.watched).map(|key| self.check_lockable(key));
-        let databases = databases.collect::<Result<_, _>>()?;
+        let databases = databases.collect::<Result<Vec<_>, _>>()?;
         let answers = lock.queries.iter().map(|query| self.answer(query));
         let answers = answers.collect::<Result<_, _>>()?;
         let fresh = Ticket(self.data.random.next_u64());
@@ -160,7 +160,7 @@ impl Executor {
             Admission::Queued(point) => return Ok(Response::Queued(Some(point))),
             Admission::Revoked => return Ok(Response::Revoked),
         };
-        self.locks.participant.note_databases(id, databases);
+        self.locks.participant.note_databases(id, databases.iter().copied().collect());
         if lock.mode != LockMode::Exclusive || !lock.options.shared.is_empty() {
             self.data.written_points.get_or_insert_default();
         }
@@ -168,7 +168,9 @@ impl Executor {
         self.revoke_read_locks(Some(id));
         let Copies { records, versions, pages, .. } = copies?;
         // A batch does not tell how many commands it has, so each key counts as one.
-        keys.for_each(|key| self.traffic.record(0, std::slice::from_ref(key)));
+        for (key, database) in keys.zip(databases) {
+            self.traffic.record(database, std::slice::from_ref(key));
+        }
         lock.keys.iter().for_each(|(key, _)| self.data.evictor.touch(key, now_ms));
         let max_growth = [Growth::Data, Growth::Incidental]
             .into_iter()

@@ -93,6 +93,7 @@ fn keys_that_are_read_stay_and_the_reads_write_nothing() {
     assert_eq!(cache.shard.call("EXISTS inspected"), "0");
     let n_evicted = cache.shard.executor.data.stats.lookups.evicted;
     assert!((208..230).contains(&n_evicted), "{n_evicted}");
+    assert_eq!(cache.shard.executor.data.stats.databases.evictions[..2], [n_evicted, 0]);
     let Reply::Verbatim(info) = cache.shard.reply("INFO") else { panic!("not a text") };
     for field in ["maxmemory:100000", "policy:allkeys-lru", &format!("evicted_keys:{n_evicted}")] {
         assert!(info.contains(field), "{field} in {info}");

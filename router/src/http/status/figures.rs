@@ -57,7 +57,11 @@ mod tests {
     #[test]
     fn views_supply_the_load_and_any_counts_that_are_missing() {
         let view = |first_size: u64| ShardStatistics {
-            stored: Stored { databases: [(0, (5, 1)), (3, (2, 0))].into(), bytes: 70 },
+            stored: Stored {
+                databases: [(0, (5, 1)), (3, (2, 0))].into(),
+                bytes: 70,
+                ..Stored::default()
+            },
             activity: Activity {
                 commands_per_second: 9,
                 leader: Some("a".into()),

@@ -48,7 +48,7 @@ fn a_disk_is_reported_before_and_when_it_is_full() {
 fn memory_is_reported_near_its_limit() {
     let summaries = |bytes, limit_bytes| {
         let mut case = Case::new(true);
-        let memory = Some(MemoryUsage { bytes, limit_bytes });
+        let memory = Some(MemoryUsage { bytes, limit_bytes, source: None });
         case.service.memory = memory;
         case.group(0).leader = Some("kv-2".into());
         case.status().shards[0].usage = Some(Usage { memory, ..Usage::default() });

@@ -1,0 +1,107 @@
+//! Pure. The tables of `ringkv status` that show what the databases and the hosts use.
+
+use std::collections::BTreeMap;
+
+use rebalance::Status;
+
+use crate::output::humanize;
+
+/// Renders the databases, if the router lists any.
+pub(super) fn database_table(status: &Status) -> Option<String> {
+    let rows = status.databases.iter().map(|database| {
+        vec![
+            database.database.to_string(),
+            humanize::count(database.keys),
+            cell(database.bytes, humanize::bytes),
+            cell(database.commands_per_second, humanize::count),
+            database.eviction_policy.clone(),
+            cell(database.evicted_keys, humanize::count),
+            if database.colocated { "yes" } else { "no" }.to_owned(),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    let header = ["database", "keys", "bytes", "commands/s", "eviction", "evicted", "colocated"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
+/// Renders the usage of the hosts, if any reports it. Memory that they share appears once.
+pub(super) fn host_table(status: &Status) -> Option<String> {
+    let mut first_hosts = BTreeMap::new();
+    let rows = status.host_usage().into_iter().map(|(host, usage)| {
+        let mut row = vec![
+            host.to_owned(),
+            format!("{:.0} %", usage.disk_used_share() * 100.0),
+            humanize::bytes(usage.disk_free_bytes),
+        ];
+        let source = usage.memory.and_then(|memory| memory.source);
+        let first = source.map_or(host, |source| *first_hosts.entry(source).or_insert(host));
+        if first == host {
+            row.push(cell(usage.memory.map(|memory| memory.bytes), humanize::bytes));
+            row.push(cell(usage.memory.and_then(|memory| memory.limit_bytes), humanize::bytes));
+        } else {
+            row.push(format!("shared with {first}"));
+        }
+        row
+    });
+    let rows: Vec<_> = rows.collect();
+    let header = ["host", "disk used", "disk left", "memory", "memory limit"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
+fn cell(figure: Option<u64>, format: fn(u64) -> String) -> String {
+    figure.map_or_else(|| "-".to_owned(), format)
+}
+
+#[cfg(test)]
+mod tests {
+    use rebalance::{DatabaseStatus, VolumeStatus};
+    use shard_api::{MemoryUsage, Usage};
+
+    use super::*;
+
+    #[test]
+    fn databases_are_listed_with_a_dash_for_an_unknown_figure() {
+        let queue = DatabaseStatus {
+            keys: 7,
+            eviction_policy: "noeviction".into(),
+            colocated: true,
+            ..DatabaseStatus::default()
+        };
+        let cache = DatabaseStatus {
+            database: 1,
+            keys: 1_200,
+            bytes: Some(2 << 20),
+            commands_per_second: Some(30),
+            evicted_keys: Some(4),
+            eviction_policy: "allkeys-lru".into(),
+            ..DatabaseStatus::default()
+        };
+        let status = Status { databases: vec![queue, cache], ..Status::default() };
+        let expected = "\
+database   keys    bytes  commands/s     eviction  evicted  colocated
+0             7        -           -   noeviction        -        yes
+1         1,200  2.0 MiB          30  allkeys-lru        4         no
+";
+        assert_eq!(database_table(&status).unwrap(), expected);
+    }
+
+    #[test]
+    fn the_status_of_an_older_router_has_no_table_of_databases() {
+        let mut json = serde_json::to_value(Status::default()).unwrap();
+        json.as_object_mut().unwrap().remove("databases").unwrap();
+        assert_eq!(database_table(&serde_json::from_value(json).unwrap()), None);
+    }
+
+    #[test]
+    fn shared_memory_is_shown_once() {
+        let hosts = [("a", Some(1)), ("b", Some(2)), ("c", None), ("d", None), ("e", Some(1))];
+        let volumes = hosts.map(|(host, source)| {
+            let memory = Some(MemoryUsage { bytes: 2 << 20, limit_bytes: None, source });
+            let usage = Usage { memory, ..Usage::default() };
+            VolumeStatus { host: host.into(), usage, ..VolumeStatus::default() }
+        });
+        let text = host_table(&Status { volumes: volumes.into(), ..Status::default() }).unwrap();
+        assert_eq!(text.matches("2.0 MiB").count(), 4, "{text}");
+        assert!(text.ends_with("shared with a\n"), "{text}");
+    }
+}
