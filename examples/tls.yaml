@@ -8,9 +8,12 @@ kind: Secret
 metadata:
   name: ledger-users
 stringData:
-  # Each line has a name, a role (read, write or admin), and one or two passwords.
+  # Each line has a name, a role (read, write or admin), and one or two passwords. A role
+  # such as write:1,2 confines its user to those databases, and the URL in the user's Secret, here
+  # ledger-user-jobs, selects the first.
   users: |
     shop write change-me-before-you-use-it
+    jobs write:1,2 change-this-one-too
     reports read change-me-as-well-please
 ---
 apiVersion: ringkv.dev/v1alpha1

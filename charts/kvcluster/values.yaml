@@ -219,7 +219,8 @@ auth:
   # Requires `enabled`.
   existingSecret: ""
   # Name of a Secret with the key `users`, which has a line `NAME ROLE PASSWORD [PASSWORD]` for each
-  # user. The roles are read, write and admin. Requires `enabled`.
+  # user. The roles are read, write and admin. The first two can be confined to databases, as in
+  # `write:1,2`. Requires `enabled`.
   usersSecret: ""
   # An upgrade that turns `enabled` off, or omits it, fails unless an earlier one set this to true.
   allowRemoval: false

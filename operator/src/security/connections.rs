@@ -40,7 +40,8 @@ pub(crate) fn desired(
         let listed = auth.connection_secrets.iter().find(|it| it.user == user);
         let mut extra: ConnectionSecret = listed.cloned().unwrap_or_default();
         extra.annotations.insert(ORIGINAL.to_owned(), format!("{}/{name}", cluster.namespace));
-        let data = data(cluster, &user, password, secrets.get(&Kind::PublishedCas));
+        let database = users.first_database(&user);
+        let data = data(cluster, &user, password, database, secrets.get(&Kind::PublishedCas));
         connection_secret(cluster, name, &data, extra)
     });
     // One more than the limit tells the caller that there are too many.
@@ -66,13 +67,21 @@ fn secret_name(cluster: &str, user: &str) -> String {
     format!("{}.{hash:010x}", format!("{cluster}-user-{plain}").trim_end_matches('-'))
 }
 
-/// `cas` is the Secret for clients, which exists while the routers have a certificate.
-fn data(cluster: &ValidCluster, user: &str, password: &Secret, cas: Option<&Data>) -> Data {
+/// `database` is the first one that the user's role names. `cas` is the Secret for clients, which
+/// exists while the routers have a certificate.
+fn data(
+    cluster: &ValidCluster,
+    user: &str,
+    password: &Secret,
+    database: Option<u8>,
+    cas: Option<&Data>,
+) -> Data {
     let host = host(cluster);
     let scheme = if cas.is_some() { "rediss" } else { "redis" };
     let encode = |bytes| percent_encode(bytes, ESCAPED).to_string();
     let login = [user.as_bytes(), password.reveal()].map(encode).join(":");
-    let url = format!("{scheme}://{login}@{host}:{ROUTER_RESP_PORT}");
+    let path = database.map(|number| format!("/{number}")).unwrap_or_default();
+    let url = format!("{scheme}://{login}@{host}:{ROUTER_RESP_PORT}{path}");
     let entries = [
         ("username", user.into()),
         (PASSWORD, password.reveal().to_vec()),
@@ -81,7 +90,13 @@ fn data(cluster: &ValidCluster, user: &str, password: &Secret, cas: Option<&Data
         ("url", url.into_bytes()),
     ];
     let ca = cas.and_then(|it| it.get(CA_FILE)).map(|it| (CA_FILE, it.clone()));
-    entries.into_iter().chain(ca).map(|(key, value)| (key.to_owned(), value)).collect()
+    let database = database.map(|number| ("database", number.to_string().into_bytes()));
+    entries
+        .into_iter()
+        .chain(database)
+        .chain(ca)
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 /// The client Service, unless a supplied certificate is only known to be valid for other names.
@@ -129,6 +144,14 @@ mod tests {
         let all = build(&spec, "default admin next", Some("CA"));
         assert_eq!((all.len(), text(&all[0], CA_FILE)), (1, "CA"));
         assert_eq!(text(&all[0], "url"), "rediss://default:next@example.com:6379");
+    }
+
+    #[test]
+    fn the_url_of_a_confined_user_selects_its_first_listed_database() {
+        let all = build(&json!({ "auth": {} }), "shop write:3,1 pw", None);
+        assert_eq!(text(&all[1], "url"), "redis://shop:pw@demo.shop.svc:6379/3");
+        assert_eq!(text(&all[1], "database"), "3");
+        assert!(!all[0].data.as_ref().unwrap().contains_key("database"));
     }
 
     #[test]

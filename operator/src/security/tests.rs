@@ -1,5 +1,6 @@
 //! Tests of each path through the state machine.
 
+mod confined_users;
 mod credentials;
 mod interleavings;
 mod world;

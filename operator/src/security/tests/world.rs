@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use crd::names::Component;
+use ring::ClusterVersion;
 use serde_json::{Value, json};
 use tls::{CA_FILE, CERTIFICATE_FILE, Files, KEY_FILE, Mode, Report, Reports, Scope};
 
 use crate::observed::{Activity, Peer};
 use crate::security::authority::{Ca, is_accepted, parse};
 use crate::security::{Answer, Data, Decision, Input, Kind, Secrets, decide};
+use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
 
 pub(super) const INTERNAL_NAME: &str = "demo.shop.ringkv.internal";
@@ -29,6 +31,8 @@ pub(super) struct World {
     pub(super) own: Option<Files>,
     pub(super) last_mode: Mode,
     pub(super) now: i64,
+    /// The version of the ring document, if there is one.
+    pub(super) version: Option<ClusterVersion>,
 }
 
 /// A Secret as cert-manager writes it.
@@ -45,7 +49,19 @@ impl World {
     pub(super) fn new(spec: Value) -> Self {
         let (requests, stored, supplied, peers, loaded, answers, own) = Default::default();
         let (last_mode, now) = (Mode::Off, START);
-        Self { spec, requests, stored, supplied, peers, loaded, answers, own, last_mode, now }
+        Self {
+            spec,
+            requests,
+            stored,
+            supplied,
+            peers,
+            loaded,
+            answers,
+            own,
+            last_mode,
+            now,
+            version: None,
+        }
     }
 
     /// A settled cluster with two storage pods and a router.
@@ -90,7 +106,7 @@ impl World {
 
     pub(super) fn decide(&self) -> Decision {
         let input = Input {
-            cluster: &valid(&self.spec),
+            cluster: &ValidCluster { stored_version: self.version, ..valid(&self.spec) },
             requests: &self.requests,
             stored: &self.stored,
             supplied: &self.supplied,

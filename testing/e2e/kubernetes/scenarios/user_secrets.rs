@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use serde_json::json;
 
 use super::small;
-use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition};
 use crate::harness::forward::Forward;
 use crate::harness::namespace::exclusive_scenario;
 use crate::harness::{kubectl, operator, pod, secrets, wait};
@@ -21,6 +21,7 @@ fn each_user_has_a_secret_with_a_working_url() -> anyhow::Result<()> {
         secrets::apply(kubectl, "demo-user-taken", [("password", "foreign")])?;
         let listed = json!([{ "user": "Shop@EU", "labels": { "team": "shop" } }]);
         let mut spec = small(2);
+        spec["clusterVersion"] = json!("0.3");
         spec["tls"] = json!({});
         spec["auth"] = json!({ "usersSecret": "users", "connectionSecrets": listed });
         let cluster = Cluster::start(namespace, "demo", &spec)?;
@@ -51,8 +52,27 @@ fn each_user_has_a_secret_with_a_working_url() -> anyhow::Result<()> {
         wait_reply(&cluster, "demo-user-reports", "GET greeting", "hello")?;
         let foreign = secrets::text(kubectl, "demo-user-taken", "password")?;
         ensure!(foreign == "foreign", "a foreign Secret was overwritten");
-        Ok(())
+        add_confined_user(&cluster)
     })
+}
+
+/// Adds a user whose role names databases, which takes effect once the version is finalized.
+fn add_confined_user(cluster: &Cluster) -> anyhow::Result<()> {
+    let kubectl = &cluster.kubectl;
+    let given = || secrets::text(kubectl, "demo-router-users", "users");
+    let before = given()?;
+    secrets::apply(kubectl, "users", [("users", format!("{before}cache write:2,1 secret\n"))])?;
+    cluster.wait("the status names the line and the remedy", SETTLE_TIMEOUT, |resource| {
+        let message = condition(resource, "Users").and_then(|it| it["message"].as_str());
+        message.is_some_and(|it| it.contains("line 2") && it.contains("spec.clusterVersion"))
+    })?;
+    ensure!(given()? == before, "the routers were given a file that 0.3.0 cannot read");
+
+    cluster.patch_spec(&json!({ "clusterVersion": "0.4" }))?;
+    wait_reply(cluster, "demo-user-cache", "SET greeting cached", "OK")?;
+    wait_reply(cluster, "demo-user-cache", "COPY greeting greeting DB 1 REPLACE", "1")?;
+    wait_reply(cluster, "demo-user-cache", "FLUSHDB", "OK")?;
+    wait_reply(cluster, "demo-user-reports", "GET greeting", "hello")
 }
 
 /// Runs redis-cli with the URL and the CA in a Secret. The host is replaced with a forwarded port,
@@ -68,10 +88,10 @@ fn wait_reply(
     wait::until(&format!("the URL in {secret} works"), SETTLE_TIMEOUT, || {
         fs::write(ca.path(), value("ca.crt")?)?;
         let (url, address) = (value("url")?, format!("{}:{}", value("host")?, value("port")?));
-        let login = url.strip_suffix(&address).context("the URL has another address")?;
+        let (login, path) = url.split_once(&address).context("the URL has another address")?;
         let forward = Forward::start(cluster, 6379)?;
         let mut client = Command::new("redis-cli");
-        client.args(["-u", &format!("{login}127.0.0.1:{}", forward.port)]);
+        client.args(["-u", &format!("{login}127.0.0.1:{}{path}", forward.port)]);
         client.arg("--cacert").arg(ca.path()).args(command.split(' '));
         let output = kubectl::run(&mut client, None)?;
         ensure!(output.stdout.trim() == expected, "{output:?}");
