@@ -9,6 +9,7 @@ use e2e::scenario;
 
 use crate::{Target, directory_or_skip};
 
+mod confined_users;
 mod many_jobs;
 mod several_routers;
 
