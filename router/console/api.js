@@ -1,8 +1,13 @@
 // Requests to the router. URLs are relative, so that the page works under a path prefix.
 
-/** @import { KeyLocation, Overview, Preview } from "./types.js" */
+/** @import { Address } from "./address.js" */
+/** @import { KeyLocation, KeyPage, Overview, Prefixes, Preview, ValuePage } from "./types.js" */
+
+import { toQuery } from "./address.js";
 
 const MAX_POLL_MS = 5000;
+/** Longer than the router's own limit, whose error says more. */
+const MAX_BROWSE_MS = 12_000;
 /** A plan or a change waits for every shard. */
 const MAX_CHANGE_MS = 30_000;
 
@@ -43,9 +48,10 @@ export const hasCredentials = () => authorization !== "";
  * @param {string} url
  * @param {number} timeoutMs
  * @param {object} [body]
+ * @param {AbortSignal} [cancellation]
  * @throws {ApiError}
  */
-async function request(url, timeoutMs, body) {
+async function request(url, timeoutMs, body, cancellation) {
   const signal = AbortSignal.timeout(timeoutMs);
   /** @type {(reason: string) => never} */
   const fail = (reason) => {
@@ -62,7 +68,7 @@ async function request(url, timeoutMs, body) {
     credentials: "omit",
     // Under `no-referrer`, some browsers send `Origin: null`, which the router refuses.
     referrerPolicy: "same-origin",
-    signal,
+    signal: cancellation ? AbortSignal.any([signal, cancellation]) : signal,
   }).catch(() => fail("the router cannot be reached"));
   if (response.ok) return response.json().catch(() => fail("the response is not valid JSON"));
   const problem = await response.json().catch(() => null);
@@ -84,6 +90,19 @@ export const locate = (key, database, inspect) =>
     `locate?${new URLSearchParams({ key, database })}${inspect ? "&inspect" : ""}`,
     MAX_POLL_MS,
   );
+
+/** @type {(path: string, query: Address, signal: AbortSignal) => ReturnType<typeof request>} */
+const browse = (path, query, signal) =>
+  request(`${path}?${toQuery(query)}`, MAX_BROWSE_MS, undefined, signal);
+
+/** @type {(query: Address, signal: AbortSignal) => Promise<KeyPage>} */
+export const keys = (query, signal) => browse("keys", query, signal);
+
+/** @type {(query: Address, signal: AbortSignal) => Promise<Prefixes>} */
+export const prefixes = (query, signal) => browse("keys/prefixes", query, signal);
+
+/** @type {(query: Address, signal: AbortSignal) => Promise<ValuePage>} */
+export const value = (query, signal) => browse("keys/value", query, signal);
 
 /** @type {(shards: number) => Promise<Preview>} */
 export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);

@@ -100,6 +100,19 @@ export function onSubmit(id, handler) {
 export const closest = ({ target }, selector) =>
   target instanceof Element ? target.closest(selector) : null;
 
+/**
+ * Moves the focus among `elements` with the arrow keys, Home and End.
+ * @type {(event: KeyboardEvent, elements: HTMLElement[]) => void}
+ */
+export function moveFocus(event, elements) {
+  const index = elements.findIndex((element) => element.matches(":focus"));
+  const moves = { ArrowUp: index - 1, ArrowDown: index + 1, Home: 0, End: elements.length - 1 };
+  const next = /** @type {Record<string, number>} */ (moves)[event.key];
+  if (next === undefined) return;
+  event.preventDefault();
+  elements[next]?.focus();
+}
+
 const CIRCLE = "M8 1.5a6.5 6.5 0 1 0 0 13a6.5 6.5 0 1 0 0-13";
 /** Each tone has its own shape, so that none depends on its colour. */
 const ICONS = {
@@ -131,6 +144,30 @@ export const table = (columns, rows) =>
     h("thead", {}, h("tr", {}, ...columns.map((name) => h("th", { scope: "col" }, name)))),
     h("tbody", {}, ...rows.map((row) => h("tr", {}, ...row.map((cell) => h("td", {}, cell))))),
   );
+
+/** @type {(term: Child, ...details: Child[]) => Description} */
+export const fact = (term, ...details) => h("div", {}, h("dt", {}, term), h("dd", {}, ...details));
+
+/**
+ * An area that the keyboard can scroll. It returns to the top when `page` changes.
+ * @type {(label: string, content: Child, page?: string) => Description}
+ */
+export const scrollable = (label, content, page = "") =>
+  h(
+    "div",
+    { class: "scroll", key: `page ${page}`, tabindex: 0, role: "group", "aria-label": label },
+    content,
+  );
+
+/**
+ * Fills a panel, or says why it is empty. It stays small until it first has content, and then keeps
+ * its place, so that the page does not jump with every update.
+ * @type {(id: string, content: Child, ...ifEmpty: Child[]) => void}
+ */
+export function showPanel(id, content, ...ifEmpty) {
+  if (content) byId(id).closest(".empty")?.classList.remove("empty");
+  render(byId(id), content || note(...ifEmpty));
+}
 
 /**
  * A shell command with a button that `copyCommand` handles.

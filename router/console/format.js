@@ -60,3 +60,9 @@ export const sentence = (text) => capitalize(text) + (/[.?!]$/.test(text) ? "" :
 
 /** @type {(values: number[]) => number} */
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
+
+/** @type {(value: number | null | undefined, toText: (value: number) => string) => string} */
+export const optional = (value, toText) => (typeof value === "number" ? toText(value) : UNKNOWN);
+
+/** Sorts `kv-2` before `kv-10`. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;

@@ -4,12 +4,24 @@
 /** @import { KeyLocation, Overview, Preview } from "./types.js" */
 
 import * as api from "./api.js";
-import { byId, closest, command, field, h, icon, note, onSubmit, render, table } from "./dom.js";
+import { databaseOptions } from "./databases.js";
+import {
+  byId,
+  closest,
+  command,
+  field,
+  h,
+  icon,
+  note,
+  onSubmit,
+  render,
+  show,
+  table,
+} from "./dom.js";
 import { bytes, clock, count, duration, percent, plural, sum } from "./format.js";
 import { accessHint, prose, withUrl } from "./panels.js";
 import { markKey, moveLabel, shardLabel } from "./ring.js";
 
-const DATABASES = 16;
 const TYPING_PAUSE_MS = 250;
 const MAX_LISTED_MOVES = 8;
 const MAX_LISTED_SHARDS = 12;
@@ -24,7 +36,7 @@ const MIN_DATA_CHANGE = { keys: 100, bytes: 1024 * 1024 };
 
 /** @type {Overview | undefined} */
 let cluster;
-/** @type {Preview | undefined} The plan on the screen, which is the only one that can be applied. */
+/** @type {Preview | undefined} The plan on the screen. Only that one can be applied. */
 let preview;
 /** @type {Overview | undefined} The cluster when the preview was made. */
 let previewed;
@@ -272,12 +284,13 @@ export function updateForms(overview) {
   if (status && !field("count").defaultValue) {
     field("count").defaultValue = `${status.servers.length + 1}`;
   }
+  render(byId("database"), ...databaseOptions(overview));
+  show("scale-card", !overview.login.databases);
   if (ring && isLocating) locate();
   cluster = overview;
 }
 
 export function connectForms() {
-  render(byId("database"), ...Array.from({ length: DATABASES }, (_, n) => h("option", {}, `${n}`)));
   let typing = 0;
   byId("lookup").addEventListener("input", () => {
     clearTimeout(typing);

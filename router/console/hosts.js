@@ -1,29 +1,48 @@
-// The disk and memory usage of the hosts, and this router's slow commands.
+// The disk and memory usage of the hosts, the shards' storage, and this router's slow commands.
 
 /** @import { Child } from "./dom.js" */
 /** @import { Memory, Overview, Status } from "./types.js" */
 
-import { byId, h, note, render, table } from "./dom.js";
-import { bytes, clock, count, latency, percent, UNKNOWN } from "./format.js";
+import { byId, h, note, render, scrollable, showPanel, table } from "./dom.js";
+import { byName, bytes, clock, count, latency, optional, percent, UNKNOWN } from "./format.js";
+import { shardLabel } from "./ring.js";
+
+/** @typedef {{ name: string, replicas: string, disk: Child, memory?: Memory | null }} Host */
+
+const STORAGE_COLUMNS = /** @type {const} */ ([
+  ["Tables", "tables", count],
+  ["Table size", "table_bytes", bytes],
+  ["Garbage", "garbage_bytes", bytes],
+  ["Tombstones", "tombstones", count],
+  ["Level 0 runs", "level0_runs", count],
+  ["Compactions", "compactions", count],
+  ["Retained log", "retained_log_bytes", bytes],
+]);
 
 /** @type {(figure: string, detail: Child) => Child} */
 const cell = (figure, detail) => h("div", {}, figure, detail && note(detail));
 
-/** @type {(memory: Memory | null | undefined) => Child} */
-const memoryCell = (memory) =>
-  memory
-    ? cell(bytes(memory.bytes), memory.limit_bytes !== null && `of ${bytes(memory.limit_bytes)}`)
-    : UNKNOWN;
+/**
+ * Of the hosts that share a process or container, only the first shows its memory.
+ * @type {(host: Host, hosts: Host[]) => Child}
+ */
+function memoryCell(host, hosts) {
+  if (!host.memory) return UNKNOWN;
+  const { bytes: used, limit_bytes: limit, source } = host.memory;
+  const first = source !== undefined && hosts.find(({ memory }) => memory?.source === source);
+  if (first && first !== host) return h("div", { class: "key note" }, `Shared with ${first.name}`);
+  return cell(bytes(used), limit !== null && `of ${bytes(limit)}`);
+}
 
 /**
  * Shards of an older release report only the usage of their leader's host.
- * @type {(status: Status) => Child[][]}
+ * @type {(status: Status) => Host[]}
  */
-function hostRows({ servers, volumes }) {
+function hostsOf({ servers, volumes }) {
   const replicas = servers.flatMap(({ name, copies }) =>
     copies ? Object.keys(copies.hosts) : [name],
   );
-  const hosts = [...new Set(replicas)].sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
+  const hosts = [...new Set(replicas)].sort(byName);
   return hosts.map((host) => {
     const led = servers.find((it) => it.usage && (it.copies?.leader ?? it.name) === host);
     const usage = (volumes?.find((volume) => volume.host === host) ?? led)?.usage;
@@ -34,20 +53,33 @@ function hostRows({ servers, volumes }) {
         )
       : UNKNOWN;
     const held = replicas.filter((other) => other === host).length;
-    return [h("div", { class: "key" }, host), count(held), disk, memoryCell(usage?.memory)];
+    return { name: host, replicas: count(held), disk, memory: usage?.memory };
   });
 }
 
 /** @param {Overview} overview */
 export function showHosts({ status, router }) {
-  const own = [
-    h("div", { class: "key" }, "This router"),
-    UNKNOWN,
-    UNKNOWN,
-    memoryCell(router.memory),
-  ];
-  const rows = [...(status ? hostRows(status) : []), own];
+  const own = { name: "This router", replicas: UNKNOWN, disk: UNKNOWN, memory: router.memory };
+  const hosts = [...(status ? hostsOf(status) : []), own];
+  const rows = hosts.map((host) => [
+    h("div", { class: "key" }, host.name),
+    host.replicas,
+    host.disk,
+    memoryCell(host, hosts),
+  ]);
   render(byId("hosts"), table(["Host", "Replicas", "Disk used", "Memory"], rows));
+}
+
+/** @param {Overview} overview */
+export function showStorage({ status }) {
+  const shards = status?.servers.filter(({ role }) => role !== "retired") ?? [];
+  const rows = shards.map(({ name, usage }) => [
+    shardLabel(name),
+    ...STORAGE_COLUMNS.map(([, figure, toText]) => optional(usage?.storage?.[figure], toText)),
+  ]);
+  const figures = table(["Shard", ...STORAGE_COLUMNS.map(([label]) => label)], rows);
+  const isKnown = shards.some(({ usage }) => usage?.storage);
+  showPanel("storage", isKnown && scrollable("Storage by shard", figures), "Unknown.");
 }
 
 /** @param {Overview} overview */
@@ -60,5 +92,5 @@ export function showSlowCommands({ slow_commands: commands }) {
   const empty = commands
     ? "No command has taken 10 ms or more at this router."
     : "The slow log needs the role admin.";
-  render(byId("slow"), rows.length ? table(["Command", "Time", "Took"], rows) : note(empty));
+  showPanel("slow", rows.length > 0 && table(["Command", "Time", "Took"], rows), empty);
 }

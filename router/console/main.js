@@ -4,10 +4,12 @@
 
 import * as api from "./api.js";
 import { connectCharts, MAX_HISTORY_MS, showCharts } from "./charts.js";
+import { showDatabases } from "./databases.js";
 import { byId, copyCommand, field, onSubmit, render, setAttribute, show } from "./dom.js";
 import { duration, sentence } from "./format.js";
 import { connectForms, updateForms } from "./forms.js";
-import { showHosts, showSlowCommands } from "./hosts.js";
+import { showHosts, showSlowCommands, showStorage } from "./hosts.js";
+import { connectKeyBrowser, showAddress, updateKeyBrowser } from "./keys.js";
 import { showPanels, showStale } from "./panels.js";
 import { showRing } from "./ring.js";
 import { connectShards, showShards } from "./shards.js";
@@ -20,6 +22,7 @@ let last;
 /** Counts the polls, so that only the latest one is shown and schedules another. */
 let polls = 0;
 let timer = 0;
+let hadToken = Boolean(history.state?.hadToken);
 
 /** @param {"live" | "lost" | "login"} connection */
 function setConnection(connection) {
@@ -27,6 +30,7 @@ function setConnection(connection) {
   show("offline", connection === "lost");
   show("login", connection === "login");
   show("console", last !== undefined);
+  show("views", last !== undefined);
   show("logout", Boolean(last?.overview.login.required));
 }
 
@@ -52,24 +56,34 @@ function showOverview(overview) {
   render(byId("login-error"));
   showPanels(overview);
   showShards(overview.status);
+  showDatabases(overview);
   showHosts(overview);
+  showStorage(overview);
   showSlowCommands(overview);
   showCharts(overview);
   if (overview.ring) showRing(overview.ring);
   updateForms(overview);
+  updateKeyBrowser(overview);
+}
+
+/**
+ * A reload discards the credentials, and everything that they gave access to. The fragment goes
+ * too, because it can name a key.
+ * @param {boolean} wasRefused Whether the router has stopped accepting the login.
+ */
+function logOut(wasRefused) {
+  show("console", false);
+  history.replaceState({ hadToken, wasRefused }, "", location.pathname + location.search);
+  location.reload();
 }
 
 function askForLogin() {
-  if (api.hasCredentials()) {
-    const reason = last ? "Your login is no longer valid." : "Wrong user or password.";
-    render(byId("login-error"), reason);
-  }
+  if (api.hasCredentials()) render(byId("login-error"), "Wrong user or password.");
   // Polling continues without credentials, in case the router stops requiring them.
   api.forgetCredentials();
-  last = undefined;
   if (document.body.dataset.connection === "login") return;
   setConnection("login");
-  show("token-hint", Boolean(history.state?.hadToken));
+  show("token-hint", hadToken);
   document.title = "Log in · ringkv";
   field("password").focus();
 }
@@ -95,7 +109,9 @@ async function poll() {
     showOverview(overview);
   } catch (error) {
     if (current !== polls) return;
-    if (error instanceof api.ApiError && error.status === 401) askForLogin();
+    const needsLogin = error instanceof api.ApiError && error.status === 401;
+    if (needsLogin && last) return logOut(api.hasCredentials());
+    if (needsLogin) askForLogin();
     else showFailure(error);
   }
   const isMoving = ["moving", "blocked"].includes(last?.overview.status?.state ?? "");
@@ -103,28 +119,34 @@ async function poll() {
 }
 
 /** Takes the token of `kubectl ringkv console` from the address, and keeps it out of bookmarks. */
-function start() {
+function takeToken() {
   const token = /^#token=(.+)/.exec(location.hash)?.[1];
   if (token) {
     api.setToken(token);
-    // The state survives a reload, which the token does not.
-    history.replaceState({ hadToken: true }, "", location.pathname + location.search);
+    hadToken = true;
   }
-  poll();
+  // The state survives a reload, which the token does not.
+  history.replaceState({ hadToken }, "", token && location.pathname + location.search);
+  return Boolean(token);
 }
 
 connectCharts();
 connectShards();
 connectForms();
+connectKeyBrowser();
 onSubmit("login", () => {
   api.setPassword(field("user").value, field("password").value);
   field("password").value = "";
   render(byId("login-error"));
   poll();
 });
-// A reload discards the credentials, and everything that they gave access to.
-byId("logout").addEventListener("click", () => location.reload());
+byId("logout").addEventListener("click", () => logOut(false));
 document.addEventListener("click", copyCommand);
 document.addEventListener("visibilitychange", poll);
-addEventListener("hashchange", start);
-start();
+addEventListener("hashchange", () => {
+  if (takeToken()) poll();
+  showAddress();
+});
+if (history.state?.wasRefused) render(byId("login-error"), "Your login is no longer valid.");
+takeToken();
+poll();

@@ -5,10 +5,25 @@
 /** @import { Certificate, Collection, ListedKey, Overview } from "./types.js" */
 /** @import { Problem, Rebalance, Status, Transactions } from "./types.js" */
 
-import { byId, command, h, icon, note, render, setAttribute, show, table } from "./dom.js";
+import { toFragment } from "./address.js";
+import { encodeName } from "./bytes.js";
+import {
+  byId,
+  command,
+  fact,
+  h,
+  icon,
+  note,
+  render,
+  setAttribute,
+  show,
+  showPanel,
+  table,
+} from "./dom.js";
 import * as format from "./format.js";
 import { moveLabel, shardLabel } from "./ring.js";
 import { isServing, shardState } from "./shards.js";
+import { literal } from "./value.js";
 
 const MAX_LISTED_PAIRS = 6;
 /** Where the CLI looks for a cluster without `--url`. */
@@ -129,7 +144,7 @@ function totals({ status, history, router }) {
     ["latency", "p99 latency", latest?.p99_ms, format.latency],
   ];
   return all.map(([id, label, value, toText]) => {
-    const text = typeof value === "number" ? toText(value) : format.UNKNOWN;
+    const text = format.optional(value, toText);
     return h(
       "div",
       {},
@@ -252,7 +267,7 @@ const problemItem = ({ severity, summary, remedy, command: text, topic }) =>
 
 /** @param {Overview} overview */
 function eventList({ events }) {
-  if (events.length === 0) return note("No scaling, failover or restart in the last ten minutes.");
+  if (events.length === 0) return null;
   const items = events.map(({ at_ms, kind, text }) =>
     h(
       "li",
@@ -273,8 +288,16 @@ const keyName = ({ key, truncated, database, shard }) =>
   h(
     "div",
     { class: "key" },
-    h("bdi", {}, key),
-    key === "" && "(empty)",
+    h(
+      "a",
+      {
+        href: toFragment({
+          database: `${database}`,
+          [truncated ? "prefix" : "key"]: encodeName(key),
+        }),
+      },
+      literal(key),
+    ),
     truncated && "…",
     shard
       ? note(shardLabel(shard), database > 0 && `, database ${database}`)
@@ -289,7 +312,7 @@ const collectionNote = ({ type, length }) =>
 function showKeys(status) {
   /** @type {(id: string, columns: string[], rows: Child[][], empty: string) => void} */
   const list = (id, columns, rows, empty) =>
-    render(byId(id), rows.length ? table(columns, rows) : note(status ? empty : "Unknown."));
+    showPanel(id, rows.length > 0 && table(columns, rows), status ? empty : "Unknown.");
   const hot = (status?.hot_keys ?? []).map((key) => [
     keyName(key),
     format.count(key.commands_per_second),
@@ -311,7 +334,8 @@ function showKeys(status) {
 /** @param {Transactions} transactions */
 function transactionFigures(transactions) {
   const { reason, mean_batch_size: size, mean_ms: ms } = transactions;
-  if (reason) return note(...prose(`Off: ${reason}`));
+  if (reason || transactions.requests_per_second + transactions.retries_per_second === 0)
+    return null;
   const rows = [
     ["Requests/s", format.compact(transactions.requests_per_second)],
     ["Retries/s", format.compact(transactions.retries_per_second)],
@@ -323,7 +347,12 @@ function transactionFigures(transactions) {
 
 /** @param {Transactions | undefined} transactions */
 function showTransactions(transactions) {
-  render(byId("transactions"), transactions ? transactionFigures(transactions) : note("Unknown."));
+  const idle = transactions?.reason ? `Off: ${transactions.reason}` : "None at this router.";
+  showPanel(
+    "transactions",
+    transactions && transactionFigures(transactions),
+    ...prose(transactions ? idle : "Unknown."),
+  );
   const rows = (transactions?.contended_keys ?? []).map((key) => [
     keyName(key),
     format.count(key.conflicts_per_second),
@@ -331,15 +360,12 @@ function showTransactions(transactions) {
   const remedy =
     "Transactions take turns on these keys. To speed them up, give keys that are used together " +
     "the same hash tag, or move them to a colocated database.";
-  render(
-    byId("contended-keys"),
-    note(rows.length > 0 ? remedy : "No key holds up this router's transactions."),
-    rows.length > 0 && table(["Key", "Conflicts/s"], rows),
+  showPanel(
+    "contended-keys",
+    rows.length > 0 && h("div", {}, note(remedy), table(["Key", "Conflicts/s"], rows)),
+    "No key holds up this router's transactions.",
   );
 }
-
-/** @type {(term: string, ...details: Child[]) => Description} */
-const fact = (term, ...details) => h("div", {}, h("dt", {}, term), h("dd", {}, ...details));
 
 /** @param {Overview} overview */
 function backupFact({ backup, kubernetes, now_ms }) {
@@ -384,6 +410,7 @@ export function showPanels(overview) {
     byId("router"),
     `Router on ${router.name} · version ${overview.version}`,
     login.required && ` · role ${login.role}`,
+    login.databases && `:${login.databases.join()}`,
   );
   showHeadline(health(overview), describe(overview));
   render(byId("totals"), ...totals(overview));
@@ -391,7 +418,7 @@ export function showPanels(overview) {
   render(byId("progress"), ...(status?.rebalance ? progress(status.rebalance) : []));
   show("problems", problems.length > 0);
   render(byId("problem-list"), ...problems.map(problemItem));
-  render(byId("events"), eventList(overview));
+  showPanel("events", eventList(overview), "No scaling, failover or restart in ten minutes.");
   showKeys(status);
   showTransactions(router.transactions);
   const version = status?.version;

@@ -3,7 +3,7 @@
 /** @import { Child, Tone } from "./dom.js" */
 /** @import { Replication, Shard, Status, SyncState } from "./types.js" */
 
-import { byId, closest, h, icon, render } from "./dom.js";
+import { byId, closest, h, icon, moveFocus, render } from "./dom.js";
 import { bytes, capitalize, count, latency, percent } from "./format.js";
 import { highlightShard, shardLabel } from "./ring.js";
 
@@ -116,13 +116,6 @@ function draw() {
     status ? "Select a shard to see its ranges." : "Unknown.",
     rows.length > MAX_UNSORTED_ROWS && ` Scroll for all ${rows.length}.`,
     isSorted && " Those that are changing or need attention come first.",
-    ...(status?.colocated_databases ?? []).map(
-      ({ database, shard }) =>
-        ` Database ${database} is colocated on ${shard ?? "an unreachable shard"}.`,
-    ),
-    ...(status?.eviction_policies ?? []).map(
-      ({ database, policy }) => ` Database ${database} evicts keys by ${policy}.`,
-    ),
   );
 }
 
@@ -154,13 +147,7 @@ export function connectShards() {
     draw();
   });
   table.addEventListener("keydown", (event) => {
-    const buttons = [...table.querySelectorAll("button")];
-    const index = buttons.findIndex((button) => button.matches(":focus"));
-    const moves = { ArrowUp: index - 1, ArrowDown: index + 1, Home: 0, End: buttons.length - 1 };
-    const next = /** @type {Record<string, number>} */ (moves)[event.key];
-    if (next === undefined) return;
-    event.preventDefault();
-    buttons[next]?.focus();
+    moveFocus(event, [...table.querySelectorAll("button")]);
     draw();
   });
 }

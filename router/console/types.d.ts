@@ -13,7 +13,12 @@ export interface Overview {
     transactions?: Transactions;
   };
   kubernetes: { name: string; namespace: string } | null;
-  login: { required: boolean; role: "read" | "write" | "admin" };
+  login: {
+    required: boolean;
+    role: "read" | "write" | "admin";
+    /** Set if the user is confined to some databases. */
+    databases?: number[] | null;
+  };
   /** Null if the coordinator does not respond. */
   status: Status | null;
   /** Null if the page already has the current version. */
@@ -35,13 +40,37 @@ export interface Status {
   volumes?: { host: string; usage: Shard["usage"] }[];
   rebalance: Rebalance | null;
   lost: { server: { name: string } }[];
-  /** The shard is null while it is unreachable. */
-  colocated_databases: { database: number; shard: string | null }[];
-  eviction_policies?: { database: number; policy: string }[];
+  /** Missing if an older router answers during an upgrade. */
+  databases?: Database[];
   /** Missing until the operator, and the router that answers, have been upgraded. */
   version?: { current: string; message: string } | null;
   hot_keys: (ListedKey & { commands_per_second: number; share: number })[];
   large_keys: (ListedKey & { bytes: number; collection?: Collection })[];
+}
+
+/** The figures that can be null are unknown while a shard runs an older release. */
+export interface Database {
+  database: number;
+  keys: number;
+  expiring_keys: number;
+  bytes: number | null;
+  commands_per_second: number | null;
+  evicted_keys: number | null;
+  evictions_per_second: number | null;
+  eviction_policy: string;
+  colocated: boolean;
+  /** Null unless the database is colocated on a shard that is reachable. */
+  shard: string | null;
+}
+
+export interface Storage {
+  tables: number;
+  table_bytes: number;
+  tombstones: number;
+  garbage_bytes: number;
+  level0_runs: number;
+  compactions: number;
+  retained_log_bytes: number;
 }
 
 export interface Shard {
@@ -58,6 +87,7 @@ export interface Shard {
     memory: Memory | null;
     /** The time of the newest restore point, if the cluster is being archived. */
     restorable_ms?: number;
+    storage?: Storage;
   } | null;
   copies?: Replication;
 }
@@ -65,6 +95,8 @@ export interface Shard {
 export interface Memory {
   bytes: number;
   limit_bytes: number | null;
+  /** Identifies the process or container that was measured. */
+  source?: number;
 }
 
 export interface Collection {
@@ -189,3 +221,53 @@ export interface Preview {
   /** The kubectl command that makes the change, on Kubernetes. */
   command?: string | null;
 }
+
+/** A byte string, which is text if it is valid UTF-8. `bytes` is its length before truncation. */
+export type Data = ({ text: string } | { base64: string }) & { bytes: number; truncated: boolean };
+
+/** `id` is the whole name, percent-encoded, or null if that is too long for a URL. */
+export type Name = Data & { id: string | null };
+
+export interface Key {
+  name: Name;
+  /** Null if the key is damaged. */
+  type: string | null;
+  ttl_ms: number | null;
+  bytes: number | null;
+  shard: string | null;
+}
+
+/** The response to `GET /keys`. */
+export interface KeyPage {
+  keys: Key[];
+  /** Null on the last page. */
+  cursor: string | null;
+  /** The fraction of the database that has been searched. */
+  progress: number;
+}
+
+/** The response to `GET /keys/prefixes`. */
+export interface Prefixes {
+  prefixes: { prefix: Name; keys: number; bytes: number | null }[];
+  other: { keys: number; bytes: number | null };
+  sampled_keys: number;
+  /** Whether the sample has every key. */
+  complete: boolean;
+  unsampled_keys: number;
+}
+
+export interface StreamEntry {
+  id: string;
+  fields: { field: Data; value: Data }[];
+  field_count: number;
+}
+
+/** The response to `GET /keys/value`. */
+export type ValuePage = Key & { length: number; cursor: string | null } & (
+    | { type: "string"; items: { offset: number; value: Data }[] }
+    | { type: "list"; items: { index: number; value: Data }[] }
+    | { type: "set"; items: { value: Data }[] }
+    | { type: "zset"; items: { index: number; value: Data; score: string }[] }
+    | { type: "hash"; items: { field: Data; value: Data; ttl_ms: number | null }[] }
+    | { type: "stream"; items: StreamEntry[] }
+  );

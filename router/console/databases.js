@@ -1,0 +1,47 @@
+// The table of databases, and which of them the user may read.
+
+/** @import { Overview } from "./types.js" */
+
+import { toFragment } from "./address.js";
+import { h, scrollable, showPanel, table } from "./dom.js";
+import { bytes, compact, count, optional } from "./format.js";
+import { shardLabel } from "./ring.js";
+
+const DATABASES = 16;
+const COLUMNS = [
+  "Database",
+  "Keys",
+  "Data",
+  "Commands/s",
+  "Keys with a TTL",
+  "Eviction policy",
+  "Evicted keys",
+  "Colocated on",
+];
+
+/** @type {(overview: Overview) => number[]} */
+export const readableDatabases = ({ login }) => login.databases ?? [...Array(DATABASES).keys()];
+
+/** @param {Overview} overview */
+export const databaseOptions = (overview) =>
+  readableDatabases(overview).map((database) => h("option", { key: database }, `${database}`));
+
+/** @param {Overview} overview */
+export function showDatabases(overview) {
+  const databases = overview.status?.databases;
+  const readable = readableDatabases(overview);
+  const rows = (databases ?? [])
+    .filter(({ database }) => readable.includes(database))
+    .map(({ database, evictions_per_second: rate, colocated, shard, ...row }) => [
+      h("a", { href: toFragment({ database: `${database}` }) }, `Database ${database}`),
+      count(row.keys),
+      optional(row.bytes, bytes),
+      optional(row.commands_per_second, count),
+      count(row.expiring_keys),
+      row.eviction_policy,
+      optional(row.evicted_keys, count) + (rate ? ` (${compact(rate)}/s)` : ""),
+      shard ? shardLabel(shard) : colocated ? "An unreachable shard" : "Not colocated",
+    ]);
+  const content = rows.length > 0 && scrollable("Figures by database", table(COLUMNS, rows));
+  showPanel("databases", content, databases ? "There are no keys yet." : "Unknown.");
+}

@@ -1,0 +1,277 @@
+// The key browser. Its controls only change the address, from which everything is drawn.
+
+/** @import { Address } from "./address.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { KeyPage, Overview, Prefixes, ValuePage } from "./types.js" */
+/** @typedef {{ start: string, next: string | null }} Cursors Percent-encoded. */
+
+import { parseFragment, toFragment } from "./address.js";
+import * as api from "./api.js";
+import { decode, decodeName, encode, nameText, normalize } from "./bytes.js";
+import { databaseOptions, readableDatabases } from "./databases.js";
+import {
+  byId,
+  field,
+  h,
+  moveFocus,
+  note,
+  onSubmit,
+  render,
+  setAttribute,
+  show,
+  table,
+} from "./dom.js";
+import {
+  byName,
+  bytes,
+  compact,
+  count,
+  duration,
+  optional,
+  percent,
+  plural,
+  sum,
+} from "./format.js";
+import { Pane } from "./pane.js";
+import { describeKey, describeValue, literal, seekForm } from "./value.js";
+
+/** A search stops after this many requests, or once it has found enough keys to fill a screen. */
+const MAX_SEARCH_REQUESTS = 10;
+const ENOUGH_KEYS = 20;
+
+/** @type {number[]} The databases that the user may read. Empty before the login. */
+let databases = [];
+/** @type {Address} What the key browser shows, or showed last. */
+let address = {};
+/** @type {string | undefined} The key that was opened last, which is the list's one tab stop. */
+let lastKey;
+
+const keyPane = new Pane("key-list", search, describeKeys);
+const prefixPane = new Pane("prefixes", api.prefixes, describePrefixes);
+const valuePane = new Pane("value", read, describeOpenKey);
+
+/** @type {(change: Address) => string} */
+const link = (change) => toFragment({ ...address, ...change });
+
+/** @type {(key: string | undefined) => string} */
+const keyLink = (key) => link({ key, from: "" });
+
+/** @type {(change: Address) => string} */
+const searchLink = (change) => link({ cursor: "", key: undefined, from: "", ...change });
+
+/** @type {(query: Address, page: { cursor: string | null }) => Cursors} */
+const cursors = (query, { cursor }) => ({
+  start: query.cursor ?? "",
+  next: cursor && encode(cursor),
+});
+
+/** @type {(query: Address, signal: AbortSignal) => Promise<KeyPage & Cursors>} */
+async function search(query, signal) {
+  let page = await api.keys(query, signal);
+  for (let requests = 1; requests < MAX_SEARCH_REQUESTS; requests++) {
+    if (page.cursor === null || page.keys.length >= ENOUGH_KEYS) break;
+    const next = await api.keys({ ...query, cursor: encode(page.cursor) }, signal);
+    page = { ...next, keys: [...page.keys, ...next.keys] };
+  }
+  return { ...page, ...cursors(query, page) };
+}
+
+/** @type {(query: Address, signal: AbortSignal) => Promise<ValuePage & Cursors>} */
+async function read(query, signal) {
+  const page = await api.value(query, signal);
+  return { ...page, ...cursors(query, page) };
+}
+
+/** @type {(page: KeyPage & Cursors) => Child[]} */
+function searchSummary({ keys, start, next, progress }) {
+  const found = plural(keys.length, "key");
+  if (next !== null) return [`${found} on this page, ${percent(progress)} searched`];
+  if (start !== "") return [`${found} on the last page`];
+  if (keys.length > 0) return [found];
+  const { pattern, prefix, type } = address;
+  if (!pattern && !prefix && !type) return ["This database is empty."];
+  if (!pattern || /[*?[]/.test(decode(pattern))) return ["No key matches."];
+  const href = searchLink({ pattern: `*${pattern}*` });
+  return ["No key matches. ", h("a", { href }, "Search for names that contain this text")];
+}
+
+/** @type {(page: KeyPage & Cursors) => Child[]} */
+function describeKeys(page) {
+  const keys = page.keys
+    .map((key) => ({ ...key, id: key.name.id && normalize(key.name.id), text: nameText(key.name) }))
+    .sort((a, b) => byName(a.text, b.text));
+  const tabStop = keys.find(({ id }) => id === lastKey) ?? keys.find(({ id }) => id !== null);
+  const rows = keys.map(({ id, text, type, bytes: size, ttl_ms }) => {
+    const attributes = id !== null && {
+      href: keyLink(id),
+      tabindex: id === tabStop?.id ? 0 : -1,
+      "aria-current": id === address.key ? "true" : null,
+    };
+    const name = attributes ? h("a", attributes, literal(text)) : literal(text);
+    return [
+      h("div", { class: "key" }, name, id === null && note("The name is too long to open.")),
+      type ?? "damaged",
+      optional(size, bytes),
+      optional(ttl_ms, duration),
+    ];
+  });
+  const nextLabel = keys.length < ENOUGH_KEYS ? "Search further" : "Next";
+  return [
+    h(
+      "div",
+      { class: "toolbar" },
+      h("p", { class: "note", role: "status" }, ...searchSummary(page)),
+      keyPane.pager(page, (cursor) => link({ cursor }), nextLabel),
+    ),
+    rows.length > 0 &&
+      h(
+        "div",
+        { class: "scroll", key: `page ${page.start}` },
+        table(["Name", "Type", "Size", "TTL"], rows),
+      ),
+  ];
+}
+
+/** @type {(estimate: Prefixes) => Child[]} */
+function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_keys }) {
+  const groups = prefixes.map(({ prefix, ...size }) => {
+    const name = literal(nameText(prefix));
+    const href = prefix.id && searchLink({ prefix: prefix.id, pattern: "" });
+    return { ...size, name: href ? h("a", { href }, name) : name };
+  });
+  if (other.keys > 0) groups.push({ ...other, name: "Other keys" });
+  const total = Math.max(1, sum(groups.map((group) => group.bytes ?? 0)));
+  const rows = groups.map(({ name, keys, bytes: size }) => [
+    h("div", { class: "key" }, name),
+    complete ? count(keys) : `≈ ${compact(keys)}`,
+    h("div", { class: "bar", "--fill": (size ?? 0) / total }, optional(size, bytes)),
+  ]);
+  if (complete && rows.length === 0) return [note("There are no keys.")];
+  return [
+    note(
+      complete
+        ? "Every key was counted. Sizes are estimates."
+        : `Estimated from a sample of ${plural(sampled_keys, "key")}.`,
+      unsampled_keys > 0 &&
+        ` It leaves out about ${plural(unsampled_keys, "key")}, which probably share hash tags.`,
+    ),
+    rows.length > 0 && h("div", { class: "scroll" }, table(["Prefix", "Keys", "Size"], rows)),
+  ];
+}
+
+/** @type {(page: ValuePage & Cursors) => Child[]} */
+function describeOpenKey(page) {
+  const pager = valuePane.pager(page, (from) => link({ from }));
+  const offset = page.type === "string" && page.items[0]?.offset;
+  return [
+    describeKey(page),
+    h("div", { class: "toolbar" }, seekForm(page), pager),
+    Boolean(offset) && note(`From byte ${offset}`),
+    describeValue(page, address.format),
+  ];
+}
+
+function showControls() {
+  const { database = "", prefix, delimiter, pattern = "", type = "", format = "", key } = address;
+  const values = {
+    "search-database": database,
+    pattern,
+    type,
+    format,
+    delimiter: delimiter || ":",
+  };
+  for (const [id, value] of Object.entries(values)) field(id).value = decode(value);
+  show("scope", Boolean(prefix));
+  render(byId("prefix"), decodeName(prefix ?? ""));
+  render(byId("value-title"), key !== undefined && literal(decodeName(key)));
+  setAttribute(byId("all-keys"), "href", searchLink({ prefix: "" }));
+  setAttribute(byId("close"), "href", keyLink(undefined));
+  setAttribute(byId("to-keys"), "href", link({}));
+  show("value-card", key !== undefined);
+  show("prefix-card", key === undefined);
+}
+
+/**
+ * Shows the view that the address names.
+ * @param {object[]} refreshed The panes that read their data again, even for the same address.
+ */
+export function showAddress(...refreshed) {
+  const wanted = parseFragment(location.hash);
+  const isEntering = byId("key-browser").hidden;
+  show("cluster-view", !wanted);
+  show("key-browser", Boolean(wanted));
+  setAttribute(byId("to-cluster"), "aria-current", wanted ? null : "page");
+  setAttribute(byId("to-keys"), "aria-current", wanted ? "page" : null);
+  if (!wanted || databases.length === 0) return clearPanes();
+
+  const keyBefore = isEntering ? undefined : address.key;
+  const wasInValue = byId("value-card").contains(document.activeElement);
+  address = { ...wanted, database: wanted.database || `${databases[0]}` };
+  const { database, prefix, delimiter, pattern, type, cursor, key, from } = address;
+  lastKey = key ?? lastKey;
+  showControls();
+  keyPane.show({ database, prefix, pattern, type, cursor }, refreshed.includes(keyPane));
+  if (key !== undefined) {
+    valuePane.show({ database, key, cursor: from }, refreshed.includes(valuePane));
+    if (key !== keyBefore) byId("value-title").focus();
+    return;
+  }
+  valuePane.clear();
+  prefixPane.show({ database, prefix, delimiter }, refreshed.includes(prefixPane));
+  if (isEntering) byId("search-database").focus();
+  else if (wasInValue)
+    (keyLinks().find((it) => it.tabIndex === 0) ?? byId("key-list-title")).focus();
+}
+
+const keyLinks = () => [...(byId("key-list").querySelector("tbody")?.querySelectorAll("a") ?? [])];
+
+function clearPanes() {
+  for (const pane of [keyPane, prefixPane, valuePane]) pane.clear();
+}
+
+/**
+ * Starts again if the user's databases have changed. Otherwise, polling reads no keys.
+ * @param {Overview} overview
+ */
+export function updateKeyBrowser(overview) {
+  const readable = readableDatabases(overview);
+  if (readable.join() === databases.join()) return;
+  databases = readable;
+  render(byId("search-database"), ...databaseOptions(overview));
+  clearPanes();
+  showAddress();
+}
+
+/** @type {(fragment: string, ...refreshed: object[]) => void} */
+function go(fragment, ...refreshed) {
+  if (fragment !== link({})) history.pushState(history.state, "", fragment);
+  showAddress(...refreshed);
+}
+
+export function connectKeyBrowser() {
+  /** @param {string} id */
+  const entered = (id) => encode(field(id).value);
+  const submitSearch = () => {
+    const database = entered("search-database");
+    const prefix = database === address.database ? address.prefix : "";
+    const fragment = searchLink({
+      database,
+      prefix,
+      pattern: entered("pattern"),
+      type: entered("type"),
+    });
+    if (fragment === link({})) showAddress(keyPane, prefixPane);
+    else go(fragment, keyPane);
+  };
+  onSubmit("search", submitSearch);
+  for (const id of ["search-database", "type"]) byId(id).addEventListener("change", submitSearch);
+  for (const id of ["delimiter", "format"]) {
+    byId(id).addEventListener("change", () => go(link({ [id]: entered(id) })));
+  }
+  onSubmit("value", () => go(link({ from: entered("position") })));
+  byId("refresh").addEventListener("click", () => showAddress(valuePane));
+  byId("value-card").addEventListener("keydown", ({ key }) => {
+    if (key === "Escape") go(keyLink(undefined));
+  });
+  byId("key-list").addEventListener("keydown", (event) => moveFocus(event, keyLinks()));
+}
