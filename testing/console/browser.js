@@ -35,7 +35,8 @@ export async function withPage(browser, url, action) {
     if (message.type() === "error" && !isFailedRequest) faults.push(message.text());
   });
   page.on("response", (response) => {
-    if (response.status() === 404) faults.push(`not found: ${response.url()}`);
+    const isKey = new URL(response.url()).pathname === "/keys/value";
+    if (response.status() === 404 && !isKey) faults.push(`not found: ${response.url()}`);
   });
   page.on("request", (request) => {
     if (new URL(request.url()).origin !== new URL(url).origin) faults.push(request.url());
@@ -99,4 +100,26 @@ export async function assertAccessible(page) {
 export async function preview(page, shards) {
   await page.getByLabel("Number of shards").fill(`${shards}`);
   await page.getByRole("button", { name: "Preview" }).click();
+}
+
+/** Presses `key` until `target` has the focus, and checks that each stop is visibly marked. */
+export async function tabTo(page, target, key = "Tab") {
+  const focused = page.locator(":focus");
+  await target.waitFor();
+  while (!(await target.evaluate((element) => element === document.activeElement))) {
+    await page.keyboard.press(key);
+    assert.equal(await focused.count(), 1, `${key} left the page before it reached ${target}`);
+    const outline = await focused.evaluate((element) => getComputedStyle(element).outlineStyle);
+    assert.notEqual(outline, "none");
+  }
+}
+
+/** Returns an array that collects the paths of the key browser's requests from now on. */
+export function keyRequests(page) {
+  const paths = [];
+  page.on("request", (request) => {
+    const { pathname } = new URL(request.url());
+    if (pathname.startsWith("/keys")) paths.push(pathname);
+  });
+  return paths;
 }

@@ -41,9 +41,14 @@ export class Cluster {
   constructor(flags, users) {
     this.#flags = ["--durability=everysec", "--disk-reserve-bytes=0", ...flags];
     if (users) {
-      writeFileSync(join(this.#directory, "users"), users);
+      this.setUsers(users);
       this.#flags.push("--users-file=users");
     }
+  }
+
+  /** Writes the users file, which a running cluster rereads. */
+  setUsers(users) {
+    writeFileSync(join(this.#directory, "users"), users);
   }
 
   /** The console's URL. */
@@ -92,12 +97,13 @@ export class Cluster {
     await this.#spawn(["bench", `--target=${HOST}:${this.#ports.resp}`, ...flags]).finished;
   }
 
-  /** Sends commands, each an array of strings, in one pipeline. Fails on any error reply. */
+  /** Sends commands, each an array of strings or buffers, in one pipeline. Fails on any error. */
   async send(commands) {
-    const bulk = (word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`;
-    const encode = (words) => `*${words.length}\r\n${words.map(bulk).join("")}`;
+    const bulk = (word) => [`$${Buffer.byteLength(word)}\r\n`, word, "\r\n"];
+    const encode = (words) => [`*${words.length}\r\n`, ...words.flatMap(bulk)];
+    const parts = [...commands, ["QUIT"]].flatMap(encode);
     const socket = connect(this.#ports.resp, HOST);
-    socket.write([...commands, ["QUIT"]].map(encode).join(""));
+    socket.write(Buffer.concat(parts.map((part) => Buffer.from(part))));
     assert.doesNotMatch(await text(socket), /^-/m);
   }
 

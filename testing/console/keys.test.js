@@ -44,6 +44,9 @@ test("keys and error messages that look like markup are shown as text", () =>
       assert.equal(await page.locator("main :is(img, b)").count(), 0);
       await assertAccessible(page);
     });
+
+    await page.locator("#large-keys").getByRole("link", { name: MARKUP }).click();
+    await shows(page.locator("#value .facts"), "100,000 bytes");
   }));
 
 test("transactions across shards are shown with their rate", () =>

@@ -8,12 +8,20 @@ import { Cluster } from "./cluster.js";
 
 /** Includes a colon and non-ASCII characters, which Basic authentication must preserve. */
 const PASSWORD = `pä:€${randomUUID()}`;
-const cluster = new Cluster([], `reader read ${PASSWORD}\noperator admin ${PASSWORD}\n`);
+const USERS = `reader read ${PASSWORD}\noperator admin ${PASSWORD}\n`;
+const cluster = new Cluster([], `${USERS}shop read:1,2 ${PASSWORD}\n`);
 let browser;
 
 before(async () => {
   browser = await launch();
   await cluster.start();
+  await cluster.send([
+    ["AUTH", "operator", PASSWORD],
+    ["SELECT", "1"],
+    ["SET", "basket", "apples"],
+    ["SELECT", "3"],
+    ["SET", "payroll", "salaries"],
+  ]);
 });
 
 after(() => Promise.all([browser?.close(), cluster.remove()]));
@@ -68,4 +76,33 @@ test("a reader can preview a plan, but only an admin can apply it", () =>
     await preview(page, 4);
     await apply.click();
     await shows(page.locator("#shards"), "kv-3");
+  }));
+
+test("a confined user sees only its databases, and nothing is left when its login ends", () =>
+  withPage(browser, `${cluster.url}#keys?database=3&key=payroll`, async (page) => {
+    const leavesNothing = async () => {
+      await showsOnlyLogin(page);
+      assert.doesNotMatch(page.url() + (await page.content()), /basket|apples/);
+    };
+    await logIn(page, "shop", PASSWORD);
+    await page.locator("#value").getByRole("alert").waitFor();
+    assert.doesNotMatch(await page.content(), /salaries/);
+    for (const id of ["#database", "#search-database"]) {
+      assert.deepEqual(await page.locator(`${id} option`).allTextContents(), ["1", "2"]);
+    }
+    await page.getByRole("link", { name: "Overview" }).click();
+    await shows(page.locator("#databases"), "Database 1");
+    assert.doesNotMatch(await page.locator("#cluster-view").innerText(), /Database 3|Preview/);
+    await page.getByRole("link", { name: "Database 1" }).click();
+    await page.locator("#key-list").getByRole("link", { name: "basket" }).click();
+    await shows(page.locator("#value"), "apples");
+    await page.getByRole("button", { name: "Log out" }).click();
+    await leavesNothing();
+
+    await page.goto(`${cluster.url}#keys?key=basket`);
+    await logIn(page, "shop", PASSWORD);
+    await shows(page.locator("#value"), "apples");
+    cluster.setUsers(USERS);
+    await shows(page.locator("#login-error"), "no longer valid");
+    await leavesNothing();
   }));

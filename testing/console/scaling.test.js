@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { assertAccessible, launch, preview, shows, withPage } from "./browser.js";
+import { assertAccessible, launch, preview, shows, tabTo, withPage } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
 
 const KEYS = 3000;
@@ -68,22 +68,12 @@ test("the console can be used with the keyboard alone", () =>
   withPage(browser, cluster.url, async (page) => {
     const { keyboard } = page;
     const focused = page.locator(":focus");
-    /** Presses Tab until `target` has the focus, and checks that each stop is visibly marked. */
-    const tabTo = async (target) => {
-      await target.waitFor();
-      while (!(await target.evaluate((element) => element === document.activeElement))) {
-        await keyboard.press("Tab");
-        assert.equal(await focused.count(), 1, `Tab left the page before it reached ${target}`);
-        const outline = await focused.evaluate((element) => getComputedStyle(element).outlineStyle);
-        assert.notEqual(outline, "none");
-      }
-    };
 
-    await tabTo(page.getByLabel("Key", { exact: true }));
+    await tabTo(page, page.getByLabel("Key", { exact: true }));
     await keyboard.type("user:42\n");
     await shows(page.locator("#location"), /Belongs to kv-\d/);
 
-    await tabTo(page.getByRole("button", { name: "kv-0" }));
+    await tabTo(page, page.getByRole("button", { name: "kv-0" }));
     await keyboard.press("ArrowDown");
     await shows(page.locator("#ring-centre"), "kv-1");
     // The focus survives an update of its row.
@@ -91,9 +81,9 @@ test("the console can be used with the keyboard alone", () =>
     await shows(page.locator("[data-total=keys]"), (KEYS + 100).toLocaleString("en"));
     assert.equal(await focused.innerText(), "kv-1");
 
-    await tabTo(page.getByLabel("Number of shards"));
+    await tabTo(page, page.getByLabel("Number of shards"));
     await keyboard.type("5\n");
-    await tabTo(page.getByRole("button", { name: "Scale to 5 shards" }));
+    await tabTo(page, page.getByRole("button", { name: "Scale to 5 shards" }));
     await keyboard.press("Enter");
     await shows(page.locator("#plan"), /(accepted the change to|now has) 5 shards/);
     assert.equal(await focused.innerText(), "Preview");

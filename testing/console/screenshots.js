@@ -31,7 +31,10 @@ async function withCluster(browser, flags, action) {
   try {
     await cluster.start();
     await cluster.bench(KEYS, "--preload", "--pipeline=20", "--clients=8", "--requests=1000");
-    await cluster.send([["SET", "catalogue:v7", "x".repeat(300_000)]]);
+    await cluster.send([
+      ["SET", "catalogue:v7", "x".repeat(300_000)],
+      ["SET", "order:7", JSON.stringify({ id: 7, items: [{ product: 1042, quantity: 2 }] })],
+    ]);
     // A restart clears the history, in which the preload would dwarf the load.
     await cluster.stop();
     await cluster.start();
@@ -59,10 +62,18 @@ async function scaleOut(cluster, page) {
   await page.locator("#apply").click();
   await page.mouse.move(0, 0);
   await shows(page.locator("#progress"), /\b[4-9]\d%/);
-  const { y, height } = await page.locator("#hot-keys").locator("..").boundingBox();
+  const { y, height } = await page.locator("#databases").locator("..").boundingBox();
   const clip = { x: 0, y: 0, width: DESKTOP.width, height: y + height + 8 };
   await page.screenshot({ path: figure, fullPage: true, clip });
   await capture(page, "scaling");
+  for (const [name, fragment, content] of [
+    ["keys", "#keys", "#prefixes table"],
+    ["value", "#keys?key=order:7", "#value pre"],
+  ]) {
+    await page.goto(cluster.url + fragment);
+    await page.locator(content).waitFor();
+    await capture(page, name);
+  }
 }
 
 async function manyShards(cluster, page) {

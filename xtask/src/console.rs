@@ -1,6 +1,7 @@
 //! Shell. `cargo xtask console` lints and type-checks the console and tests it in Chromium, or
-//! takes screenshots of it. The work is done by the npm scripts of `testing/console`.
+//! benchmarks it or takes screenshots. The work is done by the npm scripts of `testing/console`.
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, thread};
@@ -24,7 +25,7 @@ const PREFERRED_FONT: (&str, &str) = ("/usr/share/doc/fonts-inter/copyright", "f
 pub(crate) struct Arguments {
     #[command(subcommand)]
     task: Option<Task>,
-    /// The ringkv binary [default: build one; for screenshots, with the dist profile]
+    /// The ringkv binary [default: build one; for a subcommand, with the dist profile]
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
 }
@@ -33,6 +34,18 @@ pub(crate) struct Arguments {
 enum Task {
     /// Write docs/figures/console.png, and more screenshots to target/console
     Screenshots,
+    /// Time the first pages of the key browser, and count their requests
+    Benchmark {
+        /// The number of keys in the database
+        #[arg(long, value_name = "N", default_value = "5000000")]
+        keys: NonZeroU32,
+        /// The number of elements in the list
+        #[arg(long, value_name = "N", default_value = "1000000")]
+        elements: NonZeroU32,
+        /// How many times to open each page
+        #[arg(long, value_name = "N", default_value = "5")]
+        runs: NonZeroU32,
+    },
 }
 
 pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> {
@@ -48,6 +61,11 @@ pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> 
     };
     match task {
         None => check(&mut report, &npm, &program)?,
+        Some(Task::Benchmark { keys, elements, runs }) => {
+            let mut script = npm.script("benchmark");
+            script.args([keys, elements, runs].map(|number| number.to_string()));
+            report.run("benchmark", script.env("RINGKV_BIN", program))?;
+        }
         Some(Task::Screenshots) => {
             if let Err(why) = packages::ensure_installed(&[PREFERRED_FONT], options.install) {
                 println!("using a fallback font: {why:#}");
