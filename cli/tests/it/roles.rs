@@ -12,11 +12,16 @@ use crate::{LIGHT_STORAGE, PROGRAM, exchange, isolated};
 
 mod changes;
 mod commands;
+mod confined;
 mod routes;
 mod scripts;
 
 /// One user for each role, named after it.
 const USERS: &str = "read read pw-read\nwrite write pw-write\nadmin admin pw-admin\n";
+/// A writer who is confined to databases.
+const CONFINED_USER: &str = "shop write:3,4 pw-shop\n";
+/// Occurs only in the names and values of keys that [`CONFINED_USER`] must not see.
+const CANARY: &str = "canary";
 /// The contents of the file `password`.
 const SINGLE_PASSWORD: &str = "pw-single";
 const WRONGPASS: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
@@ -33,8 +38,16 @@ impl Cluster {
     }
 
     fn with_shards(n_shards: usize, options: &str) -> Self {
+        Self::with_users(USERS, n_shards, options)
+    }
+
+    fn with_confined_user(n_shards: usize, options: &str) -> Self {
+        Self::with_users(&format!("{USERS}{CONFINED_USER}"), n_shards, options)
+    }
+
+    fn with_users(users: &str, n_shards: usize, options: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("users"), USERS).expect("written");
+        fs::write(dir.path().join("users"), users).expect("written");
         fs::write(dir.path().join("password"), SINGLE_PASSWORD).expect("written");
         let mut program = isolated(PROGRAM);
         program.env("RUST_LOG", "debug");
@@ -55,6 +68,13 @@ impl Cluster {
         self.log_in(&format!("{role} pw-{role}")).expect("a valid login")
     }
 
+    /// Connects as this user, and selects a database.
+    fn client_in(&self, user: &str, database: u8) -> Client {
+        let mut client = self.log_in(&format!("{user} pw-{user}")).expect("a valid login");
+        client.check(&[(&format!("SELECT {database}"), "+OK")]);
+        client
+    }
+
     /// Connects and sends AUTH with these arguments. Returns `None` if they are wrong.
     fn log_in(&self, credentials: &str) -> Option<Client> {
         let mut client = Client::connect(self.local.resp);
@@ -69,6 +89,9 @@ trait WireReplies {
     /// Sends a command, and returns the encoded reply on one line.
     fn send(&mut self, arguments: &[impl AsRef<[u8]>]) -> String;
 
+    /// Returns the next encoded reply on one line, or `None` if the connection has closed.
+    fn receive(&mut self) -> Option<String>;
+
     /// Sends each command, and checks how its reply starts.
     #[track_caller]
     fn check(&mut self, exchanges: &[(&str, &str)]) {
@@ -82,8 +105,12 @@ trait WireReplies {
 impl WireReplies for Client {
     fn send(&mut self, arguments: &[impl AsRef<[u8]>]) -> String {
         self.send_raw(Command::new(arguments).raw());
-        let reply = self.try_frame().expect("readable").expect("a reply");
-        String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " ")
+        self.receive().expect("a reply")
+    }
+
+    fn receive(&mut self) -> Option<String> {
+        let reply = self.try_frame().expect("readable")?;
+        Some(String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " "))
     }
 }
 

@@ -8,6 +8,8 @@ use resp::redis::may_be_queued;
 
 use super::{Client, Cluster, WireReplies as _};
 
+mod confined;
+
 /// In these commands, `{k}s` is a string, `{k}t` a string with a TTL, `{k}h` a hash whose field
 /// `t` has a TTL, and `{k}n` is absent. Each key command of [`WRITE`] changes one of them.
 const READ: &str = "\
@@ -81,6 +83,13 @@ const FAILING: &str = "\
     discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill; fcall f 0; \
     fcall_ro f 0; client caching yes";
 
+/// Creates the keys that the commands above expect.
+const CREATE_KEYS: &str = "\
+    SET {k}s 1; SET {k}t 1 EXAT 9999999999; HSET {k}h f 1 t 1; \
+    HEXPIREAT {k}h 9999999999 FIELDS 1 t; RPUSH {k}l 1; SADD {k}m 1; ZADD {k}z 1 a; PFADD {k}p a; \
+    XADD {k}x 1 f v; XADD {k}x 2 f v; XGROUP CREATE {k}x g 0; \
+    XREADGROUP GROUP g c COUNT 1 STREAMS {k}x >";
+
 /// Calls the command in its arguments. The key confines it to the hash tag of the others.
 const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 
@@ -95,6 +104,17 @@ fn cases() -> impl Iterator<Item = (&'static str, Role, &'static CommandSpec)> {
     })
 }
 
+/// Sends commands that are separated by `; ` as a pipeline, and returns the replies. None may fail.
+fn run_all(client: &mut Client, lines: &str) -> Vec<String> {
+    client.send_all(lines.split("; "));
+    let replies = lines.split("; ").map(|line| {
+        let reply = client.receive().expect("a reply");
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+        reply
+    });
+    replies.collect()
+}
+
 /// A cluster with known keys.
 struct Fixture {
     cluster: Cluster,
@@ -106,7 +126,10 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Self {
-        let cluster = Cluster::start("");
+        Self::on(Cluster::start(""))
+    }
+
+    fn on(cluster: Cluster) -> Self {
         let admin = cluster.client(Role::Admin);
         let mut this = Self { cluster, admin, payload: Vec::new(), initial: Default::default() };
         this.reset();
@@ -117,21 +140,8 @@ impl Fixture {
     }
 
     fn reset(&mut self) {
-        self.admin.check(&[
-            ("FLUSHALL", "+OK"),
-            ("SET {k}s 1", "+OK"),
-            ("SET {k}t 1 EXAT 9999999999", "+OK"),
-            ("HSET {k}h f 1 t 1", ":2"),
-            ("HEXPIREAT {k}h 9999999999 FIELDS 1 t", "*1 :1"),
-            ("RPUSH {k}l 1", ":1"),
-            ("SADD {k}m 1", ":1"),
-            ("ZADD {k}z 1 a", ":1"),
-            ("PFADD {k}p a", ":1"),
-            ("XADD {k}x 1 f v", "$3"),
-            ("XADD {k}x 2 f v", "$3"),
-            ("XGROUP CREATE {k}x g 0", "+OK"),
-            ("XREADGROUP GROUP g c COUNT 1 STREAMS {k}x >", "*1"),
-        ]);
+        self.admin.check(&[("FLUSHALL", "+OK")]);
+        run_all(&mut self.admin, CREATE_KEYS);
     }
 
     fn keys(&mut self) -> Vec<String> {

@@ -4,9 +4,11 @@ use resp::commands::Role::{self, Admin, Read, Write};
 
 use super::{Client, Cluster, WRONGPASS, WireReplies as _, basic, request};
 
+mod confined;
+
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 28] = [
+const ROUTES: [(&str, Role, u16); 31] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -14,6 +16,9 @@ const ROUTES: [(&str, Role, u16); 28] = [
     ("GET /status", Read, 200),
     ("GET /overview", Read, 200),
     ("GET /locate", Read, 400),
+    ("GET /keys", Read, 200),
+    ("GET /keys/prefixes", Read, 200),
+    ("GET /keys/value", Read, 400),
     ("GET /plan", Read, 400),
     ("POST /add-shard", Admin, 400),
     ("POST /remove-shard", Admin, 400),
