@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::redis::{DEFAULT_USER, PasswordCheck, User};
+use ring::{ClusterVersion, Feature};
 use shard_api::{SecretFile, Users, UsersFile};
 
 use crate::Config;
@@ -35,15 +36,29 @@ impl Accounts {
         self.file.as_ref().is_some_and(UsersFile::has_reload_failed)
     }
 
+    /// The number of the first line whose user cannot log in until the upgrade is finalized.
+    pub(crate) fn premature_line(&self, version: ClusterVersion) -> Option<usize> {
+        self.users()?.first_confined_line().filter(|_| !version.allows(Feature::ConfinedRoles))
+    }
+
     /// Checks a name and password. The single password takes precedence over a line for the
     /// default user, so that it always has the role admin.
-    pub(crate) fn check(&self, name: &[u8], password: &[u8]) -> PasswordCheck {
+    pub(crate) fn check(
+        &self,
+        name: &[u8],
+        password: &[u8],
+        version: ClusterVersion,
+    ) -> PasswordCheck {
         let single = self.password.as_ref().map(|single| single.check(name, password));
         match single.unwrap_or(PasswordCheck::Incorrect) {
             correct @ PasswordCheck::Correct(_) => correct,
             refusal => {
                 let listed = self.users().and_then(|users| users.authenticate(name, password));
-                listed.map_or(refusal, PasswordCheck::Correct)
+                let Some(user) = listed else { return refusal };
+                match check_version(user.rights, version) {
+                    Ok(()) => PasswordCheck::Correct(user),
+                    Err(reason) => PasswordCheck::Refused(reason),
+                }
             }
         }
     }
@@ -56,14 +71,55 @@ impl Accounts {
         (is_listed || name == DEFAULT_USER).then_some(name)
     }
 
-    /// The role that an authenticated user has under `users`, or `None` if they were removed.
-    pub(crate) fn role_under(&self, users: &Users, user: &User) -> Option<Role> {
+    /// The rights of an authenticated user under `users`, or `None` if they can no longer log in.
+    pub(crate) fn rights_under(
+        &self,
+        users: &Users,
+        user: &User,
+        version: ClusterVersion,
+    ) -> Option<Rights> {
         if !user.is_listed {
-            return Some(user.role);
+            return Some(user.rights);
         }
         // Rotating the single password ends with the removal of a temporary line for this user.
         let outlives_line =
-            self.password.is_some() && user.name == DEFAULT_USER && user.role == Role::Admin;
-        users.role(&user.name).or(outlives_line.then_some(Role::Admin))
+            self.password.is_some() && user.name == DEFAULT_USER && user.rights.role == Role::Admin;
+        let rights = users.rights(&user.name).or(outlives_line.then_some(user.rights));
+        rights.filter(|rights| check_version(*rights, version).is_ok())
+    }
+}
+
+/// Only the user is refused, not the file, so that a router still starts and serves the others.
+fn check_version(rights: Rights, version: ClusterVersion) -> Result<(), String> {
+    match version.require(Feature::ConfinedRoles) {
+        Err(why) if rights.is_confined() => Err(format!("roles that name databases are {why}")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_confined_users_wait_for_the_finalization() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("users");
+        std::fs::write(&path, "ops admin a\nshop write:1 b").unwrap();
+        let accounts = Accounts { password: None, file: Some(UsersFile::open(path).unwrap()) };
+        let users = accounts.users().unwrap();
+        let shop = users.authenticate(b"shop", b"b").unwrap();
+
+        let old = ClusterVersion::V0_3;
+        assert!(matches!(accounts.check(b"ops", b"a", old), PasswordCheck::Correct(_)));
+        assert!(matches!(accounts.check(b"shop", b"b", old), PasswordCheck::Refused(_)));
+        assert_eq!(accounts.check(b"shop", b"a", old), PasswordCheck::Incorrect);
+        assert_eq!(accounts.rights_under(&users, &shop, old), None);
+        assert_eq!(accounts.premature_line(old), Some(2));
+
+        let new = ClusterVersion::V0_4;
+        assert_eq!(accounts.rights_under(&users, &shop, new), Some(shop.rights));
+        assert_eq!(accounts.check(b"shop", b"b", new), PasswordCheck::Correct(shop));
+        assert_eq!(accounts.premature_line(new), None);
     }
 }

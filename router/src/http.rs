@@ -15,6 +15,7 @@ use net::http::Security;
 use net::{StdListener, TcpListener};
 use resp::Command;
 use resp::commands::Role;
+use ring::ClusterVersion;
 use shard_api::{Problem, ShardClient};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -32,7 +33,9 @@ use crate::{Access, Config};
 
 mod archive;
 mod body;
+mod browser;
 pub(crate) mod conditions;
+mod confinement;
 mod console;
 mod forward;
 pub(crate) mod health;
@@ -52,7 +55,7 @@ const NO_PATH: &str = "there is nothing at this path; the console is at /, value
     RESP commands at /pipeline, snapshots at /snapshots, admin routes at /status, /overview, \
     /locate, /plan, /scale, /replication-factor, /add-shard, /remove-shard, /accept-data-loss, \
     /hash-tags, /accept-lost-replicas, and health and metrics at /health, /healthz, /readyz, \
-    /metrics";
+    /metrics; keys are listed at /keys";
 const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
     and GET for everything else";
 
@@ -72,6 +75,7 @@ struct Inner {
     tables: watch::Receiver<Arc<Table>>,
     overview: overview::Cache,
     health: health::Cache,
+    browser: browser::Limits,
     readiness: Readiness,
     access: Access,
     accounts: Accounts,
@@ -117,6 +121,7 @@ impl Api {
             tables,
             overview: overview::Cache::default(),
             health: health::Cache::default(),
+            browser: browser::Limits::new(config),
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
@@ -133,6 +138,12 @@ impl Api {
     /// The latest statistics of the shards.
     fn statistics(&self) -> Arc<Statistics> {
         self.0.router.metrics.statistics()
+    }
+
+    /// The cluster version, which is presumed to be the newest until the first table arrives.
+    fn version(&self) -> ClusterVersion {
+        let table = self.0.tables.borrow();
+        table.document.as_ref().map_or(ClusterVersion::NEWEST, |ring| ring.version())
     }
 
     /// Queues a request for the next data thread.
@@ -173,12 +184,12 @@ impl Api {
 /// The routes that need a login.
 fn guarded_routes() -> Routes {
     Routes::default()
-        .route(Method::GET, "/kv/{*key}", Role::Read, kv::get)
-        .route(Method::PUT, "/kv/{*key}", Role::Write, kv::put)
-        .route(Method::DELETE, "/kv/{*key}", Role::Write, kv::delete)
+        .confined_route(Method::GET, "/kv/{*key}", Role::Read, kv::get)
+        .confined_route(Method::PUT, "/kv/{*key}", Role::Write, kv::put)
+        .confined_route(Method::DELETE, "/kv/{*key}", Role::Write, kv::delete)
         // A pipeline reaches the reserved databases, and writes while a restore is in progress.
         .route(Method::POST, "/pipeline", Role::Admin, pipeline::post)
-        .merge(status::routes().merge(overview::routes()).no_store())
+        .merge(status::routes().merge(overview::routes()).merge(browser::routes()).no_store())
         .merge(forward::routes())
         .merge(snapshots::routes())
         .merge(archive::routes())

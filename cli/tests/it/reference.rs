@@ -1,6 +1,6 @@
 //! Generates the pages in docs/reference, except cli.md, which the program prints itself.
 
-use resp::commands::{COMMANDS, CommandSpec, Kind, Role, Spread};
+use resp::commands::{COMMANDS, CommandSpec, Confinement, Kind, Role, Spread};
 use serde_json::Value;
 
 use crate::components::Components;
@@ -69,6 +69,8 @@ fn role(command: &CommandSpec) -> String {
     let restricted = list(command.restricted_subcommands());
     if command.is_script() && command.kind == Kind::Write {
         format!("{}; {} if the script writes", command.role, Role::Write)
+    } else if command.confinement() == Some(Confinement::Flush) {
+        format!("{}; {} if it names the database", command.role, Role::Write)
     } else if open.is_empty() {
         command.role.to_string()
     } else if restricted.is_empty() {

@@ -1,13 +1,19 @@
 //! Pure. The command table: the arity, key positions, kind and role of every supported command.
 //! Shards and routers share this table.
 
+mod confinement;
 mod missing;
+mod rights;
 mod role;
 mod table;
 
 use std::ops::Range;
 
+pub use confinement::{
+    Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, split_confined,
+};
 pub use missing::missing_feature;
+pub use rights::Rights;
 pub use role::Role;
 pub use table::{COMMANDS, Id};
 
@@ -167,7 +173,9 @@ impl CommandSpec {
         let words = command.len();
         let end = match usize::try_from(last) {
             Ok(0) if first > 0 => {
-                let count = command.arg(first - 1).and_then(parse_integer);
+                let word = command.arg(first - 1).unwrap_or_default();
+                let count =
+                    parse_integer(if self.is_script() { split_confined(word).0 } else { word });
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 first.saturating_add(count).min(words)
             }

@@ -25,6 +25,8 @@ pub enum Feature {
     ChosenTokens,
     /// Shared locks, and the forwarding of requests for contended keys.
     SharedLocks,
+    /// Roles that name databases, and invalidations that do.
+    ConfinedRoles,
 }
 
 impl Feature {
@@ -37,7 +39,7 @@ impl Feature {
             Self::Transactions => ClusterVersion(9),
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
-            Self::SharedLocks => ClusterVersion::V0_4,
+            Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
         }
     }
 }

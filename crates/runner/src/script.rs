@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
+use resp::commands::{CommandSpec, Id, Kind, confine, lookup, missing_feature, split_confined};
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
 };
+use ring::DatabaseSet;
 use scripting::{FunctionCall, Host, Interpreter, Script};
 use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
@@ -34,6 +35,8 @@ struct Run<'a, B> {
     first_key: Option<&'a RecordKey>,
     limits: Limits,
     read_only: bool,
+    /// The databases to which the caller is confined.
+    databases: Option<DatabaseSet>,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
 }
@@ -76,7 +79,7 @@ impl Scripts {
     /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
     fn interpret(
         &mut self,
-        Call { keys, .. }: Call<'_>,
+        Call { command, keys, .. }: Call<'_>,
         read_only: bool,
         backend: &mut impl Backend,
         limits: Limits,
@@ -91,6 +94,7 @@ impl Scripts {
             first_key: keys.first(),
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only,
+            databases: split_confined(command.arg(2).unwrap_or_default()).1,
             aborted: None,
         };
         let interpreter = match &mut self.interpreter {
@@ -118,7 +122,8 @@ fn split_words<'a>(
     command: &'a Command,
     not_a_number: &'static str,
 ) -> Result<[Vec<&'a [u8]>; 2], &'static str> {
-    let n_keys = parse_integer(command.arg(2).unwrap_or_default()).ok_or(not_a_number)?;
+    let (count, _) = split_confined(command.arg(2).unwrap_or_default());
+    let n_keys = parse_integer(count).ok_or(not_a_number)?;
     let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
     let mut args = command.args().skip(3);
     if n_keys > args.len() {
@@ -174,8 +179,12 @@ impl<B: Backend> Run<'_, B> {
         if self.read_only && spec.has_effects() {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
+        if let Some(own) = self.databases {
+            spec.check_confinement(command, own, self.backend.hash().database)?;
+        }
         let reply = if spec.kind == Kind::PubSub {
-            self.backend.publish(spec.id, command, self.limits)
+            let confined = self.databases.and_then(|own| confine(command, own));
+            self.backend.publish(spec.id, confined.as_ref().unwrap_or(command), self.limits)
         } else {
             let keys = self.keys_of(command, spec)?;
             let call = Call { command, spec, keys: &keys };

@@ -1,9 +1,10 @@
-//! Pure. The format of a users file: lines of `NAME ROLE PASSWORD [PASSWORD]`.
+//! Pure. The format of a users file: lines of `NAME ROLE[:DATABASES] PASSWORD [PASSWORD]`.
 
 use std::collections::BTreeMap;
 
-use resp::commands::Role;
-use resp::redis::User;
+use resp::commands::{Rights, Role};
+use resp::redis::{User, parse_database};
+use ring::DatabaseSet;
 use shell::text::{self, BOM};
 
 use crate::secret::{MAX_SECRET_BYTES, Secret};
@@ -20,11 +21,14 @@ const MAX_PUNCTUATION_CHARS: usize = 3;
 pub struct Users {
     accounts: BTreeMap<Vec<u8>, Account>,
     punctuation_lines: Vec<usize>,
+    detached_list_lines: Vec<usize>,
+    first_confined_line: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Account {
-    role: Role,
+    rights: Rights,
+    first_database: Option<u8>,
     /// A single password is stored twice, so that every check does the same work.
     passwords: [Secret; 2],
 }
@@ -55,6 +59,15 @@ pub enum LineError {
     /// The role is unknown.
     #[error("the second field must be a role: read, write or admin")]
     Role,
+    /// The list of databases is malformed, or continues in the next field.
+    #[error(
+        "a role's databases must be different numbers from 0 to 15, separated by commas without \
+         spaces, as in write:1,2"
+    )]
+    Databases,
+    /// An admin can take snapshots of all databases, and so cannot be confined.
+    #[error("the role admin cannot name databases; use write, which may flush those that it names")]
+    ConfinedAdmin,
     /// A password looks like a comment or a quoted phrase, whose words would become passwords.
     #[error("a password cannot start with # or a quote; do not quote it, and move any comment")]
     Quoted,
@@ -85,6 +98,11 @@ impl Users {
                 continue;
             }
             let (name, account) = parse_line(line).map_err(|it| UsersError::Line(number, it))?;
+            if account.rights.is_confined() {
+                users.first_confined_line.get_or_insert(number);
+            } else if line.split_whitespace().nth(2).is_some_and(resembles_databases) {
+                users.detached_list_lines.push(number);
+            }
             if users.accounts.insert(name.into(), account).is_some() {
                 return Err(UsersError::Line(number, LineError::Duplicate));
             }
@@ -98,6 +116,17 @@ impl Users {
     /// The numbers of the lines that have stray punctuation in place of a password.
     pub fn punctuation_lines(&self) -> &[usize] {
         &self.punctuation_lines
+    }
+
+    /// The numbers of the lines such as `shop write 1,2 SECRET`. They are valid, but their first
+    /// password was probably meant as a list of databases.
+    pub fn detached_list_lines(&self) -> &[usize] {
+        &self.detached_list_lines
+    }
+
+    /// The number of the first line whose role names databases.
+    pub const fn first_confined_line(&self) -> Option<usize> {
+        self.first_confined_line
     }
 
     /// The number of users.
@@ -114,7 +143,17 @@ impl Users {
 
     /// The role of the user with this name, if there is one.
     pub fn role(&self, name: &str) -> Option<Role> {
-        self.accounts.get(name.as_bytes()).map(|account| account.role)
+        self.rights(name).map(|rights| rights.role)
+    }
+
+    /// The rights of the user with this name, if there is one.
+    pub fn rights(&self, name: &str) -> Option<Rights> {
+        self.accounts.get(name.as_bytes()).map(|account| account.rights)
+    }
+
+    /// The database that this user's role lists first, if it names any.
+    pub fn first_database(&self, name: &str) -> Option<u8> {
+        self.accounts.get(name.as_bytes())?.first_database
     }
 
     /// Returns the user with this name, if `password` is one of theirs.
@@ -123,9 +162,9 @@ impl Users {
         // An unknown name costs the same comparisons, so timing does not reveal which users exist.
         let [first, second] = &account.or(self.accounts.values().next())?.passwords;
         let is_correct = std::hint::black_box(first.matches(password) | second.matches(password));
-        let role = account.filter(|_| is_correct)?.role;
+        let rights = account.filter(|_| is_correct)?.rights;
         let name = String::from_utf8_lossy(name).into_owned().into();
-        Some(User { name, role, is_listed: true })
+        Some(User { name, rights, is_listed: true })
     }
 }
 
@@ -140,15 +179,48 @@ fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
     if name.len() > MAX_NAME_BYTES || !name.bytes().all(is_allowed) {
         return Err(LineError::Name);
     }
-    let role = Role::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(role));
-    let role = role.ok_or(LineError::Role)?;
+    let (rights, first_database) = parse_rights(role)?;
+    if rights.is_confined() && [first, second].into_iter().any(resembles_databases) {
+        return Err(LineError::Databases);
+    }
     // Refusing `ops admin = SECRET` would lock users out, and accepting `=` would let anyone in.
     let passwords = match [parse_password(first)?, parse_password(second)?] {
         [only, _] if is_punctuation(second) => [only.clone(), only],
         [_, only] if is_punctuation(first) => [only.clone(), only],
         both => both,
     };
-    Ok((name, Account { role, passwords }))
+    Ok((name, Account { rights, first_database, passwords }))
+}
+
+/// Parses `ROLE` or `ROLE:DATABASES`, and also returns the database that is listed first.
+fn parse_rights(field: &str) -> Result<(Rights, Option<u8>), LineError> {
+    let Some((name, list)) = field.split_once(':') else {
+        return Ok((Rights::of(parse_role(field)?), None));
+    };
+    let role = parse_role(name)?;
+    if role == Role::Admin {
+        return Err(LineError::ConfinedAdmin);
+    }
+    let listed: Result<Vec<u8>, _> =
+        list.split(',').map(|number| parse_database(number.as_bytes())).collect();
+    let listed = listed.map_err(|_| LineError::Databases)?;
+    let databases: DatabaseSet = listed.iter().copied().collect();
+    if databases.iter().count() < listed.len() {
+        return Err(LineError::Databases);
+    }
+    Ok((Rights { role, databases: Some(databases) }, listed.first().copied()))
+}
+
+fn parse_role(word: &str) -> Result<Role, LineError> {
+    let role = Role::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(word));
+    role.ok_or(LineError::Role)
+}
+
+/// Whether a word, such as `2`, `,2`, `:1,2` or `read:2`, seems to belong to the role before it.
+fn resembles_databases(word: &str) -> bool {
+    let list = DatabaseSet::parse(word.trim_start_matches([':', ',']).as_bytes());
+    list.is_some_and(|list| !list.is_empty())
+        || parse_rights(word).is_ok_and(|(rights, _)| rights.is_confined())
 }
 
 fn is_punctuation(word: &str) -> bool {
@@ -173,7 +245,7 @@ mod tests {
     use super::*;
 
     fn role_with(users: &Users, name: &str, password: &str) -> Option<Role> {
-        users.authenticate(name.as_bytes(), password.as_bytes()).map(|user| user.role)
+        users.authenticate(name.as_bytes(), password.as_bytes()).map(|user| user.rights.role)
     }
 
     #[test]
@@ -238,6 +310,19 @@ mod tests {
             ("bob:hunter2 read x", LineError::Name),
             (&format!("{name}n read hunter2"), LineError::Name),
             ("bob hunter2 read", LineError::Role),
+            ("bob hunter2:1 read", LineError::Role),
+            ("bob admin:1 hunter2", LineError::ConfinedAdmin),
+            ("bob write:hunter2 x", LineError::Databases),
+            ("bob write: hunter2", LineError::Databases),
+            ("bob write:1, hunter2", LineError::Databases),
+            ("bob write:16 hunter2", LineError::Databases),
+            ("bob write:01 hunter2", LineError::Databases),
+            ("bob write:1,1 hunter2", LineError::Databases),
+            ("bob write:1-3 hunter2", LineError::Databases),
+            ("bob write:1, 2 hunter2", LineError::Databases),
+            ("bob write:1 ,2 hunter2", LineError::Databases),
+            ("bob write:1 2 hunter2", LineError::Databases),
+            ("bob write:1 read:2 hunter2", LineError::Databases),
             ("bob read hunter2 #comment", LineError::Quoted),
             ("bob read \"hunter2 two\"", LineError::Quoted),
             ("bob read hunter2\0", LineError::Password),
@@ -256,5 +341,25 @@ mod tests {
     fn the_size_of_the_file_is_limited() {
         assert!(Users::parse(&vec![b'#'; MAX_USERS_FILE_BYTES]).is_ok());
         assert_eq!(Users::parse(&vec![b'#'; MAX_USERS_FILE_BYTES + 1]), Err(UsersError::TooLarge));
+    }
+
+    #[test]
+    fn a_role_may_name_databases() {
+        let users = Users::parse(b"ann write a\nbob WRITE:3,1 b\ncy read:0 c").expect("users");
+        for (name, rights, first) in
+            [("ann", "write", None), ("bob", "write:1,3", Some(3)), ("cy", "read:0", Some(0))]
+        {
+            assert_eq!(users.rights(name).expect(name).to_string(), rights);
+            assert_eq!(users.first_database(name), first);
+        }
+        assert_eq!(users.first_confined_line(), Some(2));
+    }
+
+    #[test]
+    fn a_list_without_its_colon_is_reported_and_remains_a_password() {
+        let users = Users::parse(b"ann write 1,2 a\nbob write 1234 b").expect("users");
+        assert_eq!(users.detached_list_lines(), [1]);
+        assert_eq!(users.first_confined_line(), None);
+        assert_eq!(role_with(&users, "ann", "1,2"), Some(Role::Write));
     }
 }

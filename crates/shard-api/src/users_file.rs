@@ -117,6 +117,13 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Users, UsersFileError> {
              the user has no other; write NAME ROLE PASSWORD"
         );
     }
+    if let lines @ [first, ..] = users.detached_list_lines() {
+        tracing::warn!(
+            affected_lines = lines.len(),
+            "{path}: line {first} has a password that looks like a list of databases, and its user \
+             can access all databases; to confine the user, write ROLE:DATABASES without spaces"
+        );
+    }
     Ok(users)
 }
 

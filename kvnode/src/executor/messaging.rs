@@ -149,7 +149,7 @@ impl Executor {
     #[inline]
     pub(super) fn send_invalidations(&mut self) {
         if self.data.trackers.has_writes() {
-            for (feed, event) in self.data.trackers.take_events() {
+            for (feed, event) in self.data.trackers.take_events(self.range_table.version) {
                 self.data.broker.send(feed, self.data.writer.last_batch(), &event);
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, Role};
+use resp::commands::{CommandSpec, Id, Kind, Rights};
 use resp::redis::{ErrorKind, latest_id_arguments};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::alone;
@@ -67,6 +67,7 @@ enum Phase {
 pub(crate) struct BlockingCommand {
     spec: &'static CommandSpec,
     pub(crate) command: Command,
+    database: u8,
     /// The point of each key.
     pub(crate) points: Vec<Point>,
     pub(crate) spans_slots: bool,
@@ -96,6 +97,7 @@ impl BlockingCommand {
         let mut blocking = Self {
             spec,
             command: command.detached(),
+            database: hash.database,
             points: Vec::new(),
             spans_slots: false,
             path: Path::Shard,
@@ -173,8 +175,8 @@ impl BlockingCommand {
     }
 
     /// Checks the user's role again, because it may have been lowered during the wait.
-    pub(crate) fn check_role(&self, role: Role) -> Result<(), String> {
-        self.spec.check_role(&self.command, role)
+    pub(crate) fn check_rights(&self, rights: Rights) -> Result<(), String> {
+        rights.check(self.spec, &self.command, self.database)
     }
 
     /// Whether a shard has found nothing for the command.

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use resp::Command;
-use resp::commands::{arity_error, unknown_subcommand_error};
+use resp::commands::{arity_error, split_confined, unknown_subcommand_error};
 use resp::redis::{Catalog, Function, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
 
 const _: () = assert!(rdb::functions::MAX_LIBRARY_BYTES == MAX_LIBRARY_BYTES);
 
 /// What a function adds to the reply of FUNCTION LIST, besides its name and description, in bytes.
 const LISTED_FUNCTION_BYTES: usize = 128;
+const CONFINED_LOAD: &str = "NOPERM this user has no permissions to run the 'function|load' \
+    command; it needs the role write for all databases, unless the same source is already loaded";
 const ENGINE: &str = "LUA";
 const HELP: &str = "\
 FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -44,9 +46,14 @@ pub(crate) enum FunctionCommand {
 
 #[derive(Debug)]
 pub(crate) enum Query {
-    List { pattern: Option<Bytes>, with_code: bool },
+    List {
+        pattern: Option<Bytes>,
+        with_code: bool,
+    },
     Stats,
     Dump,
+    /// The FUNCTION LOAD of a confined user, which succeeds only if it changes nothing.
+    Reload(Bytes, Policy),
 }
 
 #[derive(Clone, Debug)]
@@ -71,14 +78,18 @@ impl FunctionCommand {
     /// An error is the text of the reply.
     pub(crate) fn parse(command: &Command) -> Result<Self, String> {
         let word = |index| command.arg_bytes(index).unwrap_or_default();
-        let subcommand = word(1).to_ascii_lowercase();
+        let (name, databases) = split_confined(command.arg(1).unwrap_or_default());
+        let subcommand = name.to_ascii_lowercase();
         Ok(match (subcommand.as_slice(), command.len()) {
             (b"load", length @ 3..) => {
                 if let Some(index) = (2..length - 1).find(|it| !command.arg_is(*it, "REPLACE")) {
                     return Err(format!("ERR Unknown option given: {}", shown(&word(index))));
                 }
                 let policy = if length > 3 { Policy::Replace } else { Policy::Append };
-                Self::Change(Change::Load(word(length - 1), policy))
+                match databases {
+                    Some(_) => Self::Query(Query::Reload(word(length - 1), policy)),
+                    None => Self::Change(Change::Load(word(length - 1), policy)),
+                }
             }
             (b"restore", 3 | 4) => Self::Change(Change::Restore(word(2), parse_policy(command)?)),
             (b"delete", 3) => Self::Change(Change::Delete(word(2))),
@@ -151,7 +162,7 @@ impl Query {
         match self {
             Self::List { with_code: true, .. } => listing.sum::<usize>() + sources,
             Self::List { with_code: false, .. } => listing.sum(),
-            Self::Stats => 0,
+            Self::Stats | Self::Reload(..) => 0,
             Self::Dump => sources,
         }
     }
@@ -177,6 +188,11 @@ impl Query {
                     ("functions_count", Reply::count(n_functions)),
                 ]);
                 Ok(map([("running_script", Reply::Null), ("engines", map([(ENGINE, counts)]))]))
+            }
+            Self::Reload(source, policy) => {
+                let same = catalog.libraries().find(|library| library.source == *source);
+                let same = std::slice::from_ref(same.ok_or(CONFINED_LOAD)?);
+                Change::Load(source.clone(), *policy).apply(catalog, same).map(|(_, reply)| reply)
             }
             Self::Dump => {
                 Ok(Reply::Bulk(rdb::functions::encode(catalog.libraries().map(|it| &it.source))))
@@ -259,5 +275,25 @@ impl Change {
             next.insert(same.unwrap_or(library))?;
         }
         Ok((next, reply))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_confined_user_loads_only_what_is_already_loaded() {
+        let mut catalog = Catalog::default();
+        catalog.insert(&Arc::new(Library::new(1, "l".into(), "old".into(), Vec::new()))).unwrap();
+        let load = |source: &str| {
+            let command = Command::new(&["FUNCTION", "LOAD@1", "REPLACE", source]);
+            match FunctionCommand::parse(&command) {
+                Ok(FunctionCommand::Query(query)) => query.answer(&catalog),
+                other => panic!("{other:?} is not a query"),
+            }
+        };
+        assert_eq!(load("old"), Ok(Reply::text("l")));
+        assert_eq!(load("new"), Err(CONFINED_LOAD.to_owned()));
     }
 }

@@ -1,7 +1,7 @@
 //! Pure. Decides how a client's command is routed.
 
 use resp::Command;
-use resp::commands::{self, CommandSpec, Id, Kind, Role, Spread};
+use resp::commands::{self, CommandSpec, Id, Kind, Rights, Spread};
 use ring::{KeyHash, Point};
 
 use crate::commands::request::uses_other_slots;
@@ -30,11 +30,11 @@ pub(crate) enum Route {
     Unlisted,
 }
 
-/// Routes the command of a user with `role`. `random` picks the starting point for RANDOMKEY, and
-/// `max_keys_bytes` limits the size of a KEYS reply.
+/// Routes the command of a user with `rights`. `random` picks the starting point for RANDOMKEY,
+/// and `max_keys_bytes` limits the size of a KEYS reply.
 pub(crate) fn route(
     command: &Command,
-    role: Role,
+    rights: Rights,
     hash: KeyHash,
     random: impl FnOnce() -> Point,
     max_keys_bytes: usize,
@@ -46,7 +46,7 @@ pub(crate) fn route(
     if !spec.accepts_arg_count(command.len()) {
         return Route::Refuse(spec.arity_error());
     }
-    if let Err(error) = spec.check_role(command, role) {
+    if let Err(error) = rights.check(spec, command, hash.database) {
         return Route::Refuse(error);
     }
     match spec.kind {
@@ -113,6 +113,7 @@ fn walk_of(
 
 #[cfg(test)]
 mod tests {
+    use resp::commands::Role;
     use ring::HashTags;
 
     use super::*;
@@ -122,7 +123,7 @@ mod tests {
 
     fn check(command: &str) -> String {
         let args: Vec<&str> = command.split(' ').collect();
-        match route(&Command::new(&args), Role::Admin, HASH, || Point(5), 1_000) {
+        match route(&Command::new(&args), Rights::of(Role::Admin), HASH, || Point(5), 1_000) {
             Route::Local(spec) => format!("local {}", spec.name),
             Route::One { point, writes, .. } => {
                 let position = args.iter().position(|word| Point::of(word.as_bytes()) == point);
@@ -141,7 +142,7 @@ mod tests {
         let hash = KeyHash { colocated: [2].into_iter().collect(), database: 2, ..HASH };
         for line in ["RENAME a b", "MSETNX {a}1 1 {b}1 2", "EVAL script 2 a b", "EVAL script 0"] {
             let command = Command::new(&Vec::from_iter(line.split(' ')));
-            let route = route(&command, Role::Admin, hash, || Point(5), 1_000);
+            let route = route(&command, Rights::of(Role::Admin), hash, || Point(5), 1_000);
             let Route::One { point, .. } = route else { panic!("{line}: {route:?}") };
             assert_eq!(Some(point.slot()), hash.database_slot(), "{line}");
         }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
-use resp::commands::{CommandSpec, Id, Kind, arity_error, lookup};
+use resp::commands::{CommandSpec, INVALIDATION_CHANNEL, Id, Kind, arity_error, lookup};
 use resp::redis::{CommandResult, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use resp::{Command, Protocol, encode};
 
@@ -12,8 +12,6 @@ use resp::{Command, Protocol, encode};
 const MAX_PREFIX_BYTES: usize = 64 << 10;
 /// What a prefix is charged in addition to its length, in bytes.
 const PREFIX_OVERHEAD_BYTES: usize = 64;
-/// The channel on which a RESP2 client gets redirected invalidations.
-const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The text of an error reply.
 type ErrorText = Cow<'static, str>;
@@ -268,8 +266,11 @@ impl Options {
 /// Encodes the invalidation of some keys, or of all if `keys` is `None`. In RESP2, it takes the
 /// form of a published message.
 pub(crate) fn invalidation(keys: Option<&[impl AsRef<[u8]>]>, protocol: Protocol) -> Bytes {
-    let header: &[&[u8]] =
-        if protocol == Protocol::Resp3 { &[b"invalidate"] } else { &[b"message", CHANNEL] };
+    let header: &[&[u8]] = if protocol == Protocol::Resp3 {
+        &[b"invalidate"]
+    } else {
+        &[b"message", INVALIDATION_CHANNEL]
+    };
     let mut out = BytesMut::new();
     encode::aggregate_header(&mut out, protocol, b'>', header.len() + 1);
     header.iter().for_each(|word| encode::bulk(&mut out, word));

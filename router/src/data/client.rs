@@ -258,16 +258,17 @@ impl Client {
         state.connection.set_limits(state.thread.limits_for(&state.session));
     }
 
-    /// Applies a changed users file. If the client's user was removed, the connection closes after
+    /// Applies a changed users file. If the user can no longer log in, the connection closes after
     /// the replies to the commands that have started.
     pub(crate) fn apply_users(&self, users: &Users) {
         let state = &mut *self.state.borrow_mut();
         let Some(user) = state.session.user() else { return };
-        if let Some(role) = state.thread.accounts.role_under(users, user) {
-            return state.session.set_role(role);
+        let version = state.thread.version.get();
+        if let Some(rights) = state.thread.accounts.rights_under(users, user, version) {
+            return state.session.set_rights(rights);
         }
         let client = state.session.client_address();
-        tracing::info!(client, user = &*user.name, "disconnecting a client whose user was removed");
+        tracing::info!(client, user = &*user.name, "disconnecting a user who can no longer log in");
         state.connection.discard_input();
         self.wake();
     }

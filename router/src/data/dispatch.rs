@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use planted::Bug;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Role, Spread, lookup};
+use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, confine, lookup};
 use resp::redis::{Blocking, DATABASES, Reply, Transaction};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
@@ -146,7 +146,7 @@ impl ClientState {
         let (len, hash) = (command.raw().len(), self.key_hash());
         let needs_databases =
             |spec: &CommandSpec| matches!(spec.id, Id::Select | Id::Move | Id::Copy);
-        let (id, work) = match route_command(&self.thread, &command, self.session.role(), hash) {
+        let (id, work) = match route_command(&self.thread, &command, self.session.rights(), hash) {
             Route::Local(spec) | Route::One { spec, .. }
                 if needs_databases(spec)
                     && !self.thread.supports_databases.get()
@@ -243,10 +243,21 @@ impl ClientState {
         ctx: &DispatchContext,
     ) {
         local::answer_info(&mut request, self.session.database(), ctx.worker);
+        self.mark_confined(request.commands_mut());
         let len = request.n_bytes();
         match self.script_resolver().look_up_or_plan(request, route) {
             Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
             Err(reply) => self.reply_with(&reply, false),
+        }
+    }
+
+    /// Adds a confined user's databases to the commands that are checked where they run.
+    fn mark_confined(&self, commands: &mut [Command]) {
+        let Some(own) = self.session.rights().databases else { return };
+        for command in commands {
+            if let Some(marked) = confine(command, own) {
+                *command = marked;
+            }
         }
     }
 
@@ -269,7 +280,8 @@ impl ClientState {
         true
     }
 
-    fn accept_pubsub(&mut self, spec: &CommandSpec, command: Command, ctx: &DispatchContext) {
+    fn accept_pubsub(&mut self, spec: &CommandSpec, mut command: Command, ctx: &DispatchContext) {
+        self.mark_confined(std::slice::from_mut(&mut command));
         let len = command.raw().len();
         let is_stream = self.connection.is_stream();
         match pubsub::plan(spec, command, is_stream, &mut self.accounting(), ctx.worker) {
@@ -296,7 +308,7 @@ impl ClientState {
     }
 
     fn script_resolver(&mut self) -> ScriptResolver<'_> {
-        ScriptResolver::new(&self.thread, self.session.role(), self.key_hash(), &mut self.trials)
+        ScriptResolver::new(&self.thread, self.session.rights(), self.key_hash(), &mut self.trials)
     }
 
     /// The hash function for the keys of the next command.
@@ -398,8 +410,8 @@ impl ClientState {
 }
 
 #[inline]
-fn route_command(thread: &Thread, command: &Command, role: Role, hash: KeyHash) -> Route {
-    route(command, role, hash, || Point(OsRng.next_u128()), thread.config.keys_reply_bytes_max)
+fn route_command(thread: &Thread, command: &Command, rights: Rights, hash: KeyHash) -> Route {
+    route(command, rights, hash, || Point(OsRng.next_u128()), thread.config.keys_reply_bytes_max)
 }
 
 /// A planner with the thread's current settings.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value};
 use ring::{HashTags, KeyHash, Point, Ring, RingDocument};
 use shell::clock::SystemClock;
@@ -86,7 +86,8 @@ impl Relay {
     /// Returns the index of the shard that a single-key command is routed to.
     pub fn shard_of(&self, command: &Command) -> Option<u32> {
         let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
-        match route(command, Role::Admin, KeyHash::default(), || Point::MIN, max_keys_bytes) {
+        let rights = Rights::of(Role::Admin);
+        match route(command, rights, KeyHash::default(), || Point::MIN, max_keys_bytes) {
             Route::One { point, .. } => {
                 self.worker.owner(point, true).ok().map(|owned| owned.shard)
             }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use planted::Bug;
 use resp::Protocol;
+use resp::commands::is_channel_visible;
 use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, Topic, TopicKind};
 use ring::Feature;
 use shard_api::router_protocol::attempt::WaiterId;
@@ -337,7 +338,9 @@ impl Messaging {
                 // A shard replays messages, but not invalidations.
                 self.flush_caches();
             }
-            Event::Invalidated { origin, keys } => self.caches.invalidate(origin, &keys),
+            Event::Invalidated { origin, database, keys } => {
+                self.caches.invalidate(origin, database, &keys);
+            }
             Event::Flushed => self.caches.flush_all(),
             Event::Synced { number, owns_ranges } => {
                 feed.coverage.borrow_mut().on_synced(number, owns_ranges);
@@ -358,10 +361,16 @@ impl Messaging {
     }
 
     fn deliver(&self, message: &Message) {
+        let receives = |client: &&Rc<Client>| {
+            let state = client.state.borrow();
+            let databases = state.session.rights().databases;
+            // A closed client is still listed, and would cost a copy for each of its patterns.
+            state.connection.is_open()
+                && databases.is_none_or(|own| is_channel_visible(&message.channel, own))
+        };
         for (pattern, clients) in self.subscribers.borrow().matching(message) {
             let (mut resp2, mut resp3) = (None, None);
-            // A closed client is still listed, and would cost a copy for each of its patterns.
-            for client in clients.values().filter(|it| it.state.borrow().connection.is_open()) {
+            for client in clients.values().filter(receives) {
                 let protocol = client.state.borrow().session.protocol();
                 let encoded = if protocol == Protocol::Resp3 { &mut resp3 } else { &mut resp2 };
                 let encoded = encoded.get_or_insert_with(|| message.to_rope(pattern, protocol));

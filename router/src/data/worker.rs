@@ -153,7 +153,11 @@ impl Worker {
     /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
         let document = table.document.as_ref();
-        self.thread.version.set(document.map_or(ClusterVersion::NEWEST, |ring| ring.version()));
+        let version = document.map_or(ClusterVersion::NEWEST, |ring| ring.version());
+        if self.thread.version.replace(version) > version {
+            // Makes the next tick recheck those who have logged in under the presumed version.
+            self.users.take();
+        }
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
         let max_value_bytes = ValueLimit::of(&self.thread.config).for_clients(&table);

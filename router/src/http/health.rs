@@ -8,12 +8,14 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use rebalance::Status;
+use resp::commands::Rights;
 use serde::Serialize;
 use shard_api::health::{Health, Problem};
 use shell::drain::DrainToken;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::confinement::{filter_problems, filter_status};
 use super::{Api, status};
 
 /// How long all requests share one check, so that its cost does not grow with their number.
@@ -22,11 +24,25 @@ const MAX_CHECK_AGE: Duration = Duration::from_millis(500);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of a health check.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(super) struct Check {
     /// `None` if the coordinator did not respond, which is then one of the problems.
     status: Option<Status>,
     problems: Vec<Problem>,
+}
+
+impl Check {
+    /// The part of the check that a user may see.
+    pub(super) fn visible_to(mut self: Arc<Self>, rights: Rights) -> Arc<Self> {
+        if rights.is_confined() {
+            let Self { status, problems } = Arc::make_mut(&mut self);
+            if let Some(status) = status {
+                filter_status(status, rights);
+            }
+            filter_problems(problems, rights);
+        }
+        self
+    }
 }
 
 /// The latest check. It is locked during the next one, so concurrent requests wait for that.

@@ -1,15 +1,20 @@
 //! Shell. The HTTP key-value API at `/kv/{key}`, with versions as ETags for compare-and-set.
 
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use resp::commands::Rights;
 use resp::redis::{ErrorKind, SYNTAX_ERROR};
 use resp::{Command, Value};
 
 use super::body::{self, ReadError};
 use super::conditions::{Conditions, Guard};
+use super::routes::check_database;
 use super::{Api, HttpError};
 
+/// The only database that this API serves.
+const DATABASE: u8 = 0;
 /// The TTL in seconds, in PUT requests and GET responses.
 const TTL_HEADER: &str = "ringkv-ttl";
 
@@ -20,12 +25,14 @@ const NO_VERSION: &str = "0";
 
 pub(super) async fn get(
     State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
+    check_database(rights, DATABASE)?;
     let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
-    let (reply, account) = api.execute(0, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
+    let (reply, account) = api.execute(DATABASE, Command::new(&[&b"RINGKV.GET"[..], &key])).await?;
     match checked(Value::parse(&reply).map_err(|_| unexpected_reply())?)? {
         Value::Array(Some(parts)) => {
             let [value, version, ttl_ms] = &parts[..] else { return Err(unexpected_reply()) };
@@ -51,7 +58,12 @@ pub(super) async fn get(
     }
 }
 
-pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Response, HttpError> {
+pub(super) async fn put(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    request: Request,
+) -> Result<Response, HttpError> {
+    check_database(rights, DATABASE)?;
     let key = key(request.uri())?;
     let conditions = Conditions::of(request.headers()).map_err(bad_request)?;
     let ttl_ms = ttl_ms(request.headers())?.map(|ms| ms.to_string());
@@ -84,9 +96,11 @@ pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Resp
 
 pub(super) async fn delete(
     State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
+    check_database(rights, DATABASE)?;
     let key = key(&uri)?;
     let conditions = Conditions::of(&headers).map_err(bad_request)?;
     conditional_write(&api, &[b"RINGKV.REMOVE", &key], &conditions).await?;
@@ -161,7 +175,7 @@ async fn execute(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
 }
 
 async fn call(api: &Api, args: &[&[u8]]) -> Result<Value, HttpError> {
-    let reply = api.execute_in(0, Command::new(args)).await?;
+    let reply = api.execute_in(DATABASE, Command::new(args)).await?;
     Value::parse(&reply).map_err(|_| unexpected_reply())
 }
 

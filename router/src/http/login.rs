@@ -8,29 +8,32 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use net::http::PeerAddress;
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::redis::{DEFAULT_USER, PasswordCheck};
 use shard_api::{MAX_SECRET_BYTES, credentials};
 
+use super::routes::forbidden;
 use super::{Api, HttpError};
 
 /// Maximum length of the Authorization header, which holds the encoded user and password.
 const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
 
-/// Middleware that authenticates the client if necessary, and adds its [`Role`] to the request.
+/// Middleware that authenticates the client if necessary, and adds its [`Rights`] to the request.
 pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let accounts = &api.0.accounts;
-    let role = if accounts.are_required() {
+    let rights = if accounts.are_required() {
         let Some((name, password)) = login(request.headers()) else {
             return refuse("password required");
         };
-        let mut outcome = accounts.check(&name, &password);
+        let version = api.version();
+        let mut outcome = accounts.check(&name, &password, version);
         // Clients of the single password may send any name, even after users have been added.
         if outcome == PasswordCheck::Incorrect && name != DEFAULT_USER.as_bytes() {
-            outcome = accounts.check(DEFAULT_USER.as_bytes(), &password);
+            outcome = accounts.check(DEFAULT_USER.as_bytes(), &password, version);
         }
         match outcome {
-            PasswordCheck::Correct(user) => user.role,
+            PasswordCheck::Correct(user) => user.rights,
+            PasswordCheck::Refused(reason) => return forbidden(reason).into_response(),
             PasswordCheck::Incorrect => {
                 let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
                 let client = peer.map(|address| address.to_string()).unwrap_or_default();
@@ -44,9 +47,9 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
             PasswordCheck::Unavailable => return unavailable(),
         }
     } else {
-        Role::Admin
+        Rights::of(Role::Admin)
     };
-    request.extensions_mut().insert(role);
+    request.extensions_mut().insert(rights);
     next.run(request).await
 }
 

@@ -10,7 +10,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use resp::Command;
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, SlowCommand};
 use ring::KeyHash;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::timeout;
 
 use super::kv::percent_decode;
-use super::routes::Routes;
+use super::routes::{Routes, check_database};
 use super::{Administration, Api, HttpError, health, status};
 use crate::console::history::{Event, Sample};
 use crate::console::problems::Certificate;
@@ -37,7 +37,7 @@ static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
 });
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(Method::GET, "/overview", Role::Read, overview).route(
+    Routes::default().confined_route(Method::GET, "/overview", Role::Read, overview).confined_route(
         Method::GET,
         "/locate",
         Role::Read,
@@ -94,7 +94,7 @@ struct Known {
 
 async fn overview(
     State(api): State<Api>,
-    Extension(role): Extension<Role>,
+    Extension(rights): Extension<Rights>,
     known: Result<Query<Known>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let Query(known) = known.map_err(|error| {
@@ -102,6 +102,7 @@ async fn overview(
     })?;
     let inner = &*api.0;
     let (check, backup) = tokio::join!(health::check(&api), status::last_backup(&api));
+    let check = check.visible_to(rights);
     let ring = inner.overview.ring(Arc::clone(&inner.tables.borrow()));
     let kubernetes = match &inner.administration {
         Administration::Coordinator(_) => Value::Null,
@@ -119,13 +120,17 @@ async fn overview(
             "name": *HOST_NAME,
             "clients": inner.router.metrics.clients.load(Relaxed),
             "memory": shard_api::memory_usage(),
-            "transactions": status::transactions(&api),
+            "transactions": status::transactions(&api, rights),
         }),
         kubernetes,
-        login: json!({ "required": inner.accounts.are_required(), "role": role.to_string() }),
+        login: json!({
+            "required": inner.accounts.are_required(),
+            "role": rights.role.as_str(),
+            "databases": rights.databases,
+        }),
         check: &check,
         backup,
-        slow_commands: (role == Role::Admin)
+        slow_commands: (rights.role == Role::Admin)
             .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
         history: history.samples_after(known.since),
@@ -146,7 +151,11 @@ fn describe_slow(slow: &SlowCommand) -> Value {
 }
 
 /// Says where a key belongs. The key is read only if the query ends with `&inspect`.
-async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpError> {
+async fn locate(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    uri: Uri,
+) -> Result<Json<Value>, HttpError> {
     let query = uri.query().unwrap_or_default();
     let inspected = query.strip_suffix("&inspect");
     let (key, database) = key_and_database(inspected.unwrap_or(query)).ok_or_else(|| {
@@ -155,6 +164,7 @@ async fn locate(State(api): State<Api>, uri: Uri) -> Result<Json<Value>, HttpErr
              {DATABASES}"
         ))
     })?;
+    check_database(rights, database)?;
     let table = Arc::clone(&api.0.tables.borrow());
     if table.document.is_none() {
         let detail = "the ring is not known yet; try again";

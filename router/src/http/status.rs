@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
+use axum::{Extension, Json};
 use bytes::Bytes;
 use rebalance::Status;
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, DiscoveryMode};
 use ring::DatabaseSet;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 
 use self::record::Record;
+use super::confinement::{filter_problems, filter_status};
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::transactions::TransactionStatus;
@@ -36,7 +37,7 @@ mod figures;
 mod record;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(Method::GET, "/status", Role::Read, status).route(
+    Routes::default().confined_route(Method::GET, "/status", Role::Read, status).route(
         Method::GET,
         "/plan",
         Role::Read,
@@ -101,6 +102,7 @@ struct StatusResponse {
 /// Returns the cluster status, with this router's own measurements added.
 async fn status(
     State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
     query: Result<Query<StatusQuery>, QueryRejection>,
 ) -> Result<Json<StatusResponse>, HttpError> {
     let Query(StatusQuery { count }) =
@@ -116,9 +118,11 @@ async fn status(
         "ring_epoch": table.ring_epoch,
         "complete": table.is_complete(),
         "write_pause": api.0.router.metrics.write_pauses(),
-        "transactions": transactions(&api),
+        "transactions": transactions(&api, rights),
     });
-    let problems = problems(&api, Some(&status)).await;
+    let mut problems = problems(&api, Some(&status)).await;
+    filter_status(&mut status, rights);
+    filter_problems(&mut problems, rights);
     Ok(Json(StatusResponse { status, problems, router }))
 }
 
@@ -192,9 +196,10 @@ impl From<rebalance::ChangeError> for HttpError {
     }
 }
 
-/// Describes this router's transactions. The result has key names, so it needs the role `read`.
-pub(super) fn transactions(api: &Api) -> TransactionStatus {
-    let activity = api.0.router.metrics.transactions.lock().clone();
+/// Describes this router's transactions, with the contended keys that the user may read.
+pub(super) fn transactions(api: &Api, rights: Rights) -> TransactionStatus {
+    let mut activity = api.0.router.metrics.transactions.lock().clone();
+    activity.contended_keys.retain(|key| rights.allows(key.name.database));
     TransactionStatus::new(api.0.tables.borrow().document.as_deref(), activity)
 }
 
@@ -260,6 +265,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             certificates: certificates(api),
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
+            premature_users_line: api.0.accounts.premature_line(api.version()),
         },
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),

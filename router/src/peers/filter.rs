@@ -35,6 +35,11 @@ pub(crate) struct ClientFilter {
 }
 
 impl ClientFilter {
+    /// Matches the client with this ID, if it is one of this user's.
+    pub(crate) fn of_client(id: u64, user: String) -> Self {
+        Self { ids: Some([id].into()), user: Some(user), ..Self::default() }
+    }
+
     /// Parses CLIENT LIST. A caller who is not an admin sees only the connections of their user.
     pub(crate) fn of_list(command: &Command, caller: &Session) -> Result<Self, ErrorText> {
         check_size(command)?;

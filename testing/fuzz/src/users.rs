@@ -3,7 +3,7 @@
 use shard_api::{Users, UsersError};
 
 /// Checks that an error names an existing line. If the file is accepted, checks that each of its
-/// lines grants its role to its passwords, and to no other word.
+/// lines grants its role and databases to its passwords, and to no other word.
 pub(crate) fn file(bytes: &[u8]) {
     let users = match Users::parse(bytes) {
         Ok(users) => users,
@@ -20,10 +20,16 @@ pub(crate) fn file(bytes: &[u8]) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [name, role, passwords @ ..] = &words[..] else { continue };
         n_users += 1;
+        let (role, list) = role.split_once(':').unwrap_or((*role, ""));
+        let rights = users.rights(name).expect("every line defines a user");
+        for database in 0..=u8::MAX {
+            let is_listed = list.split(',').any(|number| number.parse::<u8>() == Ok(database));
+            assert_eq!(rights.allows(database), list.is_empty() || is_listed);
+        }
         for word in words.iter().chain(&[""]) {
             let user = users.authenticate(name.as_bytes(), word.as_bytes());
             let expected = passwords.contains(word).then(|| role.to_ascii_lowercase());
-            assert_eq!(user.map(|user| user.role.to_string()), expected);
+            assert_eq!(user.map(|user| user.rights.role.to_string()), expected);
         }
     }
     assert_eq!(users.count(), n_users);

@@ -89,12 +89,13 @@ impl CommandSpec {
     /// Returns the text of a NOPERM reply, which names the role that is needed, or the error for
     /// an unknown subcommand if no role could run it.
     #[inline]
-    pub fn check_role(&self, command: &Command, role: Role) -> Result<(), String> {
-        if role >= self.role { Ok(()) } else { self.check_subcommand(command) }
+    pub(super) fn check_role(&self, command: &Command, role: Role) -> Result<(), String> {
+        if role >= self.role { Ok(()) } else { self.check_subcommand(command, self.role.as_str()) }
     }
 
+    /// Allows only the open subcommands. The error says that the others need the role `needed`.
     #[cold]
-    fn check_subcommand(&self, command: &Command) -> Result<(), String> {
+    pub(super) fn check_subcommand(&self, command: &Command, needed: &str) -> Result<(), String> {
         let open = self.open_subcommands();
         if open.iter().any(|subcommand| command.arg_is(1, subcommand)) {
             return Ok(());
@@ -107,8 +108,8 @@ impl CommandSpec {
             name = format!("{name}|{}", super::printable(subcommand, 128).to_ascii_lowercase());
         }
         Err(format!(
-            "NOPERM this user has no permissions to run the '{name}' command; it needs the role {}",
-            self.role
+            "NOPERM this user has no permissions to run the '{name}' command; it needs the role \
+             {needed}"
         ))
     }
 }

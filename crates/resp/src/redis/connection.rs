@@ -3,7 +3,7 @@
 mod client;
 pub(super) mod monitor;
 
-use crate::commands::{Id, Role, arity_error, lookup};
+use crate::commands::{Id, Rights, Role, arity_error, lookup};
 use crate::{Command, Limits, Protocol, is_keyword};
 use bytes::Bytes;
 
@@ -143,7 +143,14 @@ impl Session {
             return reply_in_subscriber_mode(spec?, command);
         }
         if !self.is_locked() {
-            return self.transaction.queue(spec, command, self.role(), self.max_queued_bytes);
+            let rights = self.rights();
+            return self.transaction.queue(
+                spec,
+                command,
+                rights,
+                self.database,
+                self.max_queued_bytes,
+            );
         }
         let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()))?;
         (!Self::is_allowed_without_auth(spec.id)).then(|| Reply::Error(NO_PASSWORD.into()))
@@ -197,19 +204,25 @@ impl Session {
 
     /// What the client may do. A locked client has the weakest role, and is refused regardless.
     #[inline]
-    pub const fn role(&self) -> Role {
+    pub const fn rights(&self) -> Rights {
         match &self.login {
-            Login::Open => Role::Admin,
-            Login::Locked => Role::Read,
-            Login::User(user) => user.role,
+            Login::Open => Rights::of(Role::Admin),
+            Login::Locked => Rights::of(Role::Read),
+            Login::User(user) => user.rights,
         }
     }
 
-    /// Changes the role of the authenticated user. Lowering it aborts any open transaction, whose
-    /// commands were checked against the previous role.
-    pub fn set_role(&mut self, role: Role) {
+    /// The role in [`Self::rights`].
+    #[inline]
+    pub const fn role(&self) -> Role {
+        self.rights().role
+    }
+
+    /// Changes the rights of the authenticated user. Narrowing them aborts any open transaction,
+    /// whose commands were checked against the previous ones.
+    pub fn set_rights(&mut self, rights: Rights) {
         if let Login::User(user) = &mut self.login
-            && std::mem::replace(&mut user.role, role) > role
+            && !rights.includes(std::mem::replace(&mut user.rights, rights))
         {
             self.transaction.abort();
         }
@@ -324,13 +337,14 @@ impl Session {
         let outcome = match command.len() {
             2 if matches!(self.login, Login::Open) => {
                 Err("ERR AUTH <password> called without any password configured for the default \
-                      user. Are you sure your configuration is correct?")
+                      user. Are you sure your configuration is correct?"
+                    .into())
             }
             2 => self.login.attempt(DEFAULT_USER.as_bytes(), arg(1), check),
             3 => self.login.attempt(arg(1), arg(2), check),
-            _ => Err(SYNTAX_ERROR),
+            _ => Err(SYNTAX_ERROR.into()),
         };
-        Ok(outcome.map(|()| Reply::Ok)?)
+        outcome.map(|()| Reply::Ok)
     }
 
     fn hello(

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::errors::PASSWORD_UNAVAILABLE;
-use crate::commands::Role;
+use crate::commands::{Rights, Role};
 
 /// The user of a client that sends only a password, or needs none.
 pub const DEFAULT_USER: &str = "default";
@@ -16,15 +16,18 @@ pub struct User {
     /// The user's name.
     pub name: Cow<'static, str>,
     /// What the user may do.
-    pub role: Role,
+    pub rights: Rights,
     /// Whether the password came from the users file, so that changes to that file apply.
     pub is_listed: bool,
 }
 
 impl User {
     /// The user of the single password, and of a server that requires none.
-    pub const DEFAULT: Self =
-        Self { name: Cow::Borrowed(DEFAULT_USER), role: Role::Admin, is_listed: false };
+    pub const DEFAULT: Self = Self {
+        name: Cow::Borrowed(DEFAULT_USER),
+        rights: Rights::of(Role::Admin),
+        is_listed: false,
+    };
 }
 
 /// The result of checking a user's name and password.
@@ -36,6 +39,8 @@ pub enum PasswordCheck {
     Incorrect,
     /// The configured password cannot be read at the moment.
     Unavailable,
+    /// The password is correct, but the user cannot log in for this reason.
+    Refused(String),
 }
 
 /// The authentication state of a connection.
@@ -56,17 +61,22 @@ impl Login {
         name: &[u8],
         password: &[u8],
         check: impl FnOnce(&[u8], &[u8]) -> PasswordCheck,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Cow<'static, str>> {
         if matches!(self, Self::Open) {
-            return if name == DEFAULT_USER.as_bytes() { Ok(()) } else { Err(WRONG_PASSWORD) };
+            return if name == DEFAULT_USER.as_bytes() {
+                Ok(())
+            } else {
+                Err(WRONG_PASSWORD.into())
+            };
         }
         match check(name, password) {
             PasswordCheck::Correct(user) => {
                 *self = Self::User(user);
                 Ok(())
             }
-            PasswordCheck::Incorrect => Err(WRONG_PASSWORD),
-            PasswordCheck::Unavailable => Err(PASSWORD_UNAVAILABLE),
+            PasswordCheck::Incorrect => Err(WRONG_PASSWORD.into()),
+            PasswordCheck::Unavailable => Err(PASSWORD_UNAVAILABLE.into()),
+            PasswordCheck::Refused(reason) => Err(format!("ERR {reason}").into()),
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Reply;
 use crate::Command;
-use crate::commands::{CommandSpec, Id, Kind, Role};
+use crate::commands::{CommandSpec, Id, Kind, Rights};
 
 /// The default limit on the memory of the queued commands, in bytes.
 pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
@@ -124,7 +124,8 @@ impl Transaction {
         &mut self,
         spec: Option<&CommandSpec>,
         command: &Command,
-        role: Role,
+        rights: Rights,
+        database: u8,
         max_bytes: usize,
     ) -> Option<Reply> {
         let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()));
@@ -137,7 +138,7 @@ impl Transaction {
                 self.abort();
                 return None;
             }
-            Some(spec) if let Err(error) = spec.check_role(command, role) => error.into(),
+            Some(spec) if let Err(error) = rights.check(spec, command, database) => error.into(),
             Some(spec) if !may_be_queued(spec) => {
                 format!("ERR '{}' is not allowed in a transaction", spec.name).into()
             }

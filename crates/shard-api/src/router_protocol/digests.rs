@@ -9,6 +9,7 @@
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
+use resp::commands::split_confined;
 use resp::redis::{ScriptCache, Sha};
 use resp::{Command, Limits};
 use ring::{Point, RingRange};
@@ -34,7 +35,8 @@ pub fn abbreviate(
     let request = Command::from_frame(frame)?;
     let positions = script_positions(&request)?;
     // A refused slot does not hold back a later script that uses no key and only publishes.
-    let may_be_overtaken = positions.iter().any(|position| request.arg_is(position + 1, "0"))
+    let mut key_counts = positions.iter().filter_map(|position| request.arg(position + 1));
+    let may_be_overtaken = key_counts.any(|count| split_confined(count).0 == b"0")
         && frame.windows(7).any(|word| word.eq_ignore_ascii_case(b"publish"));
     let is_too_long = WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args;
     if positions.is_empty() || may_be_overtaken || is_too_long {
@@ -156,6 +158,7 @@ mod tests {
             ["EVAL", &"a".repeat(SCRIPT_BYTES.start() - 1), "0"],
             ["EVAL", &"a".repeat(SCRIPT_BYTES.end() + 1), "0"],
             ["EVAL", &"PUBLISH".repeat(100), "0"],
+            ["EVAL", &"PUBLISH".repeat(100), "0@1"],
             ["SET", "EVAL", &"a".repeat(600)],
         ] {
             assert_eq!(wrap(Command::new(&args).raw(), true), None);

@@ -170,7 +170,9 @@ pub enum Event {
     Invalidated {
         /// The ID of the client that wrote them, if its router has named it, and otherwise 0.
         origin: u64,
-        /// The keys, of any databases.
+        /// Their database. Before cluster version 0.4 it is `None`, and they may be in any.
+        database: Option<u8>,
+        /// The keys.
         keys: Vec<Bytes>,
     },
     /// A database has been flushed. Only a worker that tracks keys hears of it.
@@ -192,7 +194,10 @@ impl Event {
             Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
             Self::Routers(routers) => frame("ROUTERS", routers, &[]),
             Self::Relayed { from, payload } => frame("RELAYED", &[*from], &[payload]),
-            Self::Invalidated { origin, keys } => {
+            Self::Invalidated { origin, database: Some(database), keys } => {
+                frame("WRITTEN", &[*origin, u64::from(*database)], &Vec::from_iter(keys))
+            }
+            Self::Invalidated { origin, database: None, keys } => {
                 frame("INVALIDATED", &[*origin], &Vec::from_iter(keys))
             }
             Self::Flushed => frame("FLUSHED", &[], &[]),
@@ -204,6 +209,9 @@ impl Event {
         let value = Value::parse(frame).ok()?;
         let arg = |index: usize| value.as_slice()?.get(index)?.as_bytes();
         let number = |index| super::parse_number(arg(index)?);
+        let keys_from = |first: usize| -> Option<Vec<Bytes>> {
+            (first..value.as_slice()?.len()).map(|index| arg(index).cloned()).collect()
+        };
         Some(match arg(0)?.as_ref() {
             b"STARTED" => Self::Started { is_continuous: number(1)? == 1 },
             b"MESSAGE" => Self::Message(Message {
@@ -219,9 +227,13 @@ impl Event {
             }
             b"RELAYED" => Self::Relayed { from: number(1)?, payload: arg(2)?.clone() },
             b"INVALIDATED" => {
-                let keys = (2..value.as_slice()?.len()).map(|index| arg(index).cloned());
-                Self::Invalidated { origin: number(1)?, keys: keys.collect::<Option<_>>()? }
+                Self::Invalidated { origin: number(1)?, database: None, keys: keys_from(2)? }
             }
+            b"WRITTEN" => Self::Invalidated {
+                origin: number(1)?,
+                database: Some(u8::try_from(number(2)?).ok()?),
+                keys: keys_from(3)?,
+            },
             b"FLUSHED" => Self::Flushed,
             _ => return None,
         })

@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{Id, arity_error, unknown_subcommand_error};
+use resp::commands::{
+    Id, arity_error, is_channel_visible, split_confined, unknown_subcommand_error,
+};
 use resp::redis::{
     EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
     TopicKind, check_not_sentinel_event,
@@ -290,7 +292,7 @@ impl Broker {
 
     /// Executes PUBSUB.
     fn inspect(&self, command: &Command) -> Result<Reply, CommandError> {
-        let word = command.arg(1).unwrap_or_default();
+        let (word, databases) = split_confined(command.arg(1).unwrap_or_default());
         let subcommand = String::from_utf8_lossy(word).to_ascii_lowercase();
         let is_sharded = subcommand.starts_with("shard");
         let kind = if is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
@@ -298,7 +300,9 @@ impl Broker {
         match (subcommand.as_str(), command.len()) {
             ("channels" | "shardchannels", 2 | 3) => {
                 let (glob, mut found) = (Glob::new(command.arg(2).unwrap_or(b"*")), Vec::new());
-                for channel in channels.keys() {
+                let is_visible =
+                    |name: &&Bytes| databases.is_none_or(|own| is_channel_visible(name, own));
+                for channel in channels.keys().filter(is_visible) {
                     found.extend(glob.matches(channel)?.then(|| Reply::Bulk(channel.clone())));
                 }
                 Ok(Reply::Array(found))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use commands::client_database;
+use ring::{ClusterVersion, Feature};
 use shard_api::router_protocol::feed::Event;
 use store::RecordKey;
 
@@ -16,8 +17,8 @@ const KEY_OVERHEAD_BYTES: usize = 16;
 pub(crate) struct Trackers {
     /// The prefixes that each feed tracks.
     prefixes: BTreeMap<u64, Vec<Bytes>>,
-    /// The keys that have been written since the last batch was sealed, each with its origin.
-    written: Vec<(u64, RecordKey)>,
+    /// The keys written since the last batch was sealed, each with its origin and database.
+    written: Vec<(u64, u8, RecordKey)>,
 }
 
 impl Trackers {
@@ -37,8 +38,10 @@ impl Trackers {
     /// Notes a write by the client with the ID `origin`, which is 0 if it is unknown.
     #[inline]
     pub(crate) fn on_write(&mut self, key: &RecordKey, origin: u64) {
-        if !self.prefixes.is_empty() && client_database(key).is_some() {
-            self.written.push((origin, key.clone()));
+        if !self.prefixes.is_empty()
+            && let Some(database) = client_database(key)
+        {
+            self.written.push((origin, database, key.clone()));
         }
     }
 
@@ -48,26 +51,28 @@ impl Trackers {
     }
 
     /// Returns the events for the writes so far, each with its feed.
-    pub(crate) fn take_events(&mut self) -> Vec<(u64, Event)> {
+    pub(crate) fn take_events(&mut self, version: ClusterVersion) -> Vec<(u64, Event)> {
         let written = std::mem::take(&mut self.written);
         let mut events = Vec::new();
         for (feed, prefixes) in &self.prefixes {
             let is_tracked = |key: &RecordKey| prefixes.iter().any(|it| key.key().starts_with(it));
             let mut n_bytes = MAX_EVENT_BYTES;
-            for (writer, key) in written.iter().filter(|(_, key)| is_tracked(key)) {
+            for (writer, number, key) in written.iter().filter(|(_, _, key)| is_tracked(key)) {
+                let named = version.allows(Feature::ConfinedRoles).then_some(*number);
                 let key = key.as_bytes().slice_ref(key.key());
                 let key_bytes = key.len() + KEY_OVERHEAD_BYTES;
                 match events.last_mut() {
-                    Some((_, Event::Invalidated { origin, keys }))
-                        if origin == writer && n_bytes < MAX_EVENT_BYTES =>
+                    Some((_, Event::Invalidated { origin, database, keys }))
+                        if origin == writer && *database == named && n_bytes < MAX_EVENT_BYTES =>
                     {
                         n_bytes += key_bytes;
                         keys.push(key);
                     }
                     _ => {
                         n_bytes = key_bytes;
-                        events
-                            .push((*feed, Event::Invalidated { origin: *writer, keys: vec![key] }));
+                        let keys = vec![key];
+                        let event = Event::Invalidated { origin: *writer, database: named, keys };
+                        events.push((*feed, event));
                     }
                 }
             }
@@ -81,7 +86,11 @@ mod tests {
     use super::*;
 
     fn invalidated(origin: u64, keys: &[&'static str]) -> Event {
-        Event::Invalidated { origin, keys: keys.iter().map(|key| Bytes::from(*key)).collect() }
+        Event::Invalidated {
+            origin,
+            database: None,
+            keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
+        }
     }
 
     #[test]
@@ -99,7 +108,7 @@ mod tests {
             (2, invalidated(0, &["a1"])),
             (2, invalidated(7, &["a2"])),
         ];
-        assert_eq!(trackers.take_events(), expected);
+        assert_eq!(trackers.take_events(ClusterVersion::V0_3), expected);
         assert!(!trackers.has_writes());
     }
 
@@ -110,6 +119,29 @@ mod tests {
         for _ in 0..5 {
             trackers.on_write(&RecordKey::new(&[b'k'; MAX_EVENT_BYTES / 2]), 0);
         }
-        assert_eq!(trackers.take_events().len(), 3);
+        assert_eq!(trackers.take_events(ClusterVersion::V0_3).len(), 3);
+    }
+
+    #[test]
+    fn events_name_their_database_once_all_routers_understand_that() {
+        let written = |database| Event::Invalidated {
+            origin: 0,
+            database: Some(database),
+            keys: vec!["k".into()],
+        };
+        for (version, expected) in [
+            (ClusterVersion::V0_3, vec![invalidated(0, &["k", "k"])]),
+            (ClusterVersion::V0_4, vec![written(1), written(2)]),
+        ] {
+            let mut trackers = Trackers::default();
+            trackers.track(1, vec!["".into()]);
+            for database in [1, 2] {
+                let hash = ring::KeyHash { database, ..ring::KeyHash::default() };
+                trackers.on_write(&RecordKey::of(hash, b"k"), 0);
+            }
+            let events = trackers.take_events(version).into_iter();
+            let received = events.filter_map(|(_, event)| Event::parse(&event.encode()));
+            assert_eq!(Vec::from_iter(received), expected);
+        }
     }
 }

@@ -160,3 +160,19 @@ fn a_script_loads_only_the_keys_that_it_uses() {
     fixture.damage(b"t", b"no record");
     assert_eq!(fixture.call("EVAL return(redis.call('INCR',KEYS[2])) 2 t {t}n"), "1");
 }
+
+#[test]
+fn a_confined_script_stays_in_its_databases() {
+    let mut fixture = Fixture::new();
+    fixture.call("SET k v");
+    for (call, expected) in [
+        ("'MOVE', 'k', 2", "NOPERM"),
+        ("'COPY', 'k', 'k', 'DB', 2", "NOPERM"),
+        ("'PUBLISH', '__keyevent@2__:del', 'k'", "NOPERM"),
+        ("'MOVE', 'k', 1", "1"),
+    ] {
+        let text = format!("return redis.pcall({call})");
+        let reply = fixture.call_command(&Command::new(&["EVAL", &text, "1@0,1", "k"]));
+        assert!(reply.starts_with(expected), "{call}: {reply}");
+    }
+}

@@ -28,6 +28,8 @@ pub(crate) struct Credentials {
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) has_tls_reload_failed: bool,
     pub(crate) has_users_reload_failed: bool,
+    /// The first line of the users file that the cluster version does not allow yet.
+    pub(crate) premature_users_line: Option<usize>,
 }
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
@@ -47,6 +49,15 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     }
     if facts.credentials.has_users_reload_failed {
         problems.push(failed_reload("users file"));
+    }
+    if let Some(line) = facts.credentials.premature_users_line {
+        let summary = format!(
+            "The role on line {line} of the users file names databases, so its user cannot log in \
+             until the upgrade is finalized."
+        );
+        let remedy = "Finalize the upgrade, or remove the databases from the role. The previous \
+                      release does not start with this file.";
+        problems.push(Problem::new(Kind::ReloadFailed, summary, remedy));
     }
     problems
 }

@@ -170,7 +170,7 @@ impl ClientState {
         let was_locked = self.session.is_locked();
         let mut refused_name = None;
         let check = |name: &[u8], given: &[u8]| {
-            let result = self.thread.accounts.check(name, given);
+            let result = self.thread.accounts.check(name, given, self.thread.version.get());
             refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
             result
         };

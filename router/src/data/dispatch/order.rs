@@ -407,7 +407,7 @@ impl ClientState {
                 self.complete(position, Bytes::new().into());
                 return SendResult::Advanced;
             }
-            if let Err(error) = blocking.check_role(self.session.role()) {
+            if let Err(error) = blocking.check_rights(self.session.rights()) {
                 break Reply::Error(error.into());
             }
             if self.thread.is_restoring.get() {

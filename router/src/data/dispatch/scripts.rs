@@ -2,7 +2,7 @@
 //! request can be planned.
 
 use resp::Command;
-use resp::commands::Role;
+use resp::commands::{Rights, Role};
 use resp::redis::{Reply, SCRIPT_DATABASE};
 use ring::{Feature, KeyHash};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ type Plan = Result<(u8, Work), Reply>;
 /// Plans one client's requests that may refer to scripts or functions.
 pub(super) struct ScriptResolver<'a> {
     thread: &'a Thread,
-    role: Role,
+    rights: Rights,
     hash: KeyHash,
     trials: &'a mut Trials,
 }
@@ -30,16 +30,16 @@ pub(super) struct ScriptResolver<'a> {
 impl<'a> ScriptResolver<'a> {
     pub(super) const fn new(
         thread: &'a Thread,
-        role: Role,
+        rights: Rights,
         hash: KeyHash,
         trials: &'a mut Trials,
     ) -> Self {
-        Self { thread, role, hash, trials }
+        Self { thread, rights, hash, trials }
     }
 
     /// Like [`Self::plan`], but first looks up the scripts that are not cached.
     pub(super) fn look_up_or_plan(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
-        let lookups = self.thread.scripts.lookups(&request, self.role);
+        let lookups = self.thread.scripts.lookups(&request, self.rights.role);
         if lookups.is_empty() || !self.thread.supports_databases.get() {
             return self.plan(request, route);
         }
@@ -69,7 +69,7 @@ impl<'a> ScriptResolver<'a> {
         // Routing by the name sends all calls of a function without keys to one shard.
         let route = match &request {
             ClientRequest::Command(command) => {
-                route.or_else(|| Some(route_command(self.thread, command, self.role, self.hash)))
+                route.or_else(|| Some(route_command(self.thread, command, self.rights, self.hash)))
             }
             ClientRequest::Transaction(_) => None,
         };
@@ -78,7 +78,7 @@ impl<'a> ScriptResolver<'a> {
     }
 
     fn plan_bound(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
-        let role = self.role;
+        let role = self.rights.role;
         let planner = planner(self.thread, self.hash);
         let history = self.thread.script_history.borrow();
         let scripts = &self.thread.scripts;
@@ -90,8 +90,8 @@ impl<'a> ScriptResolver<'a> {
                 planner.exec(transaction, &history, self.trials)
             }
             ClientRequest::Command(command) => {
-                match route.unwrap_or_else(|| route_command(self.thread, &command, role, self.hash))
-                {
+                let reroute = || route_command(self.thread, &command, self.rights, self.hash);
+                match route.unwrap_or_else(reroute) {
                     Route::One { point, writes, .. } => {
                         let request = ClientRequest::Command(scripts.resolve(command, role));
                         let writes = writes && role >= Role::Write;

@@ -14,7 +14,8 @@ use crate::commands::tracking::{Tracking, written_keys};
 use crate::data::client::{Connection, DeferredReply};
 use crate::data::worker::Worker;
 use crate::error_replies::MORE_MEMORY;
-use crate::peers::message::{ClientMessage, Receipt};
+use crate::peers::filter::ClientFilter;
+use crate::peers::message::{ClientMessage, Receipt, Request, Response};
 
 const NOT_UPGRADED: &str = "ERR client tracking and keyspace notifications are available once \
     every shard and router has been upgraded; finish the upgrade";
@@ -81,6 +82,7 @@ pub(super) fn change_tracking(
         return Err("ERR tracking needs a RESP connection; use a Redis client".into());
     }
     let id = session.id();
+    let owner = session.rights().is_confined().then(|| session.user_name().to_owned());
     let client = Rc::clone(ctx.client);
     let worker = Rc::clone(ctx.worker);
     Ok(Box::pin(async move {
@@ -90,7 +92,7 @@ pub(super) fn change_tracking(
         };
         check_upgraded(&worker)?;
         if let Some(redirect) = tracking.redirect {
-            check_redirect(redirect, &worker).await?;
+            check_redirect(redirect, owner, &worker).await?;
         }
         if !worker.messaging.caches.has_room_for(id, &tracking.mode) {
             let advice = format!("use fewer, or {MORE_MEMORY}");
@@ -135,8 +137,22 @@ fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {
     if worker.thread.allows(Feature::Redis74) { Ok(()) } else { Err(NOT_UPGRADED) }
 }
 
-async fn check_redirect(target: u64, worker: &Worker) -> Result<(), &'static str> {
-    match worker.thread.deliver(target, ClientMessage::Probe).await {
+/// Checks that the target exists, and that it is a connection of the user `owner`, if given.
+async fn check_redirect(
+    target: u64,
+    owner: Option<String>,
+    worker: &Worker,
+) -> Result<(), &'static str> {
+    let receipt = match owner {
+        None => worker.thread.deliver(target, ClientMessage::Probe).await,
+        Some(user) => {
+            let request = Request::List(ClientFilter::of_client(target, user));
+            let listed = worker.thread.request(request).await;
+            let count = listed.lines.as_deref().map_or(0, |text| text.lines().count());
+            Response { count, ..listed }.receipt()
+        }
+    };
+    match receipt {
         Receipt::Delivered => Ok(()),
         Receipt::NoSuchClient => Err("ERR The client ID you want redirect to does not exist"),
         Receipt::Unknown => Err("TRYAGAIN the router of that client did not respond; try again"),

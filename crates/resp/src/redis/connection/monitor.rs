@@ -38,7 +38,7 @@ impl Session {
         };
         is_shown
             && spec.accepts_arg_count(command.len())
-            && spec.check_role(command, self.role()).is_ok()
+            && self.rights().check(spec, command, self.database).is_ok()
             && (!self.is_locked() || Self::is_allowed_without_auth(spec.id))
     }
 

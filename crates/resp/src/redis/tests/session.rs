@@ -1,5 +1,5 @@
 use super::{command, encoded};
-use crate::commands::{Role, lookup};
+use crate::commands::{Rights, Role, lookup};
 use crate::redis::{PasswordCheck, Reply, Session, Unlisted, User, WatchedKey, limits_before_auth};
 use crate::{Command, CommandDecoder, Decoded, Limits, Protocol};
 
@@ -14,9 +14,11 @@ fn session() -> Session {
 fn password(name: &[u8], given: &[u8]) -> PasswordCheck {
     match (name, given) {
         (b"default", b"secret") => PasswordCheck::Correct(User::DEFAULT),
-        (b"ann", b"hers") => {
-            PasswordCheck::Correct(User { name: "ann".into(), role: Role::Read, is_listed: true })
-        }
+        (b"ann", b"hers") => PasswordCheck::Correct(User {
+            name: "ann".into(),
+            rights: Rights::of(Role::Read),
+            is_listed: true,
+        }),
         (b"default", b"unreadable") => PasswordCheck::Unavailable,
         _ => PasswordCheck::Incorrect,
     }
@@ -173,13 +175,36 @@ fn a_transaction_is_aborted_by_a_forbidden_command_or_a_lowered_role() {
     assert!(session.end_transaction(&command("EXEC")).is_none());
     check(&mut session, &[("EXEC", "-EXECABORT")]);
     for (role, is_kept) in [(Role::Admin, true), (Role::Write, true), (Role::Read, false)] {
-        session.set_role(Role::Write);
+        session.set_rights(Rights::of(Role::Write));
         check(&mut session, &[("MULTI", "+OK"), ("SET k v", "+QUEUED")]);
-        session.set_role(role);
+        session.set_rights(Rights::of(role));
         assert_eq!(session.end_transaction(&command("EXEC")).is_some(), is_kept, "{role}");
     }
     check(&mut session, &[("RESET", "+RESET"), ("PING", NOAUTH)]);
     assert_eq!(session.user(), None);
+}
+
+#[test]
+fn a_transaction_is_aborted_when_its_user_loses_a_database() {
+    let rights = |list: &str| Rights {
+        role: Role::Write,
+        databases: ring::DatabaseSet::parse(list.as_bytes()),
+    };
+    let all = Rights::of(Role::Write);
+    for (before, after, is_kept) in [
+        (rights("0"), rights("0,1"), true),
+        (rights("0"), all, true),
+        (rights("0,1"), rights("0,2"), false),
+        (all, rights("0"), false),
+    ] {
+        let mut session = session().locked();
+        check(&mut session, &[("AUTH ann hers", "+OK")]);
+        session.set_rights(before);
+        check(&mut session, &[("MULTI", "+OK"), ("SET k v", "+QUEUED")]);
+        session.set_rights(after);
+        let transaction = session.end_transaction(&command("EXEC"));
+        assert_eq!(transaction.is_some(), is_kept, "{before} to {after}");
+    }
 }
 
 #[test]

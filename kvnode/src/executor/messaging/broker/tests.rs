@@ -121,3 +121,14 @@ fn a_feed_that_returns_is_told_of_a_gap_instead_of_getting_the_backlog_again() {
     let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
     assert_eq!(received(&mut events), [Event::Started { is_continuous: false }]);
 }
+
+#[test]
+fn a_confined_listing_omits_the_event_channels_of_other_databases() {
+    let mut broker = Broker::default();
+    for name in ["__keyspace@1__:own", "__keyspace@2__:other"] {
+        broker.set_count(1, &Topic { kind: TopicKind::Channel, name: name.into() }, 1);
+    }
+    let listed = broker.inspect(&Command::new(&["PUBSUB", "CHANNELS@1"])).unwrap();
+    assert_eq!(listed, Reply::Array(vec![Reply::Bulk("__keyspace@1__:own".into())]));
+    assert!(broker.inspect(&Command::new(&["PUBSUB", "CHANNELS@2@1"])).is_err());
+}

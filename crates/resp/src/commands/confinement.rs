@@ -1,0 +1,251 @@
+//! Pure. The rules that keep a user inside the databases that their role names (ADR 27).
+
+use ring::DatabaseSet;
+
+use super::{CommandSpec, Id, Kind, lookup};
+use crate::Command;
+use crate::number::parse_integer;
+
+/// The channel on which a RESP2 client gets redirected invalidations.
+pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
+
+const FOREIGN_CHANNEL: &str = "NOPERM this user has no permissions to access this channel; use an \
+    ordinary channel, or the keyspace events of one of its databases";
+
+/// The rule for a confined user's command. It applies in addition to the role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confinement {
+    /// The command concerns no database, so it also works before SELECT.
+    Open,
+    /// The selected database must be the user's.
+    Selected,
+    /// Like `Selected`, and the role `write` is enough.
+    Flush,
+    /// The database in the argument must be the user's.
+    Select,
+    /// Both the selected database and the destination must be the user's.
+    Destination,
+    /// No channel may carry the events of another database.
+    Channels,
+    /// The libraries, which all users share, must stay as they are.
+    Functions,
+    /// The command is refused.
+    Denied,
+}
+
+impl CommandSpec {
+    /// The rule for confined users. A command that has none is refused.
+    #[rustfmt::skip]
+    pub const fn confinement(&self) -> Option<Confinement> {
+        Some(match self.id {
+            Id::Asking | Id::Auth | Id::Cluster | Id::Command | Id::Discard | Id::Echo | Id::Exec
+            | Id::Hello | Id::Info | Id::Multi | Id::Ping | Id::PUnsubscribe | Id::Quit
+            | Id::ReadOnly | Id::ReadWrite | Id::Reset | Id::Role | Id::Sentinel | Id::SUnsubscribe
+            | Id::Time | Id::Unsubscribe | Id::Unwatch | Id::Wait | Id::WaitAof
+            // A confined user is never an admin, and so has only the open subcommands of these.
+            | Id::Acl | Id::Client | Id::Config | Id::Latency | Id::Module | Id::Script
+            | Id::SlowLog
+            // The messages that match a pattern are filtered at delivery.
+            | Id::PSubscribe => Confinement::Open,
+            Id::DbSize | Id::Keys | Id::RandomKey | Id::Scan => Confinement::Selected,
+            Id::FlushDb => Confinement::Flush,
+            Id::Select => Confinement::Select,
+            Id::Copy | Id::Move => Confinement::Destination,
+            Id::Publish | Id::PubSub | Id::SPublish | Id::SSubscribe | Id::Subscribe => {
+                Confinement::Channels
+            }
+            Id::Function => Confinement::Functions,
+            Id::FlushAll | Id::Monitor | Id::RingkvLoad => Confinement::Denied,
+            _ => match self.kind {
+                Kind::Read | Kind::Write => Confinement::Selected,
+                Kind::Internal => Confinement::Denied,
+                Kind::Connection | Kind::Server | Kind::Range | Kind::PubSub => return None,
+            },
+        })
+    }
+
+    /// Checks that `command`, run in the database `selected`, stays inside the databases `own`.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply.
+    pub fn check_confinement(
+        &self,
+        command: &Command,
+        own: DatabaseSet,
+        selected: u8,
+    ) -> Result<(), String> {
+        // The command itself rejects an argument that is not a database.
+        let check_argument = |position: usize| {
+            let named = command.arg(position).and_then(database_number);
+            named.map_or(Ok(()), |database| check_database(own, database))
+        };
+        match self.confinement().unwrap_or(Confinement::Denied) {
+            Confinement::Open => Ok(()),
+            Confinement::Selected | Confinement::Flush => check_database(own, selected),
+            Confinement::Select => check_argument(1),
+            Confinement::Destination => {
+                check_database(own, selected)?;
+                if self.id == Id::Move {
+                    return check_argument(2);
+                }
+                let mut options = (3..command.len()).filter(|at| command.arg_is(*at, "DB"));
+                options.try_for_each(|at| check_argument(at + 1))
+            }
+            Confinement::Channels if self.has_own_channels(command, own) => Ok(()),
+            Confinement::Channels => Err(FOREIGN_CHANNEL.to_owned()),
+            // Whether a load changes anything is decided later, from the mark of `confine`.
+            Confinement::Functions if command.arg_is(1, "LOAD") => Ok(()),
+            Confinement::Functions | Confinement::Denied => {
+                self.check_subcommand(command, &format!("{} for all databases", self.role))
+            }
+        }
+    }
+
+    fn has_own_channels(&self, command: &Command, own: DatabaseSet) -> bool {
+        let is_visible = |channel: &[u8]| is_channel_visible(channel, own);
+        if self.publishes() {
+            return command.arg(1).is_some_and(|it| is_visible(it) && it != INVALIDATION_CHANNEL);
+        }
+        let takes_pattern = self.id == Id::PubSub
+            && (command.arg_is(1, "CHANNELS") || command.arg_is(1, "SHARDCHANNELS"));
+        takes_pattern || command.args().skip(1).all(is_visible)
+    }
+}
+
+fn database_number(word: &[u8]) -> Option<u8> {
+    u8::try_from(parse_integer(word)?).ok().filter(|number| *number < DatabaseSet::CAPACITY)
+}
+
+fn check_database(own: DatabaseSet, database: u8) -> Result<(), String> {
+    if own.contains(database) {
+        return Ok(());
+    }
+    Err(format!(
+        "NOPERM this user has no permissions to access database {database}; select one of its \
+         databases ({own}), for example in the URL"
+    ))
+}
+
+/// Whether a user of the databases `own` may use a channel. One that only resembles a channel of
+/// keyspace events is hidden too, because it matches patterns such as `__keyevent@*`.
+pub fn is_channel_visible(channel: &[u8], own: DatabaseSet) -> bool {
+    let rest =
+        channel.strip_prefix(b"__keyspace@").or_else(|| channel.strip_prefix(b"__keyevent@"));
+    let Some(rest) = rest else { return true };
+    let (number, suffix) = rest.split_at(rest.iter().take_while(|it| it.is_ascii_digit()).count());
+    suffix.starts_with(b"__:") && database_number(number).is_some_and(|it| own.contains(it))
+}
+
+/// Marks a command that can be checked only while it runs, and returns `None` for any other.
+///
+/// The mark is `@` and the databases, after a script's number of keys or after the subcommand. It
+/// is part of the command, so it survives retries, transactions and forwarding. Code that does not
+/// expect a mark rejects the argument, and so does all code if the client has sent a mark too.
+pub fn confine(command: &Command, own: DatabaseSet) -> Option<Command> {
+    let spec = lookup(command.name())?;
+    let position = match spec.id {
+        _ if spec.is_script() => 2,
+        Id::PubSub => 1,
+        Id::Function if command.arg_is(1, "LOAD") => 1,
+        _ => return None,
+    };
+    let marked = [command.arg(position)?, format!("@{own}").as_bytes()].concat();
+    let mut words: Vec<&[u8]> = command.args().collect();
+    *words.get_mut(position)? = marked.as_slice();
+    Some(Command::new(&words))
+}
+
+/// Splits an argument into its text and the databases of [`confine`]. An invalid mark stays in the
+/// text.
+pub fn split_confined(word: &[u8]) -> (&[u8], Option<DatabaseSet>) {
+    let mut parts = word.splitn(2, |byte| *byte == b'@');
+    match (parts.next(), parts.next().and_then(DatabaseSet::parse)) {
+        (Some(text), Some(own)) if !own.is_empty() => (text, Some(own)),
+        _ => (word, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::{COMMANDS, Rights, Role};
+
+    const OWN: DatabaseSet = DatabaseSet::from_bits(0b110);
+
+    fn command(line: &str) -> Command {
+        Command::new(&Vec::from_iter(line.split(' ')))
+    }
+
+    fn check(role: Role, selected: u8, line: &str) -> Result<(), String> {
+        let command = command(line);
+        let rights = Rights { role, databases: Some(OWN) };
+        rights.check(lookup(command.name()).unwrap(), &command, selected)
+    }
+
+    #[test]
+    fn every_command_has_a_rule_that_covers_the_databases_in_its_syntax() {
+        for spec in COMMANDS {
+            let rule = spec.confinement().expect(spec.name);
+            let checks_argument = matches!(rule, Confinement::Select | Confinement::Destination);
+            assert_eq!(spec.syntax.contains("database"), checks_argument, "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn a_confined_writer_connects_and_uses_their_own_databases() {
+        for (selected, line) in [
+            (0, "CLIENT SETNAME a"),
+            (0, "INFO"),
+            (0, "SELECT 2"),
+            (0, "PSUBSCRIBE __keyspace@*"),
+            (0, "SUBSCRIBE news __keyspace@1__:k __redis__:invalidate"),
+            (0, "PUBLISH news __keyspace@0__:k"),
+            (0, "PUBSUB CHANNELS __keyspace@*"),
+            (0, "FUNCTION LIST"),
+            (1, "FLUSHDB ASYNC"),
+            (1, "MOVE k 2"),
+            (1, "COPY DB 3 DB 2"),
+        ] {
+            assert_eq!(check(Role::Write, selected, line), Ok(()), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_what_is_out_of_bounds() {
+        for (selected, line, expected) in [
+            (0, "GET k", "database 0; select one of its databases (1,2)"),
+            (0, "EVAL script 0", "database 0"),
+            (0, "FLUSHDB", "database 0"),
+            (0, "MOVE k 1", "database 0"),
+            (1, "SELECT 3", "database 3"),
+            (1, "MOVE k 3", "database 3"),
+            (1, "COPY a b DB 2 REPLACE db 3", "database 3"),
+            (1, "FLUSHALL", "role admin"),
+            (1, "SCRIPT FLUSH", "role admin"),
+            (1, "FUNCTION DELETE a", "role write for all databases"),
+            (1, "SUBSCRIBE news __keyspace@11__:k", "channel"),
+            (1, "PUBLISH __keyevent@01__:del k", "channel"),
+            (1, "PUBLISH __keyevent@1x__:del k", "channel"),
+            (1, "PUBLISH __redis__:invalidate k", "channel"),
+            (1, "PUBSUB NUMSUB __keyspace@0__:k", "channel"),
+        ] {
+            let error = check(Role::Write, selected, line).expect_err(line);
+            assert!(error.starts_with("NOPERM") && error.contains(expected), "{line}: {error}");
+        }
+        for line in ["FLUSHDB", "SET k v", "FUNCTION LOAD code"] {
+            assert!(check(Role::Read, 1, line).expect_err(line).ends_with("role write"));
+        }
+    }
+
+    #[test]
+    fn a_mark_keeps_the_keys_and_cannot_be_widened() {
+        let marked = confine(&command("EVAL script 2 a b c"), OWN).unwrap();
+        assert_eq!(split_confined(marked.arg(2).unwrap()), (&b"2"[..], Some(OWN)));
+        assert!(lookup(b"eval").unwrap().key_positions(&marked).eq([3, 4]));
+        for count in ["0@", "0@3", "0@3,"] {
+            let marked = confine(&command(&format!("FCALL f {count}")), OWN).unwrap();
+            assert_eq!(parse_integer(split_confined(marked.arg(2).unwrap()).0), None, "{count}");
+        }
+        assert_eq!(confine(&command("GET k"), OWN), None);
+    }
+}
