@@ -17,6 +17,8 @@ const LISTPACK_LIMITS: (usize, usize) = (128, 64);
 const RECORD_OVERHEAD_BYTES: usize = 48;
 /// The number of entries from which the size of a collection is estimated.
 const SIZE_SAMPLES: u64 = 16;
+/// Sampling ends early once it has read this many bytes.
+const MAX_SAMPLED_BYTES: u64 = 16 << 20;
 /// OBJECT FREQ grows by this much when the accesses double. It is at most 255, as in Redis.
 const FREQUENCY_PER_DOUBLING: f64 = 8.0;
 
@@ -93,11 +95,14 @@ pub(super) fn memory(ctx: &mut Context<'_>) -> CommandResult {
 /// Estimates the size of a tree from entries at regular intervals.
 fn tree_bytes(ctx: &mut Context<'_>, entry: &Entry) -> Result<usize, CommandError> {
     let tree = Collection::of(ctx.key, entry)?;
+    let n_samples = SIZE_SAMPLES.min(tree.len());
+    let mut n_read = 0_u64;
     let mut n_bytes = 0_u64;
-    for sample in 0..SIZE_SAMPLES {
-        let rank = tree.len().saturating_mul(sample) / SIZE_SAMPLES;
+    while n_read < n_samples && n_bytes < MAX_SAMPLED_BYTES {
+        let rank = tree.len().saturating_mul(n_read) / n_samples;
+        n_read += 1;
         let size = |key: Bytes, value: Bytes| Ok((2 + key.len() + value.len()) as u64);
         n_bytes += tree.read(ctx, rank..rank + 1, Direction::Forward, size)?.iter().sum::<u64>();
     }
-    Ok((n_bytes.saturating_mul(tree.len()) / SIZE_SAMPLES) as usize)
+    Ok((n_bytes.saturating_mul(tree.len()) / n_read.max(1)) as usize)
 }

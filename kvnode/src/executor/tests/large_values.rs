@@ -124,3 +124,11 @@ fn a_collection_with_damaged_pages_is_named_and_can_be_deleted() {
         assert_eq!(shard.call("DEL q"), "1");
     }
 }
+
+#[test]
+fn the_size_of_a_short_collection_counts_each_element_once() {
+    let mut shard = Fixture::new();
+    assert_eq!(shard.call(&format!("RPUSH k {} a b", "v".repeat(VALUE_BYTES))), "3");
+    let n_bytes: usize = shard.call("MEMORY USAGE k").parse().unwrap();
+    assert!((VALUE_BYTES..VALUE_BYTES + 200).contains(&n_bytes), "{n_bytes}");
+}
