@@ -47,9 +47,11 @@ Examples:
   kubectl ringkv console
   kubectl ringkv console orders --user reports --port 8500
 
-The URL contains a token that works until the command ends. The console cannot change the cluster.";
+The URL contains a token that works until the command ends. Whoever has it can read your keys and
+values. The console cannot change the cluster.";
 
-const DATA_PATHS: [&str; 3] = ["/overview", "/locate", "/plan"];
+const DATA_PATHS: [&str; 6] =
+    ["/overview", "/locate", "/plan", "/keys", "/keys/prefixes", "/keys/value"];
 /// How long a router may take before another one is tried.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on the requests that are waiting for a router.
@@ -157,6 +159,10 @@ mod tests {
             ("GET /?a", None, Ok("/")),
             ("GET /console/main.js", None, Ok("/console/main.js")),
             ("GET /locate?key=a%20b", Some("right"), Ok("/locate?key=a%20b")),
+            ("GET /keys?pattern=a*", Some("right"), Ok("/keys?pattern=a*")),
+            ("GET /keys/prefixes", Some("right"), Ok("/keys/prefixes")),
+            ("GET /keys/value?key=%FF%00", Some("right"), Ok("/keys/value?key=%FF%00")),
+            ("GET /keys/value?key=a", None, Err(403)),
             ("GET /overview", None, Err(403)),
             ("GET /plan?replicas=2", Some("wrong"), Err(403)),
             ("POST /scale", Some("right"), Err(405)),

@@ -11,6 +11,7 @@ mod world;
 
 mod access;
 mod batches;
+mod browser;
 mod console;
 mod contention;
 mod diagnostics;

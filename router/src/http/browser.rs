@@ -1,0 +1,254 @@
+//! Shell. The read-only routes of the key browser: searches, sizes by prefix, and pages of values.
+//!
+//! They send only commands that the role `read` allows, with CLIENT NO-TOUCH, so that browsing does
+//! not protect keys from eviction.
+
+use std::collections::BTreeMap;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{Method, Uri, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use resp::commands::{Rights, Role};
+use resp::redis::{ErrorKind, cursor_at, parse_cursor};
+use resp::{Command, Value};
+use ring::Point;
+use serde_json::{Value as Json, json};
+
+use self::error::BrowseError;
+use self::page::{Cursor, Kind, Page, PageRequest};
+use self::query::Query;
+pub(super) use self::reader::Limits;
+use self::reader::Reader;
+use self::sample::Sample;
+use self::search::{Found, Search};
+use super::routes::Routes;
+use super::{Api, HttpError, body};
+use crate::console::statistics;
+use crate::memory::Usage;
+
+mod data;
+mod error;
+mod page;
+mod query;
+mod reader;
+mod sample;
+mod search;
+
+/// The COUNT of a search's SCAN, which also limits how many keys it examines.
+const SEARCH_KEYS: usize = 100;
+/// How many sizes are read at once. That of a collection takes up to 16 lookups, and other
+/// clients' commands queue behind them.
+const MAX_SIZES_AT_ONCE: usize = 32;
+const VALID_CURSOR: &str = "the cursor of the previous page";
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .confined_route(Method::GET, "/keys", Role::Read, keys)
+        .confined_route(Method::GET, "/keys/prefixes", Role::Read, prefixes)
+        .confined_route(Method::GET, "/keys/value", Role::Read, value)
+}
+
+async fn keys(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    uri: Uri,
+) -> Result<Response, HttpError> {
+    let query = Query::parse(uri.query(), &["database", "prefix", "pattern", "type", "cursor"])?;
+    let pattern = query.bytes("pattern").filter(|it| !it.is_empty()).unwrap_or(b"*");
+    let kind = query.get("type", "string, list, set, zset, hash or stream", Kind::parse)?;
+    let cursor = Point(query.get("cursor", VALID_CURSOR, parse_cursor)?.unwrap_or(0));
+    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let search = Search::new(reader.hash, query.bytes("prefix").unwrap_or_default(), pattern);
+    let mut found = Found::default();
+    if search.needs_scan {
+        let start = cursor.max(search.scope.start());
+        let command = search.command(start, SEARCH_KEYS, kind.map(Kind::name));
+        found = search.parse(&reader.call(command).await?.0)?;
+        found.names.sort();
+    }
+    let mut names = if cursor == Point::MIN { search.names } else { Vec::new() };
+    names.extend(found.names);
+    let mut keys = describe(&reader, &names).await?;
+    keys.retain(|key| kind.is_none() || key.kind == kind);
+    let response = json!({
+        "keys": keys.iter().map(|key| key.to_json(&reader)).collect::<Vec<_>>(),
+        "cursor": found.next.map(|next| cursor_at(next.0).to_string()),
+        "progress": search::progress(search.scope, found.next),
+    });
+    Ok(respond(&api, &response))
+}
+
+async fn prefixes(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    uri: Uri,
+) -> Result<Response, HttpError> {
+    let query = Query::parse(uri.query(), &["database", "prefix", "delimiter"])?;
+    let prefix = query.bytes("prefix").unwrap_or_default();
+    let delimiter = query.get("delimiter", "one byte", |it| <[u8; 1]>::try_from(it).ok())?;
+    let [delimiter] = delimiter.unwrap_or(*b":");
+    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let search = Search::new(reader.hash, prefix, b"*");
+    let mut sample = Sample::new(reader.hash, search.scope);
+    while let Some(start) = sample.next_page() {
+        let (reply, _account) = reader.call(search.command(start, sample::PAGE_KEYS, None)).await?;
+        sample.add(search.parse(&reply)?);
+        if !reader.has_spare_time() {
+            break;
+        }
+    }
+    let (stored, _) = statistics::totals(&api.statistics());
+    let n_stored = stored.databases.get(&reader.hash.database).map_or(0, |(n_keys, _)| *n_keys);
+    let estimate = sample.estimate(prefix.len(), delimiter, n_stored);
+    let sizes = measure(&reader, &estimate.names_to_measure()).await?;
+    let mut rows = Vec::new();
+    for (prefix, group) in &estimate.prefixes {
+        let n_bytes = group.n_bytes(&sizes);
+        rows.push(
+            json!({ "prefix": data::name(prefix), "keys": group.n_keys(), "bytes": n_bytes }),
+        );
+    }
+    rows.sort_by_key(|row| std::cmp::Reverse(row["bytes"].as_u64()));
+    let may_miss_slots = prefix.is_empty() && !sample.is_complete() && !reader.hash.is_colocated();
+    let n_unsampled = if may_miss_slots { estimate.n_unsampled(n_stored) } else { 0 };
+    let response = json!({
+        "prefixes": rows,
+        "other": { "keys": estimate.other.n_keys(), "bytes": estimate.other.n_bytes(&sizes) },
+        "sampled_keys": sample.n_keys(),
+        "complete": sample.is_complete(),
+        "unsampled_keys": n_unsampled,
+    });
+    Ok(respond(&api, &response))
+}
+
+async fn value(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    uri: Uri,
+) -> Result<Response, HttpError> {
+    let query = Query::parse(uri.query(), &["database", "key", "cursor"])?;
+    let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
+    let cursor = query.get("cursor", VALID_CURSOR, Cursor::parse)?.unwrap_or_default();
+    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let key = describe(&reader, &[Bytes::copy_from_slice(name)]).await?.pop();
+    let key = key.ok_or(BrowseError::NoSuchKey)?;
+    // Any command on a damaged key replies with the cause.
+    let kind = key.kind.unwrap_or(Kind::String);
+    let (reply, _) = reader.call(kind.length_command(name)).await?;
+    let length = unsigned(&reply).ok_or_else(|| BrowseError::unexpected(&reply))?;
+    let mut request = PageRequest::new(kind, cursor, length, key.n_bytes);
+    let page = loop {
+        match read_page(&reader, name, request).await {
+            // The limits of shards on a command's work, and of routers on a reply, have no kind.
+            Err(error @ (BrowseError::TooLarge(_) | BrowseError::Command(ErrorKind::Other, _))) => {
+                request = request.smaller().ok_or(error)?;
+            }
+            result => break result?,
+        }
+    };
+    let mut response = key.to_json(&reader);
+    response["length"] = length.into();
+    response["items"] = page.items.into();
+    response["cursor"] = page.next.map(|next| next.to_string()).into();
+    Ok(respond(&api, &response))
+}
+
+async fn read_page(reader: &Reader, key: &[u8], request: PageRequest) -> Result<Page, BrowseError> {
+    let mut page = request.parse(&reader.call(request.command(key)).await?.0)?;
+    if page.fields.is_empty() {
+        return Ok(page);
+    }
+    let mut args: Vec<Bytes> = vec!["HPTTL".into(), Bytes::copy_from_slice(key), "FIELDS".into()];
+    args.push(page.fields.len().to_string().into());
+    args.append(&mut page.fields);
+    let command = Command::new(&args);
+    // The fields are slices that keep the whole reply in memory.
+    drop(args);
+    let reply = match reader.call(command).await {
+        // A shard of an older release has no TTLs for fields.
+        Err(BrowseError::Command(ErrorKind::UnknownCommand, _)) => Value::Array(Some(Vec::new())),
+        result => result?.0,
+    };
+    let mut ttls = error::array(&reply)?.iter();
+    for item in &mut page.items {
+        item["ttl_ms"] = ttls.next().and_then(unsigned).into();
+    }
+    Ok(page)
+}
+
+/// What is known about a key, apart from its value.
+struct KeyInfo {
+    name: Bytes,
+    /// `None` if the record is damaged.
+    kind: Option<Kind>,
+    ttl_ms: Option<u64>,
+    n_bytes: Option<u64>,
+}
+
+impl KeyInfo {
+    fn to_json(&self, reader: &Reader) -> Json {
+        json!({
+            "name": data::name(&self.name),
+            "type": self.kind.map(Kind::name),
+            "ttl_ms": self.ttl_ms,
+            "bytes": self.n_bytes,
+            "shard": reader.table.claimant(reader.hash.point(&self.name)),
+        })
+    }
+}
+
+/// Describes those of the keys that exist.
+async fn describe(reader: &Reader, names: &[Bytes]) -> Result<Vec<KeyInfo>, BrowseError> {
+    let sizes = measure(reader, names).await?;
+    let mut commands = Vec::new();
+    for name in names {
+        commands.push(Command::new(&[&b"TYPE"[..], &name[..]]));
+        commands.push(Command::new(&[&b"PTTL"[..], &name[..]]));
+    }
+    let (replies, _account) = reader.run(commands).await?;
+    let mut keys = Vec::new();
+    for (name, [kind, ttl]) in names.iter().zip(replies.as_chunks::<2>().0) {
+        if kind.as_bytes().is_none_or(|it| it != "none") {
+            keys.push(KeyInfo {
+                name: name.clone(),
+                kind: kind.as_bytes().and_then(|it| Kind::parse(it)),
+                ttl_ms: unsigned(ttl),
+                n_bytes: sizes.get(name).copied(),
+            });
+        }
+    }
+    Ok(keys)
+}
+
+/// Reads the sizes of the first keys, and of as many others as time allows.
+async fn measure(reader: &Reader, names: &[Bytes]) -> Result<BTreeMap<Bytes, u64>, BrowseError> {
+    let mut sizes = BTreeMap::new();
+    for batch in names.chunks(MAX_SIZES_AT_ONCE) {
+        let commands =
+            batch.iter().map(|name| Command::new(&[&b"MEMORY"[..], b"USAGE", &name[..]])).collect();
+        let (replies, _account) = reader.run(commands).await?;
+        for (name, reply) in batch.iter().zip(&replies) {
+            sizes.extend(unsigned(reply).map(|size| (name.clone(), size)));
+        }
+        if !reader.has_spare_time() {
+            break;
+        }
+    }
+    Ok(sizes)
+}
+
+fn unsigned(reply: &Value) -> Option<u64> {
+    u64::try_from(reply.as_integer()?).ok()
+}
+
+/// Sends JSON that counts against the memory budget until the client has read it.
+fn respond(api: &Api, json: &Json) -> Response {
+    let text = Bytes::from(json.to_string());
+    let mut account = api.0.router.budget.account();
+    account.set(Usage { replies: text.len(), ..Usage::default() });
+    let headers =
+        [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+    (headers, body::respond([text].into(), account)).into_response()
+}

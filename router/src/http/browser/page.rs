@@ -1,0 +1,292 @@
+//! Pure. The command that reads a page of a value, and the JSON form of its reply.
+
+use std::fmt;
+
+use bytes::Bytes;
+use resp::{Command, Value};
+use serde_json::{Value as Json, json};
+
+use super::data;
+use super::error::{BrowseError, array, labeled_array, string};
+
+/// The maximum number of elements on a page, and of fields that are shown for a stream's entry.
+const MAX_ITEMS: usize = 100;
+/// The maximum size of the data on a page, before it is encoded.
+const MAX_PAGE_BYTES: usize = 1 << 20;
+/// How much a page shows of a string or of one element.
+const MAX_ELEMENT_BYTES: usize = 256 << 10;
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    String,
+    List,
+    Set,
+    SortedSet,
+    Hash,
+    Stream,
+}
+
+impl Kind {
+    pub(super) fn parse(name: &[u8]) -> Option<Self> {
+        let all = [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream];
+        all.into_iter().find(|kind| kind.name().as_bytes() == name)
+    }
+
+    /// The name that TYPE reports.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Hash => "hash",
+            Self::Stream => "stream",
+        }
+    }
+
+    pub(super) fn length_command(self, key: &[u8]) -> Command {
+        let name = match self {
+            Self::String => "STRLEN",
+            Self::List => "LLEN",
+            Self::Set => "SCARD",
+            Self::SortedSet => "ZCARD",
+            Self::Hash => "HLEN",
+            Self::Stream => "XLEN",
+        };
+        Command::new(&[name.as_bytes(), key])
+    }
+}
+
+/// Where a page starts: an offset or index, or the two parts of a stream's ID. In a set or hash,
+/// it is the cursor of a scan and the number of members to skip, since a scan may ignore its COUNT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Cursor(u64, u64);
+
+impl Cursor {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(text).ok()?;
+        let (first, second) = text.split_once('-').unwrap_or((text, "0"));
+        Some(Self(first.parse().ok()?, second.parse().ok()?))
+    }
+
+    /// The ID that follows this one in a stream.
+    fn successor(self) -> Option<Self> {
+        match self.1.checked_add(1) {
+            Some(sequence) => Some(Self(self.0, sequence)),
+            None => self.0.checked_add(1).map(|time| Self(time, 0)),
+        }
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self(first, 0) => write!(f, "{first}"),
+            Self(first, second) => write!(f, "{first}-{second}"),
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct PageRequest {
+    kind: Kind,
+    cursor: Cursor,
+    /// The length of the whole value.
+    length: u64,
+    /// The number of items on the page.
+    count: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Page {
+    pub(super) items: Vec<Json>,
+    /// For a hash, the whole name of each item's field.
+    pub(super) fields: Vec<Bytes>,
+    pub(super) next: Option<Cursor>,
+}
+
+impl PageRequest {
+    /// Asks for as many elements as should fit on a page, given the value's estimated size.
+    pub(super) fn new(kind: Kind, cursor: Cursor, length: u64, n_bytes: Option<u64>) -> Self {
+        let n_fitting = match n_bytes.filter(|_| kind != Kind::String) {
+            Some(n_bytes) => length.saturating_mul(MAX_PAGE_BYTES as u64) / n_bytes.max(1),
+            None => 1,
+        };
+        Self { kind, cursor, length, count: n_fitting.clamp(1, MAX_ITEMS as u64) as usize }
+    }
+
+    /// The request to try if the elements are far larger than estimated.
+    pub(super) fn smaller(self) -> Option<Self> {
+        (self.count > 1).then_some(Self { count: self.count.div_ceil(10), ..self })
+    }
+
+    /// The first offset or index, in a string, list or sorted set.
+    fn start(self) -> u64 {
+        self.cursor.0.min(self.length)
+    }
+
+    pub(super) fn command(self, key: &[u8]) -> Command {
+        let Self { cursor, count, .. } = self;
+        let start = self.start();
+        let last = start + count as u64 - 1;
+        let (name, options) = match self.kind {
+            // The extra byte shows whether the string goes on.
+            Kind::String => ("GETRANGE", format!("{start} {}", start + MAX_ELEMENT_BYTES as u64)),
+            Kind::List => ("LRANGE", format!("{start} {last}")),
+            Kind::SortedSet => ("ZRANGE", format!("{start} {last} WITHSCORES")),
+            Kind::Set => ("SSCAN", format!("{} COUNT {count}", cursor.0)),
+            Kind::Hash => ("HSCAN", format!("{} COUNT {count}", cursor.0)),
+            Kind::Stream => ("XRANGE", format!("{cursor} + COUNT {count}")),
+        };
+        let mut args = vec![name.as_bytes(), key];
+        args.extend(options.split(' ').map(str::as_bytes));
+        Command::new(&args)
+    }
+
+    /// Reads the reply to [`Self::command`].
+    pub(super) fn parse(self, reply: &Value) -> Result<Page, BrowseError> {
+        match self.kind {
+            Kind::String => {
+                let part = data::truncate(string(reply)?, MAX_ELEMENT_BYTES);
+                let value = data::value(part, MAX_ELEMENT_BYTES);
+                let items = vec![json!({ "offset": self.start(), "value": value })];
+                Ok(Page { items, next: self.after(part.len()), ..Page::default() })
+            }
+            Kind::List => self.parse_range(reply, 1),
+            Kind::SortedSet => self.parse_range(reply, 2),
+            Kind::Set => self.parse_scan(reply, 1),
+            Kind::Hash => self.parse_scan(reply, 2),
+            Kind::Stream => self.parse_entries(reply),
+        }
+    }
+
+    fn after(self, n_read: usize) -> Option<Cursor> {
+        let next = self.start() + n_read as u64;
+        (n_read > 0 && next < self.length).then_some(Cursor(next, 0))
+    }
+
+    /// Each element takes `width` strings of the reply.
+    fn parse_range(self, reply: &Value, width: usize) -> Result<Page, BrowseError> {
+        let strings = array(reply)?;
+        let limit = element_limit(&[strings]);
+        let mut items = Vec::new();
+        for (index, element) in (self.start()..).zip(strings.chunks(width)) {
+            let [value, rest @ ..] = element else { continue };
+            let mut item = json!({ "index": index, "value": data::value(string(value)?, limit) });
+            if let [score] = rest {
+                item["score"] = String::from_utf8_lossy(string(score)?).into();
+            }
+            items.push(item);
+        }
+        Ok(Page { next: self.after(items.len()), items, ..Page::default() })
+    }
+
+    fn parse_scan(self, reply: &Value, width: usize) -> Result<Page, BrowseError> {
+        let (cursor, strings) = labeled_array(reply)?;
+        let cursor = Cursor::parse(cursor).ok_or(BrowseError::UnexpectedReply)?;
+        let n_skipped = usize::try_from(self.cursor.1).unwrap_or(usize::MAX);
+        let rest = strings.get(n_skipped.saturating_mul(width)..).unwrap_or_default();
+        let shown = rest.get(..self.count * width).unwrap_or(rest);
+        let next = if shown.len() < rest.len() {
+            Some(Cursor(self.cursor.0, self.cursor.1 + self.count as u64))
+        } else {
+            Some(cursor).filter(|it| it.0 != 0)
+        };
+        let limit = element_limit(&[shown]);
+        let mut page = Page { next, ..Page::default() };
+        for element in shown.chunks(width) {
+            page.items.push(member(element, limit)?);
+            if let [field, _] = element {
+                page.fields.push(string(field)?.clone());
+            }
+        }
+        Ok(page)
+    }
+
+    fn parse_entries(self, reply: &Value) -> Result<Page, BrowseError> {
+        let entries = array(reply)?.iter().map(labeled_array).collect::<Result<Vec<_>, _>>()?;
+        let shown: Vec<&[Value]> =
+            entries.iter().map(|&(_, all)| all.get(..2 * MAX_ITEMS).unwrap_or(all)).collect();
+        let limit = element_limit(&shown);
+        let mut items = Vec::new();
+        for ((id, all), shown) in entries.iter().zip(shown) {
+            let fields = shown.chunks(2).map(|pair| member(pair, limit));
+            let fields = fields.collect::<Result<Vec<_>, _>>()?;
+            let id = String::from_utf8_lossy(id);
+            items.push(json!({ "id": id, "fields": fields, "field_count": all.len() / 2 }));
+        }
+        let may_go_on = items.len() == self.count && self.length > self.count as u64;
+        let last = entries.last().filter(|_| may_go_on);
+        let next = last.and_then(|(id, _)| Cursor::parse(id)?.successor());
+        Ok(Page { items, next, ..Page::default() })
+    }
+}
+
+/// Represents a member of a set, or a field with its value.
+fn member(strings: &[Value], limit: usize) -> Result<Json, BrowseError> {
+    let show = |reply: &Value| string(reply).map(|bytes| data::value(bytes, limit));
+    match strings {
+        [value] => Ok(json!({ "value": show(value)? })),
+        [field, value] => Ok(json!({ "field": show(field)?, "value": show(value)? })),
+        _ => Err(BrowseError::UnexpectedReply),
+    }
+}
+
+/// How many bytes of each string to show, so that all of them fit on a page.
+fn element_limit(arrays: &[&[Value]]) -> usize {
+    let sizes = arrays.iter().copied().flatten().filter_map(Value::as_bytes).map(Bytes::len);
+    let mut limit = MAX_ELEMENT_BYTES;
+    while sizes.clone().map(|size| size.min(limit)).sum::<usize>() > MAX_PAGE_BYTES {
+        limit /= 2;
+    }
+    limit
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn strings(count: usize, n_bytes: usize) -> Value {
+        Value::Array(Some(vec![Value::Bulk(Some(vec![b'x'; n_bytes].into())); count]))
+    }
+
+    fn request(kind: Kind, n_bytes: u64) -> PageRequest {
+        PageRequest::new(kind, Cursor::default(), 1_000, Some(n_bytes))
+    }
+
+    #[test]
+    fn larger_elements_make_shorter_pages() {
+        let counts = |n_bytes| {
+            let tries =
+                std::iter::successors(Some(request(Kind::List, n_bytes)), |it| it.smaller());
+            tries.map(|it| it.count).collect::<Vec<_>>()
+        };
+        assert_eq!(counts(1), [MAX_ITEMS, 10, 1]);
+        assert_eq!(counts(250 * MAX_PAGE_BYTES as u64), [4, 1]);
+        assert_eq!(counts(u64::MAX), [1]);
+    }
+
+    #[test]
+    fn elements_are_truncated_to_fit_the_page() {
+        for (count, expected) in [(1, MAX_ELEMENT_BYTES), (64, MAX_PAGE_BYTES / 64)] {
+            let page = request(Kind::List, 1).parse(&strings(count, MAX_PAGE_BYTES)).unwrap();
+            assert_eq!(page.items[0]["value"]["text"].as_str().unwrap().len(), expected);
+        }
+    }
+
+    #[test]
+    fn an_entry_shows_a_limited_number_of_fields() {
+        let entry = vec![Value::Bulk(Some("1-1".into())), strings(2 * MAX_ITEMS + 2, 1)];
+        let reply = Value::Array(Some(vec![Value::Array(Some(entry))]));
+        let page = request(Kind::Stream, 1).parse(&reply).unwrap();
+        assert_eq!(page.items[0]["fields"].as_array().unwrap().len(), MAX_ITEMS);
+        assert_eq!(page.items[0]["field_count"], MAX_ITEMS + 1);
+    }
+
+    #[test]
+    fn the_last_ids_of_a_stream_do_not_overflow() {
+        assert_eq!(Cursor(1, u64::MAX).successor(), Some(Cursor(2, 0)));
+        assert_eq!(Cursor(u64::MAX, u64::MAX).successor(), None);
+    }
+}

@@ -1,0 +1,193 @@
+//! Pure. Estimates the keys and bytes under each prefix from the first pages of a scan.
+//!
+//! Hashing makes those pages a random sample, and the cursor tells what fraction they cover. The
+//! exception is a *crowded* slot, whose hash tag has enough keys to fill the sample. Keys are in
+//! random order within a slot too, so the scan estimates such a slot from its start and skips
+//! the rest.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ring::{KeyHash, Point, RingRange};
+
+use super::search::{Found, progress, slot_of};
+
+/// The number of keys that each page of the scan asks for.
+pub(super) const PAGE_KEYS: usize = 256;
+/// A sample ends after this many pages.
+const MAX_PAGES: usize = 16;
+/// A sample also ends once its names take this many bytes.
+const MAX_NAMES_BYTES: usize = 1 << 20;
+/// The maximum number of keys whose size is read.
+const MAX_MEASURED_KEYS: usize = 1_024;
+/// The maximum number of prefixes in an estimate.
+const MAX_PREFIXES: usize = 50;
+/// A prefix with fewer sampled keys is not extrapolated, since it may well have no others.
+const MIN_PREFIX_KEYS: usize = 4;
+/// A slot is crowded if a page ends in it after this many of its keys.
+const CROWDED_KEYS: usize = PAGE_KEYS / 2;
+/// Chance does not explain an estimate below this fraction of the shards' own count.
+const MIN_EXPLAINED: f64 = 0.9;
+
+pub(super) struct Sample {
+    hash: KeyHash,
+    scope: RingRange,
+    next: Option<Point>,
+    n_pages: usize,
+    /// The sampled names, each with the number of its slot.
+    keys: Vec<(Bytes, u32)>,
+    /// For each crowded slot, how many keys a sampled one stands for.
+    crowded: BTreeMap<u32, f64>,
+}
+
+/// Sampled names, each with the number of keys that it stands for.
+#[derive(Default)]
+pub(super) struct Group(Vec<(Bytes, f64)>);
+
+pub(super) struct Estimate {
+    pub(super) prefixes: Vec<(Bytes, Group)>,
+    /// The keys that have none of the prefixes.
+    pub(super) other: Group,
+}
+
+impl Sample {
+    pub(super) fn new(hash: KeyHash, scope: RingRange) -> Self {
+        let next = Some(scope.start());
+        Self { hash, scope, next, n_pages: 0, keys: Vec::new(), crowded: BTreeMap::new() }
+    }
+
+    /// Where the next page starts, unless the sample is finished.
+    pub(super) fn next_page(&self) -> Option<Point> {
+        let n_bytes: usize = self.keys.iter().map(|(name, _)| name.len()).sum();
+        self.next.filter(|_| self.n_pages < MAX_PAGES && n_bytes < MAX_NAMES_BYTES)
+    }
+
+    pub(super) fn add(&mut self, page: Found) {
+        self.n_pages += 1;
+        for name in page.names {
+            let slot = self.hash.point(&name).slot_number();
+            self.keys.push((name, slot));
+        }
+        let start = std::mem::replace(&mut self.next, page.next);
+        let Some(next) = page.next else { return };
+        let slot = next.slot();
+        // Keys that do not match can fill a page as well.
+        let is_crowded = self.n_keys_in(next.slot_number()) >= CROWDED_KEYS
+            || start.is_some_and(|it| slot.contains(it));
+        if is_crowded && slot != self.scope {
+            self.crowded.insert(next.slot_number(), progress(slot, Some(next)).recip());
+            self.next = slot.last().next();
+        }
+    }
+
+    pub(super) fn n_keys(&self) -> usize {
+        self.keys.len()
+    }
+
+    fn n_keys_in(&self, slot: u32) -> usize {
+        self.keys.iter().filter(|(_, it)| *it == slot).count()
+    }
+
+    /// Whether the scan has seen every key.
+    pub(super) fn is_complete(&self) -> bool {
+        self.next.is_none() && self.crowded.is_empty()
+    }
+
+    /// Groups the names up to the first `delimiter` after their common `prefix_bytes`.
+    /// `n_stored` is the shards' count of the keys in the database.
+    pub(super) fn estimate(&self, prefix_bytes: usize, delimiter: u8, n_stored: u64) -> Estimate {
+        let scale = progress(self.scope, self.next).recip();
+        let crowded_scale = self.crowded_scale(scale, n_stored);
+        let mut groups: BTreeMap<Bytes, Group> = BTreeMap::new();
+        let mut other = Group::default();
+        for (name, slot) in &self.keys {
+            let in_slot = self.crowded.get(slot).copied();
+            let mut weight = in_slot.map_or(scale, |it| it * crowded_scale);
+            let Some(end) = name.iter().skip(prefix_bytes).position(|it| *it == delimiter) else {
+                other.0.push((name.clone(), weight));
+                continue;
+            };
+            let prefix = name.slice(..=prefix_bytes + end);
+            if slot_of(self.hash, &prefix).is_some_and(|it| it != self.scope) {
+                // Similar keys in the rest of the ring have other hash tags.
+                let own = in_slot.unwrap_or(1.0);
+                other.0.extend((weight > own).then(|| (name.clone(), weight - own)));
+                weight = own;
+            }
+            groups.entry(prefix).or_default().0.push((name.clone(), weight));
+        }
+        let mut groups: Vec<_> = groups.into_iter().collect();
+        groups.sort_by_cached_key(|(_, group)| std::cmp::Reverse(group.n_keys()));
+        let mut prefixes = Vec::new();
+        for (prefix, group) in groups {
+            let is_exact = group.n_keys() == group.0.len() as u64;
+            if prefixes.len() < MAX_PREFIXES && (is_exact || group.0.len() >= MIN_PREFIX_KEYS) {
+                prefixes.push((prefix, group));
+            } else {
+                other.0.extend(group.0);
+            }
+        }
+        Estimate { prefixes, other }
+    }
+
+    /// How many crowded slots the ring has for each that was found. A single one is no evidence
+    /// of others, and together they cannot hold more keys than the database.
+    fn crowded_scale(&self, scale: f64, n_stored: u64) -> f64 {
+        let n_slots = self.crowded.keys().filter(|slot| self.n_keys_in(**slot) > 0).count();
+        if n_slots <= 1 {
+            return 1.0;
+        }
+        let weights = self.keys.iter().filter_map(|(_, slot)| self.crowded.get(slot));
+        let n_spread = (self.keys.len() - weights.clone().count()) as f64 * scale;
+        let limit = (n_stored as f64 - n_spread) / weights.sum::<f64>();
+        (scale - (scale - 1.0) / n_slots as f64).min(limit).max(1.0)
+    }
+}
+
+impl Estimate {
+    fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.prefixes.iter().map(|(_, group)| group).chain([&self.other])
+    }
+
+    /// The names whose sizes to read. The groups take turns, in case time runs out.
+    pub(super) fn names_to_measure(&self) -> Vec<Bytes> {
+        let quota = MAX_MEASURED_KEYS / self.groups().count();
+        let mut names = Vec::new();
+        for turn in 0..quota {
+            for Group(keys) in self.groups() {
+                let index = turn * keys.len().max(quota) / quota;
+                names.extend(keys.get(index).map(|(name, _)| name.clone()));
+            }
+        }
+        names
+    }
+
+    /// How many of the database's `n_stored` keys lie in crowded slots that the sample has missed.
+    pub(super) fn n_unsampled(&self, n_stored: u64) -> u64 {
+        let n_keys = self.groups().map(Group::n_keys).fold(0, u64::saturating_add);
+        let is_explained = n_keys as f64 >= MIN_EXPLAINED * n_stored as f64;
+        if is_explained { 0 } else { n_stored - n_keys }
+    }
+}
+
+impl Group {
+    pub(super) fn n_keys(&self) -> u64 {
+        self.0.iter().map(|(_, weight)| weight).sum::<f64>().round() as u64
+    }
+
+    /// Estimates the total size from the `sizes` of some keys. Returns `None` if it has keys, but
+    /// none of them was measured.
+    pub(super) fn n_bytes(&self, sizes: &BTreeMap<Bytes, u64>) -> Option<u64> {
+        if self.0.is_empty() {
+            return Some(0);
+        }
+        let measured =
+            self.0.iter().filter_map(|(name, weight)| Some((*sizes.get(name)?, *weight)));
+        let n_keys: f64 = measured.clone().map(|(_, weight)| weight).sum();
+        let n_bytes: f64 = measured.map(|(size, weight)| size as f64 * weight).sum();
+        (n_keys > 0.0).then(|| (n_bytes / n_keys * self.n_keys() as f64).round() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests;

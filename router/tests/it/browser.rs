@@ -1,0 +1,189 @@
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+use shard_api::UsersFile;
+use tempfile::TempDir;
+use testkit::{Client, until};
+
+use crate::world::{World, key_in, part};
+
+#[track_caller]
+fn get(world: &World, path: &str) -> Json {
+    let response = world.get(path);
+    assert_eq!(response.status, 200, "{path}: {}", response.body);
+    response.json()
+}
+
+/// Follows the cursor to the end, and returns the array `field` of each page.
+fn pages(world: &World, path: &str, field: &str) -> Vec<Vec<Json>> {
+    let mut pages = Vec::new();
+    let mut cursor = json!("");
+    while !cursor.is_null() {
+        let page = get(world, &format!("{path}&cursor={}", cursor.as_str().expect("a string")));
+        pages.push(page[field].as_array().expect("an array").clone());
+        cursor = page["cursor"].clone();
+    }
+    pages
+}
+
+fn texts(pages: &[Vec<Json>], pointer: &str) -> Vec<String> {
+    let text = |item: &Json| item.pointer(pointer).and_then(Json::as_str).map(str::to_owned);
+    pages.iter().flatten().map(|item| text(item).expect("text")).collect()
+}
+
+fn search(world: &World, query: &str) -> Vec<String> {
+    let mut names = texts(&pages(world, &format!("/keys?{query}"), "keys"), "/name/text");
+    names.sort();
+    names
+}
+
+/// Replaces `#` with each number below `count`. The results are in ascending order.
+fn numbered(template: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| template.replace('#', &format!("{number:03}"))).collect()
+}
+
+fn fill(client: &mut Client, template: &str, count: usize) {
+    client.send_all(numbered(template, count));
+    for _ in 0..count {
+        let reply = client.reply();
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+}
+
+#[test]
+fn keys_are_found_by_pattern_and_summed_by_prefix() {
+    let world = World::start(2);
+    let mut client = world.client();
+    fill(&mut client, "SET user:name:# x", 150);
+    fill(&mut client, "SET user:{a}:# x", 120);
+    fill(&mut client, "RPUSH [q]:# x", 3);
+    let first = get(&world, "/keys");
+    assert!(first["cursor"].is_string() && first["progress"].as_f64() < Some(1.0));
+    assert_eq!(search(&world, "pattern=*name*"), numbered("user:name:#", 150));
+    assert_eq!(search(&world, "pattern=user:%7Ba%7D*"), numbered("user:{a}:#", 120));
+    assert_eq!(search(&world, "prefix=%5Bq%5D"), numbered("[q]:#", 3));
+    assert_eq!(search(&world, "type=list"), numbered("[q]:#", 3));
+    assert_eq!(search(&world, "pattern=%5Bq%5D:001"), ["[q]:001"]);
+    for query in ["pattern=missing", "pattern=user:name:001&type=set", "database=1"] {
+        assert!(search(&world, query).is_empty(), "{query}");
+    }
+
+    let size: u64 = client.call("MEMORY USAGE user:name:000").parse().expect("a size");
+    let top = get(&world, "/keys/prefixes");
+    assert_eq!(top["complete"], true);
+    assert_eq!(top["prefixes"][0]["keys"], 270);
+    let users = get(&world, "/keys/prefixes?prefix=user:");
+    assert_eq!(users["prefixes"][0]["prefix"]["id"], "user:name:");
+    assert_eq!(users["prefixes"][0]["bytes"], 150 * size);
+    assert_eq!(users["prefixes"][1]["keys"], 120);
+    assert_eq!(get(&world, "/keys/prefixes?prefix=%5B&delimiter=/")["other"]["keys"], 3);
+}
+
+#[test]
+fn every_type_of_collection_is_read_in_pages() {
+    let world = World::start(1);
+    let mut client = world.client();
+    // A scan returns all of this hash at once, but not all of the set.
+    for (kind, command, count, pointer) in [
+        ("list", "RPUSH list #", 150, "/value/text"),
+        ("set", "SADD set #", 300, "/value/text"),
+        ("zset", "ZADD zset 1#.5 #", 150, "/value/text"),
+        ("hash", "HSET hash # v", 150, "/field/text"),
+        ("stream", "XADD stream 18446744073709551615-1# f #", 150, "/fields/0/value/text"),
+    ] {
+        fill(&mut client, command, count);
+        let path = format!("/keys/value?key={kind}");
+        let pages = pages(&world, &path, "items");
+        assert_eq!(pages.iter().map(Vec::len).max(), Some(100), "{kind}");
+        let mut elements = texts(&pages, pointer);
+        if matches!(kind, "set" | "hash") {
+            elements.sort();
+        }
+        assert_eq!(elements, numbered("#", count), "{kind}");
+        let end = get(&world, &format!("{path}&cursor={0}-{0}", u64::MAX));
+        let shown = json!([end["type"], end["length"], end["items"], end["cursor"]]);
+        assert_eq!(shown, json!([kind, count, [], null]));
+    }
+    assert_eq!(get(&world, "/keys/value?key=zset&cursor=7")["items"][0]["score"], "1007.5");
+    assert_eq!(client.call("HEXPIRE hash 9000 FIELDS 1 042"), "[1]");
+    let mut fields = pages(&world, "/keys/value?key=hash", "items").concat();
+    fields.retain(|item| item["ttl_ms"].is_u64());
+    assert_eq!(texts(&[fields], "/field/text"), ["042"]);
+}
+
+#[test]
+fn binary_and_long_strings_arrive_intact_and_do_not_count_as_accessed() {
+    let world = World::start(1);
+    let mut client = world.client();
+    let set: [&[u8]; 5] = [b"SET", b"\xff\0 +&%", b"\xfe\0", b"EX", b"9000"];
+    assert_eq!(client.call_with(&set), "OK");
+    let ids = texts(&pages(&world, "/keys?", "keys"), "/name/id");
+    let key = get(&world, &format!("/keys/value?key={}", ids[0]));
+    assert_eq!(key["items"][0]["value"]["base64"], "/gA=");
+    assert_eq!(key["shard"], "kv-0");
+    assert!(key["ttl_ms"].is_u64() && key["bytes"].is_u64(), "{key}");
+
+    let long = "€".repeat(100_000);
+    assert_eq!(client.call(&format!("SET long {long}")), "OK");
+    let mut frequency = || client.call("OBJECT FREQ long").parse::<u8>().expect("a number");
+    let before = frequency();
+    assert_eq!(search(&world, "pattern=l*"), ["long"]);
+    let parts = texts(&pages(&world, "/keys/value?key=long", "items"), "/value/text");
+    assert!(parts.len() == 2 && parts.concat() == long);
+    assert!(frequency() <= before);
+}
+
+#[test]
+fn a_page_shrinks_if_its_elements_are_far_larger_than_estimated() {
+    let world = World::start_with(1, |config| config.clients_bytes_max = 2 << 20);
+    let mut client = world.client();
+    // The large elements lie between those from which the size is estimated.
+    fill(&mut client, "RPUSH list x", 10);
+    fill(&mut client, &format!("RPUSH list {}", "x".repeat(64 << 10)), 40);
+    fill(&mut client, &format!("RPUSH list{}", " x".repeat(1_000)), 1);
+    assert_eq!(get(&world, "/keys/value?key=list")["cursor"], "10");
+}
+
+#[test]
+fn a_hung_shard_ends_a_scan_but_not_the_lookup_of_another_shards_key() {
+    let world = World::start_with(2, |config| config.retry_timeout = Duration::from_secs(1));
+    let key = key_in(part(1, 2));
+    until("the key is set", || world.client().call(&format!("SET {key} x")) == "OK");
+    world.shards[0].hold(true);
+    assert_eq!(world.get("/keys").status, 503);
+    until("the key is found", || {
+        world.get(&format!("/keys?pattern={key}")).json()["keys"][0]["shard"] == "kv-1"
+    });
+    world.shards[0].hold(false);
+}
+
+#[test]
+fn requests_need_the_right_to_read_their_database_and_are_refused_during_a_restore() {
+    let dir = TempDir::new().expect("a directory");
+    let path = dir.path().join("users");
+    std::fs::write(&path, "shop read:1 secret\n").expect("written");
+    let users = UsersFile::open(path).expect("valid users");
+    let world = World::start_with(1, |config| config.users = Some(users));
+    let login = [("Authorization", "Basic c2hvcDpzZWNyZXQ=")];
+    let status = |path: &str| world.http("GET", path, &login, b"").status;
+    until("the user can log in", || status("/keys?database=1") == 200);
+    for (path, allowed) in [("/keys?", 200), ("/keys/prefixes?", 200), ("/keys/value?key=a", 404)] {
+        assert_eq!(world.get(path).status, 401, "{path}");
+        for (query, expected) in [
+            ("database=1", allowed),
+            ("", 403),
+            ("database=2", 403),
+            ("database=16", 400),
+            ("database=1&database=2", 400),
+            ("database=1&cursor=x", 400),
+        ] {
+            assert_eq!(status(&format!("{path}&{query}")), expected, "{path}&{query}");
+        }
+    }
+    world.memberships.send_modify(|known| {
+        known.generation += 1;
+        known.document.epoch += 1;
+        known.document.restoring = true;
+    });
+    until("the restore hides the keys", || status("/keys?database=1") == 503);
+}
