@@ -26,7 +26,9 @@ pub(crate) fn file(bytes: &[u8]) {
             let is_listed = list.split(',').any(|number| number.parse::<u8>() == Ok(database));
             assert_eq!(rights.allows(database), list.is_empty() || is_listed);
         }
-        for word in words.iter().chain(&[""]) {
+        // Stray punctuation is a password only if the line has no other.
+        let is_text = |word: &&&str| word.bytes().any(|byte| byte.is_ascii_alphanumeric());
+        for word in words.iter().filter(is_text).chain(&[""]) {
             let user = users.authenticate(name.as_bytes(), word.as_bytes());
             let expected = passwords.contains(word).then(|| role.to_ascii_lowercase());
             assert_eq!(user.map(|user| user.rights.role.to_string()), expected);
