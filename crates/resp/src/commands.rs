@@ -9,6 +9,7 @@ mod table;
 
 use std::ops::Range;
 
+pub(crate) use confinement::unmarked_args;
 pub use confinement::{
     Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, split_confined,
 };

@@ -3,8 +3,8 @@
 use ring::DatabaseSet;
 
 use super::{CommandSpec, Id, Kind, lookup};
-use crate::Command;
 use crate::number::parse_integer;
+use crate::{Command, is_keyword};
 
 /// The channel on which a RESP2 client gets redirected invalidations.
 pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -142,17 +142,28 @@ pub fn is_channel_visible(channel: &[u8], own: DatabaseSet) -> bool {
 /// is part of the command, so it survives retries, transactions and forwarding. Code that does not
 /// expect a mark rejects the argument, and so does all code if the client has sent a mark too.
 pub fn confine(command: &Command, own: DatabaseSet) -> Option<Command> {
-    let spec = lookup(command.name())?;
-    let position = match spec.id {
-        _ if spec.is_script() => 2,
-        Id::PubSub => 1,
-        Id::Function if command.arg_is(1, "LOAD") => 1,
-        _ => return None,
-    };
+    let position = mark_position(command)?;
     let marked = [command.arg(position)?, format!("@{own}").as_bytes()].concat();
     let mut words: Vec<&[u8]> = command.args().collect();
     *words.get_mut(position)? = marked.as_slice();
     Some(Command::new(&words))
+}
+
+/// The name and the arguments of a command, without the mark of [`confine`].
+pub(crate) fn unmarked_args(command: &Command) -> impl Iterator<Item = &[u8]> {
+    let position = mark_position(command);
+    let words = command.args().enumerate();
+    words.map(move |(at, word)| if Some(at) == position { split_confined(word).0 } else { word })
+}
+
+fn mark_position(command: &Command) -> Option<usize> {
+    let spec = lookup(command.name())?;
+    match spec.id {
+        _ if spec.is_script() => Some(2),
+        Id::PubSub => Some(1),
+        Id::Function if is_keyword(split_confined(command.arg(1)?).0, "LOAD") => Some(1),
+        _ => None,
+    }
 }
 
 /// Splits an argument into its text and the databases of [`confine`]. An invalid mark stays in the

@@ -6,6 +6,7 @@ pub(super) mod monitor;
 use crate::commands::{Id, Rights, Role, arity_error, lookup};
 use crate::{Command, Limits, Protocol, is_keyword};
 use bytes::Bytes;
+use ring::DatabaseSet;
 
 pub use self::client::ConnectionStatus;
 use self::client::check_printable;
@@ -202,12 +203,12 @@ impl Session {
         self.user().map_or(DEFAULT_USER, |user| &user.name)
     }
 
-    /// What the client may do. A locked client has the weakest role, and is refused regardless.
+    /// What the client may do. A locked client has no database, so RESET never widens its rights.
     #[inline]
     pub const fn rights(&self) -> Rights {
         match &self.login {
             Login::Open => Rights::of(Role::Admin),
-            Login::Locked => Rights::of(Role::Read),
+            Login::Locked => Rights { role: Role::Read, databases: Some(DatabaseSet::EMPTY) },
             Login::User(user) => user.rights,
         }
     }

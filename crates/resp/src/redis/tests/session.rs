@@ -182,6 +182,7 @@ fn a_transaction_is_aborted_by_a_forbidden_command_or_a_lowered_role() {
     }
     check(&mut session, &[("RESET", "+RESET"), ("PING", NOAUTH)]);
     assert_eq!(session.user(), None);
+    assert!(!session.rights().allows(0));
 }
 
 #[test]
