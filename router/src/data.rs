@@ -48,8 +48,12 @@ mod worker;
 pub(crate) enum Request {
     /// A database, a command, and the channel for its reply and the account that holds it.
     Command(u8, Command, oneshot::Sender<(Bytes, Account)>),
-    /// A pipeline. The permit counts it against the router's limit until it has ended.
-    Pipeline { pipeline: Box<SubmittedPipeline>, deadline: Instant, permit: OwnedSemaphorePermit },
+    /// A pipeline. The permits count it against the router's limits until it has ended.
+    Pipeline {
+        pipeline: Box<SubmittedPipeline>,
+        deadline: Instant,
+        permits: Arc<[OwnedSemaphorePermit]>,
+    },
 }
 
 /// A data thread's state, listener and input channels.
@@ -173,9 +177,9 @@ async fn serve_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker
                     // The HTTP client may have gone away, in which case nobody needs the reply.
                     bytes.map(|bytes| reply.send((bytes, account)));
                 }
-                Request::Pipeline { pipeline, deadline, permit } => {
+                Request::Pipeline { pipeline, deadline, permits } => {
                     client_task::run_pipeline(pipeline, deadline, &worker).await;
-                    drop(permit);
+                    drop(permits);
                 }
             }
         });

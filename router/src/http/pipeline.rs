@@ -82,7 +82,8 @@ pub(super) async fn post(
     let commands = decode(body, Limits::for_values(value_limit))?;
     let (sender, replies) = oneshot::channel();
     let pipeline = SubmittedPipeline::new(commands, account, max_bytes, sender);
-    api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permit })?;
+    let permits = [permit].into();
+    api.submit(Request::Pipeline { pipeline: Box::new(pipeline), deadline, permits })?;
     let replies = replies.await;
     // This is how a backup, a restore or an import records its state.
     api.0.memory.invalidate_records();

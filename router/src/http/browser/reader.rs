@@ -1,10 +1,11 @@
 //! Shell. Runs the commands of one request as pipelines, within limits on time and memory.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use resp::commands::Rights;
 use resp::redis::{ErrorKind, RESTORING};
 use resp::{Command, Decoded, Value, encode};
@@ -23,7 +24,9 @@ use crate::memory::{Account, Usage};
 use crate::routing::table::Table;
 
 /// The maximum number of requests that run at a time. Further ones wait.
-const MAX_REQUESTS: usize = 4;
+const MAX_REQUESTS: usize = 8;
+/// How many of those may come from users with the same rights, such as those of one application.
+const MAX_REQUESTS_PER_ROLE: usize = 4;
 /// A request may take as long as a command may wait for its range, within these bounds.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 /// It ends before `kubectl ringkv console` would give up on the router.
@@ -35,8 +38,8 @@ const MAX_OVERHEAD_BYTES: usize = 18 << 20;
 /// The limits that all requests of the key browser share.
 pub(in crate::http) struct Limits {
     requests: Arc<Semaphore>,
-    /// Separate from `requests`, because a pipeline outlives a request that is abandoned.
-    pipelines: Arc<Semaphore>,
+    /// A semaphore lasts while a request holds it or waits for it.
+    requests_by_role: Mutex<Vec<(Rights, Weak<Semaphore>)>>,
     duration: Duration,
 }
 
@@ -44,9 +47,31 @@ impl Limits {
     pub(in crate::http) fn new(config: &Config) -> Self {
         Self {
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
-            pipelines: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            requests_by_role: Mutex::default(),
             duration: config.retry_timeout.clamp(MIN_DURATION, MAX_DURATION),
         }
+    }
+
+    /// Waits for the role's permit first, so that its backlog stays out of the shared queue.
+    async fn admit(
+        &self,
+        rights: Rights,
+        deadline: Instant,
+    ) -> Result<Arc<[OwnedSemaphorePermit]>, BrowseError> {
+        let own = acquire(&self.semaphore_of(rights), deadline).await?;
+        let shared = acquire(&self.requests, deadline).await?;
+        Ok([own, shared].into())
+    }
+
+    fn semaphore_of(&self, rights: Rights) -> Arc<Semaphore> {
+        let mut roles = self.requests_by_role.lock();
+        roles.retain(|(_, semaphore)| semaphore.strong_count() > 0);
+        let existing = roles.iter().find(|it| it.0 == rights).and_then(|it| it.1.upgrade());
+        existing.unwrap_or_else(|| {
+            let semaphore = Arc::new(Semaphore::new(MAX_REQUESTS_PER_ROLE));
+            roles.push((rights, Arc::downgrade(&semaphore)));
+            semaphore
+        })
     }
 }
 
@@ -56,14 +81,15 @@ pub(super) struct Reader {
     pub(super) table: Arc<Table>,
     pub(super) hash: KeyHash,
     deadline: Instant,
-    _permit: OwnedSemaphorePermit,
+    /// Shared with the current pipeline, which outlives a request that is abandoned.
+    permits: Arc<[OwnedSemaphorePermit]>,
 }
 
 impl Reader {
     pub(super) async fn open(api: &Api, rights: Rights, database: u8) -> Result<Self, HttpError> {
         check_database(rights, database)?;
         let deadline = Instant::now() + api.0.browser.duration;
-        let permit = acquire(&api.0.browser.requests, deadline).await?;
+        let permits = api.0.browser.admit(rights, deadline).await?;
         let table = Arc::clone(&api.0.tables.borrow());
         if table.document.is_none() {
             return Err(BrowseError::Busy.into());
@@ -73,7 +99,7 @@ impl Reader {
             return Err(BrowseError::of_reply(RESTORING.as_bytes()).into());
         }
         let hash = KeyHash { database, ..table.key_hash() };
-        Ok(Self { api: api.clone(), table, hash, deadline, _permit: permit })
+        Ok(Self { api: api.clone(), table, hash, deadline, permits })
     }
 
     /// Whether less than half of the time has passed, so that optional work may start.
@@ -94,7 +120,7 @@ impl Reader {
         commands: Vec<Command>,
     ) -> Result<(Vec<Value>, Account), BrowseError> {
         let inner = &self.api.0;
-        let permit = acquire(&inner.browser.pipelines, self.deadline).await?;
+        let permits = Arc::clone(&self.permits);
         let mut account = inner.router.budget.account();
         account.complete_request(commands.iter().map(|it| it.raw().len()).sum());
         let setup = [
@@ -107,7 +133,7 @@ impl Reader {
         let max_bytes = inner.value_limit.for_clients(&self.table) + MAX_OVERHEAD_BYTES;
         let (sender, receiver) = oneshot::channel();
         let pipeline = Box::new(SubmittedPipeline::new(commands, account, max_bytes, sender));
-        let request = Request::Pipeline { pipeline, deadline: self.deadline, permit };
+        let request = Request::Pipeline { pipeline, deadline: self.deadline, permits };
         self.api.submit(request).map_err(|_| BrowseError::Busy)?;
         let (chunks, mut account) = match timeout_at(self.deadline, receiver).await {
             Ok(Ok(Ok(replies))) => replies,
@@ -164,6 +190,8 @@ fn parse(
 
 #[cfg(test)]
 mod tests {
+    use resp::commands::Role;
+
     use super::*;
     use crate::Source;
 
@@ -176,15 +204,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_waits_for_its_turn_only_until_its_deadline() {
+    async fn requests_are_limited_for_each_role_and_in_total() {
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         let limits = Limits::new(&config);
         assert_eq!(limits.duration, MAX_DURATION);
         let mut running = Vec::new();
-        while let Ok(permit) = acquire(&limits.requests, Instant::now()).await {
-            running.push(permit);
+        for (role, n_running) in [
+            (Role::Read, MAX_REQUESTS_PER_ROLE),
+            (Role::Write, MAX_REQUESTS),
+            (Role::Admin, MAX_REQUESTS),
+        ] {
+            while let Ok(permits) = limits.admit(Rights::of(role), Instant::now()).await {
+                running.push(permits);
+            }
+            assert_eq!(running.len(), n_running, "{role}");
         }
-        assert_eq!(running.len(), MAX_REQUESTS);
+        running.clear();
+        assert!(limits.admit(Rights::of(Role::Read), Instant::now()).await.is_ok());
+        assert_eq!(limits.requests_by_role.lock().len(), 1);
     }
 }
