@@ -132,3 +132,21 @@ fn the_size_of_a_short_collection_counts_each_element_once() {
     let n_bytes: usize = shard.call("MEMORY USAGE k").parse().unwrap();
     assert!((VALUE_BYTES..VALUE_BYTES + 200).contains(&n_bytes), "{n_bytes}");
 }
+
+#[test]
+fn the_size_of_a_collection_is_extrapolated_after_16_mib() {
+    // At the limit, the short elements are not read, and count like the long ones.
+    for (element_bytes, expected_mib) in [((8 << 20) - 1_000, 15), (8 << 20, 32)] {
+        let mut shard = Fixture::new();
+        shard.limits().max_value_bytes = element_bytes;
+        shard.limits().max_pending_bytes = 4 * element_bytes;
+        let long = vec![b'v'; element_bytes];
+        for element in [&long[..], &long[..], &b"a"[..], &b"b"[..]] {
+            shard.call_command(&Command::new(&[&b"RPUSH"[..], b"k", element]));
+            shard.sync();
+        }
+        assert_eq!(shard.call("LLEN k"), "4");
+        let n_bytes: usize = shard.call("MEMORY USAGE k").parse().unwrap();
+        assert_eq!(n_bytes >> 20, expected_mib, "{n_bytes}");
+    }
+}
