@@ -1,6 +1,6 @@
 # The ringkv image. It contains a single static binary and no shell. The operator, storage pods and
 # routers each run a subcommand of that binary. Without arguments, it runs a whole cluster; see
-# docs/containers.md. Podman and buildah keep the health check only in the Docker format.
+# docs/start/containers.md. Podman and buildah keep the health check only in the Docker format.
 #
 #   docker build --file Containerfile --tag ringkv .
 #   podman build --format docker --tag ringkv .

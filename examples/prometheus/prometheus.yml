@@ -1,6 +1,6 @@
 # Scrapes ringkv without the Prometheus Operator, with the labels that the chart's alerts and
 # dashboard expect. Copy the jobs into your configuration. Prometheus must be allowed to list and
-# watch pods. See docs/monitoring.md.
+# watch pods. See docs/operate/monitoring.md.
 global:
   scrape_interval: 30s
 

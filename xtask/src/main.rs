@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use stages::Options;
 
-/// Tests, repository checks, benchmarks and releases; see docs/testing.md
+/// Tests, repository checks, benchmarks and releases; see docs/internals/testing.md
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask")]
 struct Cli {

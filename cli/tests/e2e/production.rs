@@ -1,4 +1,4 @@
-//! The production profile: its shape, and the costs that docs/transactions.md states.
+//! The production profile: its shape, and the costs that docs/develop/transactions.md states.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -7,13 +7,13 @@ use crate::components::Components;
 use crate::repository::crd_version;
 
 const COMMANDS_INTRODUCTION: &str = "\
-ringkv supports the commands below. [Compatibility](../compatibility.md) lists where they differ
+ringkv supports the commands below. [Compatibility](../develop/compatibility.md) lists where they differ
 from Redis.
 
 In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. A command can
-combine any keys [atomically](../transactions.md).
+combine any keys [atomically](../develop/transactions.md).
 
-Each command needs at least the listed [role](../security.md#users-and-roles). The roles are, in
+Each command needs at least the listed [role](../operate/security.md#users-and-roles). The roles are, in
 ascending order, `read`, `write` and `admin`.";
 
 const KVCLUSTER_INTRODUCTION: &str = "\
@@ -25,7 +25,7 @@ const METRICS_INTRODUCTION: &str = "\
 Each component serves Prometheus metrics at `/metrics` on its HTTP port. A host that runs several
 replicas serves the metrics of all of them, and adds the label `server` with the shard's name. A
 storage pod's metrics port adds that label for an unreplicated shard too. See also
-[monitoring](../monitoring.md).";
+[monitoring](../operate/monitoring.md).";
 
 /// The metrics that have samples, and therefore labels, only while TLS is on.
 const CERTIFICATE_METRICS: [&str; 2] =
@@ -83,7 +83,7 @@ fn role(command: &CommandSpec) -> String {
 fn across_shards(command: &CommandSpec) -> &'static str {
     match (command.kind, command.spread) {
         (Kind::Read | Kind::Write, Spread::Elements | Spread::Sum | Spread::Ok) => {
-            "It can be [split](../transactions.md#split-commands)."
+            "It can be [split](../develop/transactions.md#split-commands)."
         }
         _ => "",
     }

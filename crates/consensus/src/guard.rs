@@ -1,5 +1,5 @@
 //! Pure. Validates messages from other replicas. Given a bad message, raft-rs can panic, or commit
-//! or retain the wrong entries (docs/replication-design.md).
+//! or retain the wrong entries (docs/internals/replication-design.md).
 
 use planted::Bug;
 use raft::eraftpb::{Message, MessageType, SnapshotMetadata};

@@ -17,7 +17,7 @@ fn every_place_names_the_same_versions_of_kubernetes() {
     for (file, expected) in [
         ("Cargo.toml", format!("\"v{}\"", OLDEST.replace('.', "_"))),
         ("README.md", range.clone()),
-        ("docs/getting-started.md", range.clone()),
+        ("docs/start/getting-started.md", range.clone()),
         ("charts/ringkv/README.md", range),
         (".github/workflows/e2e.yml", format!("node: v{OLDEST}.")),
     ] {

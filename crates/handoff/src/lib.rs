@@ -1,5 +1,5 @@
 //! Pure. The handoff protocol, which moves the ownership and records of ranges from a source shard
-//! to a target shard (docs/protocol.md). This crate uses no I/O, clock or randomness.
+//! to a target shard (docs/internals/protocol.md). This crate uses no I/O, clock or randomness.
 //!
 //! [`Decisions`] is a shard's durable ownership state. The caller feeds it requests and events,
 //! persists it whenever it has changed, and only then performs effects and responds.

@@ -1,4 +1,4 @@
-//! Shell. Moves a cluster that is in use to Redis or Valkey, as docs/migration.md describes.
+//! Shell. Moves a cluster that is in use to Redis or Valkey, as docs/start/migration.md describes.
 //!
 //! The tests run the RedisShake binary that `REDIS_SHAKE` names. Without one, they send the
 //! commands of its scan mode themselves.
@@ -17,7 +17,7 @@ use tokio::process::Command;
 
 use crate::Target;
 
-const MANUAL: &str = include_str!("../../../docs/migration.md");
+const MANUAL: &str = include_str!("../../../docs/start/migration.md");
 const LARGE_SET_MEMBERS: usize = 140_000;
 
 #[test]

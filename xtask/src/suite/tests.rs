@@ -58,12 +58,12 @@ fn a_change_selects_the_stages_that_it_can_affect() {
     let always = "format,clippy,minimal,lints,unit";
     for (paths, flags) in [
         ("", format!("--only {always}")),
-        ("docs/backup.md", format!("--only {always},end-to-end")),
-        ("router/console/a.js docs/console.md", format!("--only {always},console,end-to-end")),
+        ("docs/operate/backup.md", format!("--only {always},end-to-end")),
+        ("router/console/a.js docs/operate/console.md", format!("--only {always},console,end-to-end")),
         ("operator/src/a.rs", format!("--only {always},operator-faults,kubernetes,mutations")),
         ("router/src/data.rs", "--full --skip operator-faults,kubernetes".to_owned()),
         ("router/src/database.rs", "--full".to_owned()),
-        ("docs/backup.md Cargo.lock", "--full".to_owned()),
+        ("docs/operate/backup.md Cargo.lock", "--full".to_owned()),
     ] {
         assert_eq!(selected(paths), names(&flags), "{paths}");
     }
@@ -106,7 +106,7 @@ fn a_run_uses_the_smallest_build_that_suffices() {
 
 #[test]
 fn every_stage_follows_its_builds_and_is_documented() {
-    let manual = include_str!("../../../docs/testing.md");
+    let manual = include_str!("../../../docs/internals/testing.md");
     for (index, stage) in STAGES.iter().enumerate() {
         for need in stage.needs {
             assert!(STAGES[..index].iter().any(|earlier| earlier.name == *need), "{need}");

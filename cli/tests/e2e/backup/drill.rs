@@ -1,4 +1,4 @@
-//! The restore drill in docs/backup.md works as it is written.
+//! The restore drill in docs/operate/backup.md works as it is written.
 
 use std::{env, fs};
 
@@ -17,7 +17,7 @@ fn the_restore_drill_of_the_manual_works() -> anyhow::Result<()> {
         if !is_installed("redis-cli", "redis-tools") {
             return Ok(());
         }
-        let steps = steps(&fs::read_to_string(stages::root().join("docs/backup.md"))?, HEADING);
+        let steps = steps(&fs::read_to_string(stages::root().join("docs/operate/backup.md"))?, HEADING);
         ensure!(!steps.is_empty(), "the manual shows no command under {HEADING:?}");
         let live = LocalCluster::start(Options::shards(3)).await?;
         let scratch = LocalCluster::start(Options::shards(2)).await?;
@@ -47,7 +47,7 @@ fn the_restore_drill_of_the_manual_works() -> anyhow::Result<()> {
             let output = shell.env_clear().env("PATH", &path).output().await?;
             ensure!(output.status.success(), "{command}: {output:?}");
             compare(&step.output, &String::from_utf8_lossy(&output.stdout))
-                .map_err(|difference| anyhow!("docs/backup.md:{}: {difference}", step.line))?;
+                .map_err(|difference| anyhow!("docs/operate/backup.md:{}: {difference}", step.line))?;
         }
         Ok(())
     })

@@ -85,7 +85,7 @@ fn status_and_plan(plugin: &Plugin, namespace: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Uses exactly the permissions that docs/kubectl-plugin.md lists.
+/// Uses exactly the permissions that docs/operate/kubectl-plugin.md lists.
 fn without_access_to_secrets(plugin: &Plugin, cluster: &Cluster) -> anyhow::Result<()> {
     fn rule(group: &str, resource: &str, verbs: [&str; 2]) -> Value {
         json!({ "apiGroups": [group], "resources": [resource], "verbs": verbs })

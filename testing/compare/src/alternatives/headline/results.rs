@@ -108,7 +108,7 @@ impl Section {
     /// A section with a chart of its own, and the same figures as a table.
     pub(super) fn of_curves(title: &'static str, curves: Curves) -> Self {
         let method = format!(
-            "{}.\nThe [benchmarks](../benchmarks.md#scaling-out) describe the method.\n\n\
+            "{}.\nThe [benchmarks](benchmarks.md#scaling-out) describe the method.\n\n\
              ![The figures of the following table](../{})",
             curves.conditions,
             curves.chart()

@@ -1,4 +1,4 @@
-//! Shell. The drill of docs/continuous-backup.md: a flushed database is brought back while another
+//! Shell. The drill of docs/operate/continuous-backup.md: a flushed database is brought back while another
 //! one serves, and a new cluster starts from the moment before the flush.
 
 use std::fs;
