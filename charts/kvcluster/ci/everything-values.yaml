@@ -35,7 +35,7 @@ pvcRetentionPolicy:
   whenDeleted: Delete
   whenReplaced: Retain
 clusterVersion: 0.3
-image: registry.example.com/ringkv:0.3.0
+image: registry.example.com/ringkv:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:
   - name: registry
@@ -224,5 +224,5 @@ restore:
 paused: true
 hibernated: true
 tests:
-  image: registry.example.com/ringkv:0.3.0
+  image: registry.example.com/ringkv:0.4.0
   url: http://everything.example.com:5000
