@@ -1,5 +1,6 @@
 //! Shell. A shard's part in the snapshot of a cluster: it goes through the barrier, keeps the
-//! snapshot open, and serves its pages (docs/internals/protocol.md). This runs on the control thread.
+//! snapshot open, and serves its pages (docs/internals/protocol.md). This runs on the control
+//! thread.
 
 mod archive;
 mod catalog;

@@ -69,9 +69,10 @@ async fn create_job(cluster: &Cluster) -> Result<String, Failure> {
     let (name, cron_job) = (cluster.name(), cluster.names().backup());
     if cluster.resource["spec"]["backup"].is_null() {
         return Err(Failure::other(format!(
-            "kvcluster/{name} has no backup destination; add one to its spec, as docs/operate/backup.md \
-             explains:\n  backup:\n    location: s3://BUCKET/{name}\n    credentialsSecret: \
-             SECRET\n    schedule: \"0 3 * * *\"\n    suspend: true    # to back up only on request"
+            "kvcluster/{name} has no backup destination; add one to its spec, as \
+             docs/operate/backup.md explains:\n  backup:\n    location: s3://BUCKET/{name}\n    \
+             credentialsSecret: SECRET\n    schedule: \"0 3 * * *\"\n    suspend: true    \
+             # to back up only on request"
         )));
     }
     let source = format!("cronjob/{cron_job}");

@@ -7,14 +7,14 @@ use crate::components::Components;
 use crate::repository::crd_version;
 
 const COMMANDS_INTRODUCTION: &str = "\
-ringkv supports the commands below. [Compatibility](../develop/compatibility.md) lists where they differ
-from Redis.
+ringkv supports the commands below. [Compatibility](../develop/compatibility.md) lists where they
+differ from Redis.
 
 In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. A command can
 combine any keys [atomically](../develop/transactions.md).
 
-Each command needs at least the listed [role](../operate/security.md#users-and-roles). The roles are, in
-ascending order, `read`, `write` and `admin`.";
+Each command needs at least the listed [role](../operate/security.md#users-and-roles). The roles
+are, in ascending order, `read`, `write` and `admin`.";
 
 const KVCLUSTER_INTRODUCTION: &str = "\
 A `KvCluster` (`ringkv.dev/v1alpha1`) describes one ringkv cluster. Standard Kubernetes types, such

@@ -1,4 +1,5 @@
-//! Pure. The barrier that makes the snapshots of all shards one instant (docs/internals/protocol.md).
+//! Pure. The barrier that makes the snapshots of all shards one instant
+//! (docs/internals/protocol.md).
 //!
 //! Each shard holds its clients' commands and takes a snapshot ([`Gate`]). Once all have done so,
 //! the router releases them, and checks their confirmations ([`Cut`]). If every shard confirms, all

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::plan::Plan;
 use crate::result::RunResult;
 
-/// One run, with its fields in column order. docs/reference/benchmarks.md describes the columns. An unset
-/// parameter leaves its column empty.
+/// One run, with its fields in column order. docs/reference/benchmarks.md describes the columns. An
+/// unset parameter leaves its column empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "docs/reference/benchmarks.md describes the columns")]
 pub struct Row {

@@ -1,5 +1,6 @@
 //! Pure. The invariants of the ownership protocol, as predicates over snapshots of shards. Used by
-//! the model checker, the simulation, tests and runtime checks; docs/internals/protocol.md lists their names.
+//! the model checker, the simulation, tests and runtime checks; docs/internals/protocol.md lists
+//! their names.
 
 use std::collections::BTreeMap;
 

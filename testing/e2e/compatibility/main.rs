@@ -1,4 +1,5 @@
-//! Shell. Runs third-party Redis test suites and applications against ringkv; see docs/internals/testing.md.
+//! Shell. Runs third-party Redis test suites and applications against ringkv; see
+//! docs/internals/testing.md.
 
 mod applications;
 mod differential;

@@ -6,7 +6,8 @@ use std::fmt;
 
 use handoff::invariants::Violation;
 
-/// What must hold in a run, besides [`handoff::invariants`]. docs/internals/testing.md describes the checks.
+/// What must hold in a run, besides [`handoff::invariants`]. docs/internals/testing.md describes
+/// the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invariant {
     // Ownership and storage.

@@ -59,7 +59,10 @@ fn a_change_selects_the_stages_that_it_can_affect() {
     for (paths, flags) in [
         ("", format!("--only {always}")),
         ("docs/operate/backup.md", format!("--only {always},end-to-end")),
-        ("router/console/a.js docs/operate/console.md", format!("--only {always},console,end-to-end")),
+        (
+            "router/console/a.js docs/operate/console.md",
+            format!("--only {always},console,end-to-end"),
+        ),
         ("operator/src/a.rs", format!("--only {always},operator-faults,kubernetes,mutations")),
         ("router/src/data.rs", "--full --skip operator-faults,kubernetes".to_owned()),
         ("router/src/database.rs", "--full".to_owned()),

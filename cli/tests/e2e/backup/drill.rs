@@ -9,6 +9,7 @@ use e2e::transcript::{compare, steps};
 use stages::skips::is_installed;
 use tokio::process::Command;
 
+const PAGE: &str = "docs/operate/backup.md";
 const HEADING: &str = "## Restore drill";
 
 #[test]
@@ -17,7 +18,7 @@ fn the_restore_drill_of_the_manual_works() -> anyhow::Result<()> {
         if !is_installed("redis-cli", "redis-tools") {
             return Ok(());
         }
-        let steps = steps(&fs::read_to_string(stages::root().join("docs/operate/backup.md"))?, HEADING);
+        let steps = steps(&fs::read_to_string(stages::root().join(PAGE))?, HEADING);
         ensure!(!steps.is_empty(), "the manual shows no command under {HEADING:?}");
         let live = LocalCluster::start(Options::shards(3)).await?;
         let scratch = LocalCluster::start(Options::shards(2)).await?;
@@ -47,7 +48,7 @@ fn the_restore_drill_of_the_manual_works() -> anyhow::Result<()> {
             let output = shell.env_clear().env("PATH", &path).output().await?;
             ensure!(output.status.success(), "{command}: {output:?}");
             compare(&step.output, &String::from_utf8_lossy(&output.stdout))
-                .map_err(|difference| anyhow!("docs/operate/backup.md:{}: {difference}", step.line))?;
+                .map_err(|difference| anyhow!("{PAGE}:{}: {difference}", step.line))?;
         }
         Ok(())
     })

@@ -1,6 +1,6 @@
 //! Shell. Sample applications that use redis-py, go-redis and Jedis, configured as
-//! docs/develop/clients.md recommends. Each one repeatedly writes a new key, reads it back, and prints
-//! `ok`, `error: …` or `wrong: …`. When its stdin closes, it verifies all its keys again.
+//! docs/develop/clients.md recommends. Each one repeatedly writes a new key, reads it back, and
+//! prints `ok`, `error: …` or `wrong: …`. When its stdin closes, it verifies all its keys again.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Shell. The drill of docs/operate/continuous-backup.md: a flushed database is brought back while another
-//! one serves, and a new cluster starts from the moment before the flush.
+//! Shell. The drill of docs/operate/continuous-backup.md: a flushed database is brought back while
+//! another one serves, and a new cluster starts from the moment before the flush.
 
 use std::fs;
 use std::process::Command;
