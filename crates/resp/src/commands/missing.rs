@@ -2,12 +2,12 @@
 
 use crate::is_keyword;
 
-/// Each feature, and the names of its commands separated by spaces.
+/// Each feature with any alternative to it, and the names of its commands separated by spaces.
 pub(super) const MISSING: &[(&str, &str)] = &[
     ("swapping databases", "swapdb"),
     ("key migration by clients", "migrate restore-asking"),
     ("the Redis replication protocol", "failover psync replconf replicaof slaveof sync"),
-    ("RDB and AOF files", "bgrewriteaof bgsave lastsave save"),
+    ("RDB and AOF files; use `ringkv backup`", "bgrewriteaof bgsave lastsave save"),
     ("shutdown by clients", "shutdown"),
     ("diagnostic commands", "debug lolwut pfdebug pfselftest"),
 ];

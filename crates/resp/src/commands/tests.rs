@@ -97,7 +97,7 @@ fn an_unsupported_command_names_the_missing_feature() {
     let modules = "JSON, search or other modules";
     for (name, feature) in [
         ("SWAPDB", "swapping databases"),
-        ("bgSave", "RDB and AOF files"),
+        ("bgSave", "RDB and AOF files; use `ringkv backup`"),
         ("JSON.GET", modules),
         ("ft._list", modules),
         ("VADD", modules),
