@@ -4,7 +4,7 @@ use std::process::Command;
 
 use stages::{Options, Report, cargo, conda, packages, release, root};
 
-use crate::{compatibility, tidy};
+use crate::{book, compatibility, tidy};
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 const SIMULATION_MANIFEST: &str = "--manifest-path=testing/simulation/Cargo.toml";
@@ -57,12 +57,13 @@ fn linters() -> conda::Environment {
 /// Checks or installs the prerequisites of [`others`].
 pub(crate) fn prepare_others(options: Options) -> anyhow::Result<()> {
     linters().install(options.install)?;
+    book::tools().install(options.install)?;
     packages::ensure_installed(&[("rubocop", "rubocop")], options.install)
 }
 
-/// Lints the dependencies, the workflows, and the Python, Go and Ruby of the test applications.
+/// Lints the dependencies, the workflows, the test applications and the manual.
 /// Advisories appear without any change to the code, so the nightly workflow checks those.
-pub(crate) fn others(report: &mut Report, _: Options) -> anyhow::Result<()> {
+pub(crate) fn others(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut deny = Command::new(linters().program("cargo-deny"));
     deny.args(["--locked", "check", "bans", "licenses", "sources"]);
     let mut workflows = Command::new(linters().program("actionlint"));
@@ -70,9 +71,10 @@ pub(crate) fn others(report: &mut Report, _: Options) -> anyhow::Result<()> {
     let mut applications = Command::new("sh");
     applications.arg(root().join("xtask/src/compatibility/lint_applications.sh"));
     applications.arg(linters().programs()).arg(compatibility::applications());
-    report.run_all([
+    let linted = report.run_all([
         ("dependencies", deny),
         ("workflows", workflows),
         ("applications", applications),
-    ])
+    ]);
+    linted.and(report.call("book", || book::run(options)))
 }

@@ -1,6 +1,7 @@
 //! Shell. Development tasks such as `cargo xtask test`. [`Task`] lists them all.
 
 mod bench;
+mod book;
 mod cargo_tests;
 mod compatibility;
 mod console;
@@ -53,6 +54,8 @@ enum Task {
     Tidy,
     /// Regenerate the CRD and the pages in docs/reference
     Generate,
+    /// Build the manual into target/book, and check its links
+    Book,
     #[command(alias = "e2e")]
     Kubernetes(kubernetes::Arguments),
     Kind(kubernetes::KindArguments),
@@ -108,6 +111,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Task::Stage(arguments) => suite::run_stage(&arguments, cli.install),
         Task::Tidy => tidy::run(),
         Task::Generate => generate::run(),
+        Task::Book => book::run(options),
         Task::Kubernetes(arguments) => kubernetes::run(arguments, options),
         Task::Kind(arguments) => kubernetes::run_on_kind(arguments, options),
         Task::Cluster(arguments) => cluster::run(arguments, options.install),

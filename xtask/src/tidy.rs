@@ -3,7 +3,7 @@
 
 mod cycles;
 mod docs;
-mod links;
+pub(crate) mod links;
 mod manifests;
 mod simulated;
 mod source;
@@ -86,7 +86,8 @@ fn check(files: &[File]) -> Vec<String> {
     violations.0
 }
 
-fn read_all(root: &Path) -> anyhow::Result<Vec<File>> {
+/// Reads the repository's own files, sorted by path.
+pub(crate) fn read_all(root: &Path) -> anyhow::Result<Vec<File>> {
     let (mut files, mut directories) = (Vec::new(), vec![root.to_path_buf()]);
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(&directory).with_context(|| directory.display().to_string())? {

@@ -23,7 +23,7 @@ pub(super) const PATHS: [(Area, &[&str]); 6] = [
     (Area::Console, &["router/console", "testing/console"]),
     (Area::Simulation, &["testing/simulation"]),
     (Area::Model, &["testing/model"]),
-    (Area::Manual, &["CONTRIBUTING.md", "docs"]),
+    (Area::Manual, MANUAL),
 ];
 
 const DATA_PATH: &[&str] = &[
@@ -57,6 +57,7 @@ const DEPLOYMENT: &[&str] = &[
     "crates/crd",
     "crds",
     "docs/reference/metrics.md",
+    "docs/start/getting-started.md",
     "docs/troubleshooting.md",
     "examples",
     "operator",
@@ -65,6 +66,9 @@ const DEPLOYMENT: &[&str] = &[
     "testing/e2e/kubernetes",
     "testing/e2e/operator",
 ];
+
+const MANUAL: &[&str] =
+    &[".github/ISSUE_TEMPLATE", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs"];
 
 impl Area {
     /// Returns the area of a file, given relative to the root. `a.rs` belongs to the directory `a`.

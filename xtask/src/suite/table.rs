@@ -30,7 +30,7 @@ pub(super) const STAGES: &[Stage] = &[
         .about("Clippy without default features")
         .in_background(),
     Stage::new("lints", ALL, lints::others)
-        .about("cargo-deny, actionlint, and the linters of the test applications")
+        .about("cargo-deny, actionlint, the linters of the test applications, and the book")
         .prepare(lints::prepare_others),
     Stage::new(TESTS, WHEN_NEEDED, cargo_tests::build)
         .about("the tests of `cargo test`")

@@ -32,6 +32,12 @@ pub(super) fn check(files: &[File], violations: &mut Violations) {
     }
 }
 
+/// The files and directories that a page links to, relative to the repository root.
+pub(crate) fn linked_paths(page: &File) -> BTreeSet<String> {
+    let targets = links(&page.text).into_iter();
+    targets.filter_map(|(_, target)| resolve(&page.path, target.split('#').next()?)).collect()
+}
+
 /// The lines outside fenced code blocks, with their numbers.
 fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_fenced = false;
