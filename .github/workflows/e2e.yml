@@ -1,10 +1,11 @@
 # Runs the Kubernetes tests on kind, against every supported Kubernetes version: the main scenarios
-# for a pull request, and all of them on main.
+# for a pull request, and all of them on main and for a release.
 name: e2e
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read

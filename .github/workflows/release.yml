@@ -1,5 +1,5 @@
 # On a tag such as v0.4.0, publishes the output of `cargo xtask release` and the container image for
-# amd64 and arm64.
+# amd64 and arm64. Nothing is pushed until the tests have passed on the tagged commit.
 name: release
 on:
   push:
@@ -21,19 +21,28 @@ jobs:
       version: ${{ steps.version.outputs.version }}
     steps:
       - uses: actions/checkout@v4
-      - name: Check that the tag matches the workspace and chart versions
+      - name: Check that the tag matches the workspace, the charts and the changelog
         id: version
         run: |
           version="${GITHUB_REF_NAME#v}"
           grep --quiet --line-regexp "version = \"$version\"" Cargo.toml
+          grep --quiet --line-regexp "## $version" CHANGELOG.md
           for chart in charts/*/Chart.yaml; do
             grep --quiet --line-regexp "version: $version" "$chart"
             grep --quiet --line-regexp "appVersion: $version" "$chart"
           done
           echo "version=$version" >> "$GITHUB_OUTPUT"
 
-  build:
+  test:
     needs: version
+    uses: ./.github/workflows/nightly.yml
+
+  kubernetes:
+    needs: version
+    uses: ./.github/workflows/e2e.yml
+
+  build:
+    needs: [version, test, kubernetes]
     strategy:
       matrix:
         include:
@@ -150,4 +159,7 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes files/*
+        run: |
+          changelog="$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md#${VERSION//./}"
+          gh release create "$GITHUB_REF_NAME" --verify-tag \
+            --notes "See the [changes and upgrade notes]($changelog)." files/*
