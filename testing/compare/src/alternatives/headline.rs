@@ -1,5 +1,5 @@
 //! Shell. `cargo xtask bench release`: runs the headline comparisons on one binary, and writes the
-//! manual's page on performance and the README's chart.
+//! manual's page on performance and its charts.
 
 mod page;
 mod parts;

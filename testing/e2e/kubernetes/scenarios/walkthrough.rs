@@ -1,5 +1,5 @@
-//! Shell. Runs the README's Kubernetes section on a cluster without an operator, and
-//! checks that clusters survive uninstalling the operator.
+//! Shell. Runs the Kubernetes walkthrough of the README and the manual on a cluster without an
+//! operator, and checks that clusters survive uninstalling the operator.
 
 use std::fs;
 
@@ -13,27 +13,39 @@ use crate::harness::namespace::exclusive_scenario;
 use crate::harness::settings::root;
 use crate::harness::{operator, story};
 
+const GUIDE: &str = "docs/start/getting-started.md";
 const HEADING: &str = "## On Kubernetes";
 
 #[test]
 fn the_readme_is_true_word_for_word() -> anyhow::Result<()> {
     exclusive_scenario("walkthrough", |namespace| {
-        let readme = fs::read_to_string(root().join("README.md"))?;
+        let guide = fs::read_to_string(root().join(GUIDE))?;
+        require_readme_is_prefix_of(&guide)?;
         // The developer's own Redis may listen on the default port, and must not get these keys.
         let port = testkit::free_port()?;
-        let readme = readme.replace("service/demo 6379", &format!("service/demo {port}:6379"));
-        let readme = readme.replace("redis-cli ", &format!("redis-cli -p {port} "));
-        let steps = steps(&readme, HEADING);
-        ensure!(!steps.is_empty(), "the README shows no command under {HEADING:?}");
-        // The README installs a release of the same name, which adopts the existing CRD.
+        let guide = guide.replace("service/demo 6379", &format!("service/demo {port}:6379"));
+        let guide = guide.replace("redis-cli ", &format!("redis-cli -p {port} "));
+        let steps = steps(&guide, HEADING);
+        // The guide installs a release of the same name, which adopts the existing CRD.
         operator::uninstall(namespace.settings)?;
         story::run_steps(namespace.settings, &steps, &namespace.name)?;
         require_crd(namespace)?;
         let status = operator::is_installed(namespace.settings)?;
-        ensure!(!status, "the README does not uninstall the operator");
+        ensure!(!status, "{GUIDE} does not uninstall the operator");
         println!("    {} commands", steps.len());
         operator::ensure(namespace.settings)
     })
+}
+
+/// The README shows the first steps of the guide, so one run checks both.
+fn require_readme_is_prefix_of(guide: &str) -> anyhow::Result<()> {
+    let transcript = |page: &str| -> Vec<_> {
+        steps(page, HEADING).into_iter().map(|step| (step.command, step.output)).collect()
+    };
+    let readme = transcript(&fs::read_to_string(root().join("README.md"))?);
+    ensure!(!readme.is_empty(), "the README shows no command under {HEADING:?}");
+    ensure!(transcript(guide).starts_with(&readme), "{GUIDE} must start with the README's steps");
+    Ok(())
 }
 
 #[test]
