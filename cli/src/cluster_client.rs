@@ -112,6 +112,8 @@ impl ClusterClient {
             Ok(problem) => match bulk::Error::access_denied(&self.base, &problem) {
                 Some(error) => error.into(),
                 None if status.as_u16() == 503 => Failure::unavailable(problem),
+                // The detail explains a refused change. Its fixed title may call shards "servers".
+                None if matches!(status.as_u16(), 400 | 409) => Failure::other(problem.detail),
                 None => Failure::other(problem),
             },
             Err(_) => Failure::other(format!("{}{path} returned {status}", self.base)),

@@ -30,6 +30,10 @@ fn plan_predicts_what_scale_moves() -> anyhow::Result<()> {
         let moved = inventory::keys_moved(&status);
         ensure!(moved == predicted, "moved {moved:?}, predicted {predicted:?}");
 
+        let refused = run(&["scale", "65", "--url", &url])?;
+        let error = String::from_utf8_lossy(&refused.stderr);
+        ensure!(error.contains("at most 64 shards") && !error.contains("servers"), "{error}");
+
         let shown = run(&["status", "--url", &url])?;
         let text = String::from_utf8_lossy(&shown.stdout).into_owned();
         ensure!(shown.status.success() && text.contains("kv-2"), "{text}");
