@@ -41,6 +41,7 @@ pub(crate) const CASES: &[Case] = &[
     }),
     Case::short("shard/EVAL a lock release", || run(shard(), (0..N_INPUTS).map(inputs::release))),
     Case::short("shard/EVAL a token bucket", || run(shard(), (0..N_INPUTS).map(take_token))),
+    Case::short("shard/EVAL a job of a queue", || run(shard(), [process_job()])),
     Case::short("shard/ZADD a new score among 4096 members", change_score),
     Case::short("shard/ZRANGE 10 of 4096 members", read_ranks),
     Case::short("shard/EXEC a SET and a GET", || run(shard(), (0..N_INPUTS).map(exec))),
@@ -94,6 +95,18 @@ fn exec(number: u32) -> Command {
 fn take_token(number: u32) -> Command {
     let key = format!("bucket:{number:09}");
     Command::new(&["EVAL", TOKEN_BUCKET, "1", &key, "900000", "10", "1700000000000"])
+}
+
+/// A comment makes the script as long as those of BullMQ.
+fn process_job() -> Command {
+    let script = format!("{}{}", include_str!("job.lua"), "-".repeat(32 << 10));
+    let keys = ["id", "meta", "wait", "active", "marker", "completed", "events"]
+        .map(|name| format!("{{mail}}:{name}"));
+    let options = b"\x83\xa4name\xa4send\xa5token\xa6worker\xa5lease\x1e";
+    let mut words = Vec::from(["EVAL", script.as_str(), "7"].map(str::as_bytes));
+    words.extend(keys.iter().map(String::as_bytes));
+    words.extend_from_slice(&[b"{mail}:".as_slice(), &VALUE, options]);
+    Command::new(&words)
 }
 
 /// A shard with a committed sorted set, in which the score of each member is its number.
