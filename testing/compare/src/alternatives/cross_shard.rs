@@ -3,7 +3,7 @@
 pub(super) mod curves;
 pub(super) mod load;
 pub(super) mod production;
-mod queues;
+pub(super) mod queues;
 pub(super) mod quotas;
 mod transfers;
 mod undeclared;

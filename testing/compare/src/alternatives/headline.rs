@@ -4,6 +4,7 @@
 mod page;
 mod parts;
 mod results;
+mod scripts;
 #[cfg(test)]
 mod tests;
 

@@ -10,8 +10,10 @@ use testkit::profile::Router;
 
 use crate::processes::bound_to_parent;
 
+const SOURCES: &str = "testing/e2e/compatibility/applications";
+
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Queue {
+pub(crate) enum Queue {
     Bullmq,
     Sidekiq,
     Rq,
@@ -29,7 +31,7 @@ impl Queue {
         }
     }
 
-    pub(super) fn failure(self) -> String {
+    pub(crate) fn failure(self) -> String {
         let install = "cargo xtask test --only compatibility --full --install";
         format!("{} has failed; if it is missing, `{install}` installs it", self.name())
     }
@@ -50,17 +52,11 @@ impl Queue {
     }
 
     fn command(self) -> anyhow::Result<Command> {
-        let sources = root().join("testing/e2e/compatibility/applications");
+        let sources = root().join(SOURCES);
         let installed = release::target_directory().join("compatibility");
         let mut command;
         match self {
-            Self::Bullmq => {
-                // Node.js looks for libraries beside the script.
-                let script = installed.join("node_applications/throughput.mjs");
-                fs::copy(sources.join("throughput.mjs"), &script)?;
-                command = bound_to_parent(installed.join("node_applications/node/bin/node"));
-                command.arg(script);
-            }
+            Self::Bullmq => command = node("throughput.mjs")?,
             Self::Sidekiq => {
                 command = bound_to_parent("sidekiq");
                 command.args("-c 25 -q first -q second -r".split(' '));
@@ -73,6 +69,16 @@ impl Queue {
         }
         Ok(command)
     }
+}
+
+/// Builds the command that runs a script with the Node.js libraries of the compatibility suite.
+pub(crate) fn node(script: &str) -> anyhow::Result<Command> {
+    let installed = release::target_directory().join("compatibility/node_applications");
+    // Node.js looks for libraries beside the script.
+    fs::copy(root().join(SOURCES).join(script), installed.join(script))?;
+    let mut command = bound_to_parent(installed.join("node/bin/node"));
+    command.arg(installed.join(script));
+    Ok(command)
 }
 
 impl Drop for Program {

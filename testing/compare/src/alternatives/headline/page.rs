@@ -15,8 +15,8 @@ const METHOD: &str = "\
   connections, and values have 100 B. Keys are chosen uniformly, and a pipeline holds 16 commands.
 - Except for replicated writes, ringkv, Valkey and Redis sync their logs once a second. Kvrocks
   never syncs its log. It has a worker for each core, and Valkey has its default of one I/O thread.
-- The client is redis-benchmark, except for collections, replicated writes and scaling. It runs on
-  the same machine. Where it uses nearly one core, it may be the bottleneck.
+- The client is redis-benchmark, except for scripts, collections, replicated writes and scaling. It
+  runs on the same machine. Where it uses nearly one core, it may be the bottleneck.
 - Measuring starts once the servers have finished compacting the loaded data. Rounds follow each
   other without a pause, so one system's compactions can run during the turn of the next. The column
   \"Others\" shows the CPU that the waiting systems used.

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use testkit::profile::Profile;
 
 use super::results::{self, Ratio, Section, grouped};
+use super::scripts::{JOBS_PER_QUEUE, Jobs, PIPELINE, measure_bucket};
 use crate::alternatives::cached::{start_kvrocks, start_shard};
 use crate::alternatives::collections::workload::Workload::{Hget, Zadd};
 use crate::alternatives::collections::{Load, client};
@@ -26,6 +27,7 @@ use crate::alternatives::{Setup, etcd};
 use crate::processes::{memory_of, wait_until_idle};
 use crate::redis_client::protocol::Owners;
 use crate::redis_client::read;
+use crate::rounds::Rounds;
 use crate::table::markdown;
 
 const RINGKV: &str = "ringkv";
@@ -51,6 +53,9 @@ const MAX_SHARDS_ROUNDS: NonZeroU32 = NonZeroU32::new(3).unwrap();
 pub(super) enum Part {
     /// GET and SET of cached keys, and memory, against Valkey and Kvrocks
     Cached,
+    /// CPU time of a token bucket and of a BullMQ job, against Valkey; requires the libraries of
+    /// the compatibility suite
+    Scripts,
     /// Pipelined GET from the page cache, against Valkey
     PageCache,
     /// GET and SET with five shards, against nutcracker
@@ -78,6 +83,7 @@ impl Part {
             Self::Proxy | Self::Collections | Self::Scaling => 1_000_000,
             Self::Replicated | Self::Shards => 100_000,
             Self::ByShards | Self::ByRouters => 20_000,
+            Self::Scripts => 3_200,
         }
     }
 }
@@ -100,6 +106,7 @@ impl Run<'_> {
     pub(super) fn part(&self, part: Part) -> anyhow::Result<Section> {
         match part {
             Part::Cached => self.cached(),
+            Part::Scripts => self.scripts(),
             Part::PageCache => self.page_cache(),
             Part::Proxy => self.proxy(),
             Part::Collections => self.collections(),
@@ -131,6 +138,30 @@ impl Run<'_> {
         );
         let section = Section::of("Cached keys", method, "of cached keys", &rows);
         Ok(Section { headlines: rows.len(), ..section.with_table(&memory) })
+    }
+
+    fn scripts(&self) -> anyhow::Result<Section> {
+        let ringkv = start_shard(&self.setup, LARGE_CACHE_MIB)?;
+        let valkey = valkey(self.setup.directory, Everysec, "--auto-aof-rewrite-percentage 0")?;
+        let sides = [Side::of(RINGKV, &ringkv), Side::direct(VALKEY, &valkey)];
+        let mut jobs = Jobs::record(valkey.port)?;
+        let bucket = Rounds::measure(self.rounds, &sides, |side| {
+            measure_bucket(side, self.duration(), self.setup.keys)
+        })?;
+        settle(&sides)?;
+        let job = Rounds::measure(self.rounds, &sides, |side| jobs.measure(side, self.duration()))?;
+        let ratios = vec![
+            Ratio::of_cpu_micros("CPU time of a token bucket".into(), VALKEY, &bucket),
+            Ratio::of_cpu_micros("CPU time of a BullMQ job".into(), VALKEY, &job),
+        ];
+        let method = format!(
+            "One connection sends pipelines of {PIPELINE} scripts to one shard. It takes tokens \
+             from {} buckets, or replays the calls\nwith which BullMQ adds and completes \
+             {JOBS_PER_QUEUE} jobs under one hash tag. Valkey does not rewrite its log.\nThe ratio \
+             is Valkey's CPU time divided by ringkv's, which includes the router.",
+            self.keys()
+        );
+        Ok(Section::new("Scripts", method, ratios))
     }
 
     fn page_cache(&self) -> anyhow::Result<Section> {

@@ -43,6 +43,12 @@ impl Ratio {
         Self { work, peer, medians, per_round: rounds.ratios(1, seconds).map(f64::recip).collect() }
     }
 
+    /// Like [`Self::of_times`], for microseconds of CPU time.
+    pub(super) fn of_cpu_micros(work: String, peer: &'static str, rounds: &Rounds<f64>) -> Self {
+        let medians = [0, 1].map(|side| format!("{:.1} µs", rounds.median(side, |it| *it)));
+        Self { medians, ..Self::of_times(work, peer, rounds, |it| *it) }
+    }
+
     pub(super) fn median(&self) -> f64 {
         Spread::of(self.per_round.iter().copied()).median
     }

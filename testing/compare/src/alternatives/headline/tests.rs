@@ -83,6 +83,13 @@ fn a_shorter_rebalance_is_faster_and_reports_the_clients_during_it() {
 }
 
 #[test]
+fn more_cpu_time_is_slower() {
+    let rounds = Rounds::measure(2_u32.try_into().unwrap(), &[20.0, 10.0], |micros| Ok(*micros));
+    let ratio = Ratio::of_cpu_micros("Job".into(), "Valkey", &rounds.unwrap());
+    assert_contains(&ratios_table([ratio].iter()), "| 20.0 µs | 10.0 µs | 0.5");
+}
+
+#[test]
 fn cpu_time_is_per_request_and_grouped_by_workload() {
     let rows = [(5, "get,1,1,1"), (5, "set,1,1,1"), (30, "get,1,1,1")]
         .map(|(shards, workload)| Row { shards: Some(shards), ..row(workload, 1) });
