@@ -10,6 +10,7 @@ mod call;
 mod exec;
 mod libraries;
 mod limits;
+mod local_interpreter;
 mod rehearsal;
 mod request;
 mod script;

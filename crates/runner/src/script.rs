@@ -17,6 +17,7 @@ use crate::backend::Backend;
 use crate::call::{Call, collect_keys};
 use crate::libraries::LibraryCache;
 use crate::limits::Limits;
+use crate::local_interpreter::LocalInterpreter;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -25,7 +26,7 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// Runs scripts and functions, creating the interpreter on first use.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    interpreter: Option<Interpreter>,
+    interpreter: LocalInterpreter,
     libraries: LibraryCache,
 }
 
@@ -97,16 +98,15 @@ impl Scripts {
             databases: split_confined(command.arg(2).unwrap_or_default()).1,
             aborted: None,
         };
-        let interpreter = match &mut self.interpreter {
-            Some(interpreter) => interpreter,
-            none => none.insert(Interpreter::new().map_err(CommandError::limit)?),
-        };
-        interpreter.set_time_limit(limits.max_transaction_time);
-        interpreter.set_memory_limit(heap_bytes);
-        if let Some(seed) = run.backend.script_seed() {
-            interpreter.seed(seed);
-        }
-        match body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run) {
+        let outcome = self.interpreter.with(|interpreter| {
+            interpreter.set_time_limit(limits.max_transaction_time);
+            interpreter.set_memory_limit(heap_bytes);
+            if let Some(seed) = run.backend.script_seed() {
+                interpreter.seed(seed);
+            }
+            body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run)
+        });
+        match outcome {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))

@@ -3,8 +3,7 @@
 mod functions;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,7 +64,7 @@ pub struct Interpreter {
     // Declared before `lua`, because dropping the sandbox needs the interpreter.
     sandbox: Sandbox,
     lua: Lua,
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Rc<Meter>,
     compiled: HashMap<Bytes, Compiled>,
     /// The keys of `compiled`, oldest first.
     cache_order: VecDeque<Bytes>,
@@ -90,7 +89,7 @@ impl Interpreter {
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         // Use full collections, because incremental ones cannot keep up with long strings.
         lua.gc_set_step_multiplier(0);
-        let meter = Arc::new(Meter::new());
+        let meter = Rc::new(Meter::new());
         let sandbox = library::install(&lua, &meter)?;
         // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.
         let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
@@ -122,7 +121,7 @@ impl Interpreter {
 
     /// Restarts `math.random`, so that a script draws the same numbers when it runs again.
     pub fn seed(&mut self, seed: u64) {
-        self.sandbox.random.store(seed, Ordering::Relaxed);
+        self.sandbox.random.set(seed);
     }
 
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.

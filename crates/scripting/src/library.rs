@@ -15,8 +15,8 @@ mod redis;
 mod strings;
 mod structs;
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::cell::Cell;
+use std::rc::Rc;
 
 use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
 use resp::redis::{REDIS_VERSION, SCRIPT_FLAGS};
@@ -44,7 +44,7 @@ pub(crate) struct Sandbox {
     /// Loads a library of functions. See `library/functions.lua`.
     pub(crate) load_library: Function,
     /// The state of `math.random`.
-    pub(crate) random: Arc<AtomicU64>,
+    pub(crate) random: Rc<Cell<u64>>,
     /// The metatable whose finalizer reports garbage collections.
     sentinel: Table,
 }
@@ -57,7 +57,7 @@ impl Drop for Sandbox {
 }
 
 /// Replaces the interpreter's globals with the sandboxed environment.
-pub(crate) fn install(lua: &Lua, meter: &Arc<Meter>) -> mlua::Result<Sandbox> {
+pub(crate) fn install(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Sandbox> {
     let libraries = lua.create_table()?;
     let library = |name: &str| -> mlua::Result<Library<'_>> {
         let table = lua.create_table()?;
@@ -111,14 +111,14 @@ fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     table.set("unsupported", lua.create_function(unsupported)?)?;
     table.set("record_error", lua.create_function(errors::record)?)?;
     internal.add("check_time", |call| Ok(call.meter.check_time()?))?;
-    let meter = Arc::clone(meter);
+    let meter = Rc::clone(meter);
     table.set("after_collection", lua.create_function(move |lua, ()| meter.after_collection(lua))?)
 }
 
 /// A Lua table of functions implemented in Rust.
 struct Library<'a> {
     lua: &'a Lua,
-    meter: &'a Arc<Meter>,
+    meter: &'a Rc<Meter>,
     table: Table,
 }
 
@@ -126,9 +126,9 @@ impl Library<'_> {
     fn add<R: IntoLuaMulti>(
         &self,
         name: &str,
-        function: impl Fn(&Call<'_>) -> Result<R, LibraryError> + Send + 'static,
+        function: impl Fn(&Call<'_>) -> Result<R, LibraryError> + 'static,
     ) -> mlua::Result<()> {
-        let meter = Arc::clone(self.meter);
+        let meter = Rc::clone(self.meter);
         let function = self.lua.create_function(move |lua, arguments: MultiValue| {
             let results = match function(&Call { lua, meter: &meter, arguments }) {
                 Ok(results) => (true, results).into_lua_multi(lua)?,

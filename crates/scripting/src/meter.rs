@@ -3,12 +3,11 @@
 //! Lua's allocator enforces the memory limit, and [`Buffer`] limits what is built outside of Lua.
 //! The clock is checked by an instruction hook, and periodically inside library functions.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
-use parking_lot::Mutex;
 use shell::clock::thread_time;
 
 use crate::failure::Abort;
@@ -72,54 +71,53 @@ impl Timer {
     }
 }
 
-/// The resources used by the running script. Access is single-threaded, but mlua requires `Sync`.
+/// The resources used by the running script.
 #[derive(Debug)]
 pub(crate) struct Meter {
-    timer: Mutex<Timer>,
-    n_unchecked_steps: AtomicUsize,
-    hook_interval: AtomicUsize,
-    max_memory_bytes: AtomicUsize,
+    timer: RefCell<Timer>,
+    n_unchecked_steps: Cell<usize>,
+    hook_interval: Cell<usize>,
+    max_memory_bytes: Cell<usize>,
 }
 
 impl Meter {
     pub(crate) fn new() -> Self {
         Self {
-            timer: Mutex::new(Timer::new(DEFAULT_TIME_LIMIT, Instant::now())),
-            n_unchecked_steps: AtomicUsize::new(0),
-            hook_interval: AtomicUsize::new(0),
-            max_memory_bytes: AtomicUsize::new(MAX_MEMORY_BYTES),
+            timer: RefCell::new(Timer::new(DEFAULT_TIME_LIMIT, Instant::now())),
+            n_unchecked_steps: Cell::new(0),
+            hook_interval: Cell::new(0),
+            max_memory_bytes: Cell::new(MAX_MEMORY_BYTES),
         }
     }
 
     /// Resets the timer for the next script.
     pub(crate) fn reset(&self, max_cpu_time: Duration) {
-        *self.timer.lock() = Timer::new(max_cpu_time, Instant::now());
+        *self.timer.borrow_mut() = Timer::new(max_cpu_time, Instant::now());
     }
 
     pub(crate) fn set_time_limit(&self, max_cpu_time: Duration) {
-        self.timer.lock().max_cpu_time = max_cpu_time;
+        self.timer.borrow_mut().max_cpu_time = max_cpu_time;
     }
 
     pub(crate) fn max_memory_bytes(&self) -> usize {
-        self.max_memory_bytes.load(Ordering::Relaxed)
+        self.max_memory_bytes.get()
     }
 
     pub(crate) fn set_max_memory_bytes(&self, n_bytes: usize) {
-        self.max_memory_bytes.store(n_bytes, Ordering::Relaxed);
+        self.max_memory_bytes.set(n_bytes);
     }
 
     pub(crate) fn check_time(&self) -> Result<(), Abort> {
-        let is_expired = self.timer.lock().is_expired(Instant::now(), thread_time);
+        let is_expired = self.timer.borrow_mut().is_expired(Instant::now(), thread_time);
         if is_expired { Err(Abort::Time) } else { Ok(()) }
     }
 
     /// Accounts for one step of work on `n_bytes` in Rust code, which the hook cannot interrupt.
     #[inline]
     pub(crate) fn charge(&self, n_bytes: usize) -> Result<(), Abort> {
-        // A load and a store are several times faster than an atomic addition.
-        let n_steps = self.n_unchecked_steps.load(Ordering::Relaxed) + 1 + n_bytes / BYTES_PER_STEP;
+        let n_steps = self.n_unchecked_steps.get() + 1 + n_bytes / BYTES_PER_STEP;
         let should_check = n_steps > MAX_UNCHECKED_STEPS;
-        self.n_unchecked_steps.store(if should_check { 0 } else { n_steps }, Ordering::Relaxed);
+        self.n_unchecked_steps.set(if should_check { 0 } else { n_steps });
         if should_check { self.check_time() } else { Ok(()) }
     }
 
@@ -128,14 +126,14 @@ impl Meter {
     /// A single instruction can take time proportional to the memory in use: it may compare or
     /// concatenate the longest string, or call a C function on the largest table. The hook
     /// therefore runs more often as memory usage grows.
-    pub(crate) fn adjust_hook(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+    pub(crate) fn adjust_hook(self: &Rc<Self>, lua: &Lua) -> mlua::Result<()> {
         let interval = MAX_UNCHECKED_BYTES / lua.used_memory().next_power_of_two();
         let interval = interval.clamp(1, MAX_HOOK_INTERVAL);
-        if interval == self.hook_interval.load(Ordering::Relaxed) {
+        if interval == self.hook_interval.get() {
             return Ok(());
         }
-        self.hook_interval.store(interval, Ordering::Relaxed);
-        let meter = Arc::clone(self);
+        self.hook_interval.set(interval);
+        let meter = Rc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
         lua.set_global_hook(triggers, move |lua, _| {
             meter.check_time()?;
@@ -146,7 +144,7 @@ impl Meter {
 
     /// Must be called after each garbage collection. A script that doubles its memory with every
     /// instruction would otherwise outgrow the hook's interval.
-    pub(crate) fn after_collection(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+    pub(crate) fn after_collection(self: &Rc<Self>, lua: &Lua) -> mlua::Result<()> {
         // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit.
         // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.
         let live = lua.used_memory().max(1);
@@ -184,6 +182,6 @@ impl<'a> Buffer<'a> {
 #[cfg(test)]
 impl Meter {
     pub(crate) fn hook_interval(&self) -> usize {
-        self.hook_interval.load(Ordering::Relaxed)
+        self.hook_interval.get()
     }
 }

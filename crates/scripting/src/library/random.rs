@@ -1,8 +1,8 @@
 //! Shell. `math.random` with Redis' generator, POSIX `lrand48`, so that a seed yields the same
 //! numbers as in Redis. Lua's built-in generator is unsuitable because it is process-wide.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::cell::Cell;
+use std::rc::Rc;
 
 use shell::rng::{OsRng, Rng};
 
@@ -18,19 +18,19 @@ const SEED_PADDING: u64 = 0x330E;
 /// As in Redis, the sequence continues from one script to the next. Unlike in Redis, the initial
 /// seed is random. Otherwise every shard would draw the same numbers after every restart.
 /// Returns the generator's state.
-pub(super) fn install(math: &Library<'_>) -> mlua::Result<Arc<AtomicU64>> {
-    let state = Arc::new(AtomicU64::new(OsRng.next_u64()));
-    let seeded = Arc::clone(&state);
+pub(super) fn install(math: &Library<'_>) -> mlua::Result<Rc<Cell<u64>>> {
+    let state = Rc::new(Cell::new(OsRng.next_u64()));
+    let seeded = Rc::clone(&state);
     math.add("randomseed", move |call| {
         let seed = call.integer(1)? as u32;
-        seeded.store(u64::from(seed) << 16 | SEED_PADDING, Ordering::Relaxed);
+        seeded.set(u64::from(seed) << 16 | SEED_PADDING);
         Ok(())
     })?;
-    let shared = Arc::clone(&state);
+    let shared = Rc::clone(&state);
     math.add("random", move |call| {
-        let last = state.load(Ordering::Relaxed);
+        let last = state.get();
         let next = last.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
-        state.store(next, Ordering::Relaxed);
+        state.set(next);
         let drawn = (next >> 17) as i32 % i32::MAX;
         scale(call, f64::from(drawn) / f64::from(i32::MAX))
     })?;

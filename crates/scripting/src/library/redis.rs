@@ -1,6 +1,6 @@
 //! Shell. The Rust side of the `redis` library, including the calls to the [`Host`].
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use mlua::{Lua, Table, Value, Variadic};
 use resp::Command;
@@ -65,7 +65,7 @@ type Request = (bool, usize, Option<Table>, Variadic<Value>);
 /// because the prelude can build that table faster than Rust can.
 pub(crate) fn call_host(
     lua: &Lua,
-    meter: &Arc<Meter>,
+    meter: &Rc<Meter>,
     host: &mut dyn Host,
     (is_resp3, n_words, many, few): Request,
 ) -> mlua::Result<(Value, bool)> {

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -169,7 +169,7 @@ fn table_insert_and_remove_work_on_long_lists() {
 #[test]
 fn the_hook_runs_more_often_while_memory_is_large() {
     /// A host that replies with the current hook interval, in instructions.
-    struct Probe(Arc<Meter>);
+    struct Probe(Rc<Meter>);
 
     impl Host for Probe {
         fn call(&mut self, _: Command) -> Result<Reply, String> {
@@ -181,7 +181,7 @@ fn the_hook_runs_more_often_while_memory_is_large() {
     let mut interval_after = |code: &str| {
         let text = Bytes::from(format!("{code} return redis.call('PROBE')"));
         let script = Script { text: &text, keys: Vec::new(), arguments: Vec::new() };
-        let mut probe = Probe(Arc::clone(&scripts.meter));
+        let mut probe = Probe(Rc::clone(&scripts.meter));
         match scripts.run(&script, 100, &mut probe) {
             Ok(Reply::Integer(interval)) => interval,
             other => panic!("{other:?}"),
