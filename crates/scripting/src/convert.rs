@@ -6,7 +6,7 @@ use resp::redis::Reply;
 
 use crate::failure::Abort;
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REPLY_DEPTH};
-use crate::meter::Meter;
+use crate::meter::{MAX_VALUE_OVERHEAD_BYTES, Meter};
 use crate::number::{LUA_DIGITS, as_number, number_text, to_i64};
 
 /// The metatable field that marks the prelude's read-only tables.
@@ -34,6 +34,28 @@ pub(crate) fn entries<'a>(
         return Err(Abort::Unsupported("serializing a library".into()));
     }
     Ok(table.pairs())
+}
+
+/// An upper bound on the memory that [`to_lua`] allocates.
+pub(crate) fn max_lua_bytes(reply: &Reply) -> usize {
+    let content_bytes = match reply {
+        Reply::Bulk(text) | Reply::Status(text) | Reply::Double(text) => text.len(),
+        Reply::Simple(text) => text.len(),
+        Reply::Error(text) => text.len(),
+        Reply::Array(values) | Reply::Set(values) => values.iter().map(max_lua_bytes).sum(),
+        Reply::Map(pairs) | Reply::PairMap(pairs) | Reply::Pairs(pairs) => {
+            pairs.iter().map(|(name, value)| max_lua_bytes(name) + max_lua_bytes(value)).sum()
+        }
+        Reply::Ok
+        | Reply::Integer(_)
+        | Reply::Null
+        | Reply::NullArray
+        | Reply::Verbatim(_)
+        | Reply::VerbatimAs(..)
+        | Reply::BigNumber(_)
+        | Reply::Boolean(_) => 0,
+    };
+    MAX_VALUE_OVERHEAD_BYTES + content_bytes
 }
 
 /// Converts a reply to a Lua value. `is_resp3` is true after `redis.setresp(3)`.

@@ -33,6 +33,11 @@ const MAX_UNCHECKED_STEPS: usize = 1_024;
 /// Processing this many bytes counts as one step.
 const BYTES_PER_STEP: usize = 16;
 
+/// The most memory that a value takes in a table, with its key and besides the bytes of a string.
+pub(crate) const MAX_VALUE_OVERHEAD_BYTES: usize = 512;
+/// With at most this many calls in progress, a finalizer cannot reach Lua's limit of 200 C calls.
+const MAX_UNPROTECTED_DEPTH: usize = 100;
+
 /// Decides when a script is out of time.
 #[derive(Debug)]
 pub(crate) struct Timer {
@@ -119,6 +124,30 @@ impl Meter {
         let should_check = n_steps > MAX_UNCHECKED_STEPS;
         self.n_unchecked_steps.set(if should_check { 0 } else { n_steps });
         if should_check { self.check_time() } else { Ok(()) }
+    }
+
+    /// Runs `build`, which creates Lua values of at most `max_bytes` and calls no script code.
+    ///
+    /// Under a memory limit, mlua makes a protected call for each string and each write to a table.
+    /// The limit is therefore lifted if `build` cannot reach it.
+    ///
+    /// Nothing in `build` may then raise a Lua error, which would skip Rust's destructors. Any
+    /// allocation can run finalizers. Lua suspends the hook for them, but they need stack space.
+    pub(crate) fn allocate<T, E: From<mlua::Error>>(
+        &self,
+        lua: &Lua,
+        max_bytes: usize,
+        build: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        // The other half covers the growth of Lua's table of all strings.
+        let fits = lua.used_memory().saturating_add(max_bytes) <= self.max_memory_bytes() / 2;
+        if !fits || lua.inspect_stack(MAX_UNPROTECTED_DEPTH, |_| ()).is_some() {
+            return build();
+        }
+        let limit = lua.set_memory_limit(0)?;
+        let result = build();
+        lua.set_memory_limit(limit)?;
+        result
     }
 
     /// Installs the hook that aborts a script. Call this whenever memory usage may have grown.

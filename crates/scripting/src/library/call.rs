@@ -4,7 +4,7 @@ use mlua::{Lua, MultiValue, Value};
 
 use crate::failure::{Abort, LibraryError};
 use crate::limits::MAX_VALUES;
-use crate::meter::{Buffer, Meter};
+use crate::meter::{Buffer, MAX_VALUE_OVERHEAD_BYTES, Meter};
 use crate::number::{as_number, to_i64};
 
 const NIL: &Value = &Value::Nil;
@@ -72,6 +72,15 @@ impl Call<'_> {
         let mut buffer = Buffer::new(self.meter);
         write(&mut buffer)?;
         Ok(self.lua.create_string(buffer.as_bytes())?)
+    }
+
+    /// Runs `decode`, which creates at most one Lua value for each byte of `input`.
+    pub(super) fn decode<T>(
+        &self,
+        input: &[u8],
+        decode: impl FnOnce() -> Result<T, LibraryError>,
+    ) -> Result<T, LibraryError> {
+        self.meter.allocate(self.lua, input.len().saturating_mul(MAX_VALUE_OVERHEAD_BYTES), decode)
     }
 
     pub(super) fn new_string(&self, bytes: &[u8]) -> Result<Value, Abort> {

@@ -133,7 +133,7 @@ fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, Librar
     let takes_all = (limit, offset) == (0, 0);
     let (mut reader, mut values) = (Reader { call, rest }, MultiValue::new());
     while !reader.rest.is_empty() && (takes_all || values.len() < limit) {
-        call.push_result(&mut values, reader.value(0)?)?;
+        call.push_result(&mut values, call.decode(reader.rest, || reader.value(0))?)?;
     }
     if !takes_all {
         let next = if reader.rest.is_empty() { -1 } else { (length - reader.rest.len()) as i64 };

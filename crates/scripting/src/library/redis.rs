@@ -9,7 +9,7 @@ use resp::redis::{Reply, script_sha};
 
 use super::{Call, Library};
 use crate::Host;
-use crate::convert::{c_string, to_lua};
+use crate::convert::{c_string, max_lua_bytes, to_lua};
 use crate::failure::{Abort, LibraryError};
 use crate::limits::MAX_BUFFER_BYTES;
 use crate::meter::Meter;
@@ -85,7 +85,8 @@ pub(crate) fn call_host(
     if matches!(reply, Reply::Ok) {
         return Ok((Value::Boolean(true), false));
     }
-    let value = to_lua(lua, meter, &reply, is_resp3)?;
+    let value =
+        meter.allocate(lua, max_lua_bytes(&reply), || to_lua(lua, meter, &reply, is_resp3))?;
     meter.adjust_hook(lua)?;
     Ok((value, matches!(reply, Reply::Error(_))))
 }

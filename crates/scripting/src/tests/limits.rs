@@ -102,6 +102,38 @@ fn memory_is_limited_inside_and_outside_of_lua() {
 }
 
 #[test]
+fn the_memory_limit_holds_during_and_after_conversions() {
+    const LIMIT: usize = 2 << 20;
+    let mut scripts = scripts();
+    scripts.set_memory_limit(LIMIT);
+    let grow = "local s = 'x' for n = 1, 22 do s = s .. s end";
+    for text in [
+        format!("redis.call('MANY') {grow}"),
+        format!(r"pcall(cmsgpack.unpack, '\145') {grow}"),
+        format!("pcall(cjson.decode, '[') {grow}"),
+        "local t = {} for n = 1, 20000 do t[n] = redis.call('MANY') end".to_owned(),
+        r"cmsgpack.unpack('\220\255\255' .. string.rep('\144', 65535))".to_owned(),
+        "cjson.decode('[' .. string.rep('[],', 65535) .. '1]')".to_owned(),
+    ] {
+        assert_eq!(run_in(&mut scripts, &text), aborted(Abort::ShardMemory(LIMIT)), "{text}");
+    }
+}
+
+#[test]
+fn conversions_stay_protected_where_a_finalizer_could_overflow_the_stack() {
+    let lua = mlua::Lua::new();
+    let limit = lua.create_function(|lua, ()| {
+        lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+        Meter::new().allocate(lua, 0, || lua.set_memory_limit(0))
+    });
+    let text = "local limit = ... \
+        local function at(depth) return depth == 0 and limit() or at(depth - 1) end \
+        return at(90), at(110)";
+    let limits: (usize, usize) = lua.load(text).call(limit.unwrap()).unwrap();
+    assert_eq!(limits, (0, MAX_MEMORY_BYTES));
+}
+
+#[test]
 fn garbage_does_not_count_as_memory() {
     let text = format!("{LONG} for n = 1, 12 do local copy = n .. s end return 1");
     assert_eq!(run(&text), ":1");

@@ -19,7 +19,7 @@ pub(super) fn decode(call: &Call<'_>, settings: Settings) -> Result<Value, Libra
     let mut decoder =
         Decoder { call, settings, text: c_string(&text), start: 0, end: 0, token: Token::End };
     decoder.advance()?;
-    let value = decoder.value(0)?;
+    let value = call.decode(&text, || decoder.value(0))?;
     decoder.advance()?;
     if matches!(decoder.token, Token::End) { Ok(value) } else { Err(decoder.expected("the end")) }
 }
