@@ -60,7 +60,7 @@ pub(crate) fn max_lua_bytes(reply: &Reply) -> usize {
 
 /// Converts a reply to a Lua value. `is_resp3` is true after `redis.setresp(3)`.
 ///
-/// Tables grow entry by entry as they do in Redis, because the order of `pairs` depends on that.
+/// Maps grow entry by entry as they do in Redis, because the order of `pairs` depends on that.
 pub(crate) fn to_lua(
     lua: &Lua,
     meter: &Meter,
@@ -77,10 +77,14 @@ pub(crate) fn to_lua(
         table.raw_set(name, value)?;
         Ok(table)
     };
-    let array = |values: &mut dyn Iterator<Item = &Reply>| reply_array(lua, values, convert);
+    let array = |values: &mut dyn Iterator<Item = &Reply>| {
+        // Only RESP3 yields nil elements, around which a table grows differently.
+        let table = new_array(lua, if is_resp3 { 0 } else { values.size_hint().0 })?;
+        reply_array(table, values, convert)
+    };
     let nested = |pairs: &[(Reply, Reply)]| {
         let pair = |(a, b): &(Reply, Reply)| array(&mut [a, b].into_iter()).map(Value::Table);
-        sequence(lua, pairs.iter().map(pair))
+        sequence(new_array(lua, pairs.len())?, pairs.iter().map(pair))
     };
     meter.charge(0)?;
     Ok(Value::Table(match reply {
@@ -132,7 +136,7 @@ pub(crate) fn to_lua(
 /// few digits have few distinct hashes. Creating those of one hash together keeps them in the CPU's
 /// cache.
 fn reply_array<'a>(
-    lua: &Lua,
+    table: Table,
     elements: impl Iterator<Item = &'a Reply>,
     convert: impl Fn(&Reply) -> Result<Value, Abort>,
 ) -> Result<Table, Abort> {
@@ -144,7 +148,7 @@ fn reply_array<'a>(
         }
         _ => convert(element),
     });
-    let table = sequence(lua, values)?;
+    let table = sequence(table, values)?;
     deferred.sort_unstable_by_key(|(hash, ..)| *hash);
     for (_, index, element) in deferred {
         table.raw_seti(index, convert(element)?)?;
@@ -160,8 +164,16 @@ fn string_hash(text: &[u8]) -> u32 {
     })
 }
 
-fn sequence(lua: &Lua, values: impl Iterator<Item = Result<Value, Abort>>) -> Result<Table, Abort> {
-    let table = lua.create_table()?;
+/// Creates a table with the capacity that it has in Redis after `length` elements were appended. If
+/// a script sets an element to nil, the result of the length operator `#` depends on the capacity.
+pub(crate) fn new_array(lua: &Lua, length: usize) -> mlua::Result<Table> {
+    lua.create_table_with_capacity(if length == 0 { 0 } else { length.next_power_of_two() }, 0)
+}
+
+fn sequence(
+    table: Table,
+    values: impl Iterator<Item = Result<Value, Abort>>,
+) -> Result<Table, Abort> {
     for (index, value) in (1..).zip(values) {
         table.raw_seti(index, value?)?;
     }

@@ -13,7 +13,7 @@ use planted::Bug;
 use resp::redis::{Reply, script_sha};
 
 use crate::Host;
-use crate::convert::ReplyBuilder;
+use crate::convert::{ReplyBuilder, new_array};
 use crate::failure::Abort;
 use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
@@ -244,10 +244,7 @@ impl Interpreter {
 
     /// Builds the `KEYS` or `ARGV` table.
     fn load(&self, words: &[&[u8]]) -> Result<Table, Abort> {
-        // Use the same capacity as Redis. If the script sets an element to nil, the result of Lua's
-        // length operator `#` depends on the capacity.
-        let capacity = if words.is_empty() { 0 } else { words.len().next_power_of_two() };
-        let table = self.lua.create_table_with_capacity(capacity, 0)?;
+        let table = new_array(&self.lua, words.len())?;
         for (index, word) in (1..).zip(words) {
             if self.lua.used_memory() + word.len() > self.meter.max_memory_bytes() {
                 return Err(Abort::Memory);

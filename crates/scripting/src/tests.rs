@@ -277,3 +277,10 @@ fn a_reply_with_many_long_strings_keeps_its_order() {
         for n = 1, #all do assert(tonumber(all[n]) == n) end return #all";
     assert_eq!(run(text), ":3000 after LONG");
 }
+
+#[test]
+fn a_reply_with_a_hole_is_as_long_as_a_table_that_has_grown() {
+    let text = "local reply, grown = redis.call('MANY'), {} for n = 1, 3 do grown[n] = n end \
+        reply[2], grown[2] = nil, nil return #reply == #grown";
+    assert_eq!(run(text), ":1 after MANY");
+}
