@@ -315,17 +315,25 @@ setmetatable(offered, { __index = missing_global })
 metatables[offered._G] = read_only({ __index = missing_global })
 getmetatable('').__metatable = read_only({ __index = offered.string })
 
-local function run(script, line, host, keys, arguments, is_function)
+-- Shared with `run`, which would otherwise allocate a closure and its upvalues for every script.
+local script, keys, arguments
+
+local function call_script()
+  return (script())
+end
+
+local function call_function()
+  return (script(keys, arguments))
+end
+
+local function run(new_script, line, host, new_keys, new_arguments, is_function)
+  script, keys, arguments = new_script, new_keys, new_arguments
   running.call_host, running.is_resp3, running.tail_call_line = host, false, line
   running.is_function, running.registered = is_function, nil
   offered.KEYS, offered.ARGV = not is_function and keys or nil, not is_function and arguments or nil
   ensure_sentinel()
-  local is_done, result = protect(function()
-    if is_function then
-      return (script(keys, arguments))
-    end
-    return (script())
-  end)
+  local is_done, result = protect(is_function and call_function or call_script)
+  script, keys, arguments = nil, nil, nil
   offered.KEYS, offered.ARGV = nil, nil
   return result, not is_done and result or nil, running.is_resp3
 end
