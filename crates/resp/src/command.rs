@@ -30,17 +30,10 @@ impl Command {
     /// Arguments that extend beyond the first 4 GiB of the frame read as absent.
     pub fn new<A: AsRef<[u8]>>(args: &[A]) -> Self {
         let n_bytes: usize = args.iter().map(|arg| arg.as_ref().len() + HEADER_BYTES).sum();
-        let mut frame = BytesMut::with_capacity(n_bytes + HEADER_BYTES);
-        let mut spans = Spans::default();
-        encode::array_header(&mut frame, args.len());
-        for arg in args {
-            encode::bulk(&mut frame, arg.as_ref());
-            let end = frame.len() - 2;
-            if let Some(span) = Span::new(end - arg.as_ref().len(), end) {
-                spans.push(span);
-            }
-        }
-        Self { frame: frame.freeze(), spans }
+        let buffer = BytesMut::with_capacity(n_bytes + HEADER_BYTES);
+        let mut builder = CommandBuilder::new(buffer, args.len());
+        args.iter().for_each(|arg| builder.push(arg.as_ref()));
+        builder.finish()
     }
 
     /// Parses a frame as returned by [`Command::raw`]. Returns `None` if it is not a command.
@@ -164,6 +157,39 @@ impl Eq for Command {}
 impl std::fmt::Debug for Command {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.args().map(|arg| arg.escape_ascii().to_string())).finish()
+    }
+}
+
+/// Encodes a command one argument at a time.
+#[derive(Debug)]
+pub struct CommandBuilder {
+    frame: BytesMut,
+    spans: Spans,
+}
+
+impl CommandBuilder {
+    /// Starts a command that overwrites `buffer`. Exactly `n_args` arguments must follow.
+    #[inline]
+    pub fn new(mut buffer: BytesMut, n_args: usize) -> Self {
+        buffer.clear();
+        encode::array_header(&mut buffer, n_args);
+        Self { frame: buffer, spans: Spans::default() }
+    }
+
+    /// Appends an argument. The first is the command name.
+    #[inline]
+    pub fn push(&mut self, arg: &[u8]) {
+        encode::bulk(&mut self.frame, arg);
+        let end = self.frame.len() - 2;
+        if let Some(span) = Span::new(end - arg.len(), end) {
+            self.spans.push(span);
+        }
+    }
+
+    /// Returns the command.
+    #[inline]
+    pub fn finish(self) -> Command {
+        Command { frame: self.frame.freeze(), spans: self.spans }
     }
 }
 

@@ -28,7 +28,7 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-pub use command::{Command, is_keyword};
+pub use command::{Command, CommandBuilder, is_keyword};
 pub use decode::{CommandDecoder, Decoded};
 pub use encode::Protocol;
 pub use error::{LimitExceeded, ProtocolError};

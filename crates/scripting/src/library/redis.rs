@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
-use mlua::{Lua, Table, Value, Variadic};
-use resp::Command;
+use bytes::BytesMut;
+use mlua::{Lua, MultiValue, Table, Value};
 use resp::commands::{Kind, lookup};
 use resp::redis::{Reply, script_sha};
+use resp::{Command, CommandBuilder};
 
 use super::{Call, Library};
 use crate::Host;
@@ -21,6 +22,8 @@ const INVALID_ARGUMENT: &str = "ERR Lua redis lib command arguments must be stri
 const MAX_LOGGED_BYTES: usize = 1_024;
 /// Approximate memory overhead per command argument.
 const WORD_BYTES: usize = 64;
+/// The space that a command's frame initially has for each argument.
+const TYPICAL_WORD_BYTES: usize = 32;
 
 pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
     internal.add("error_text", error_text)?;
@@ -59,7 +62,7 @@ fn error_text(call: &Call<'_>) -> Result<mlua::String, LibraryError> {
 
 /// Whether the script selected RESP3, the number of command arguments, and the arguments
 /// themselves: in a table if there are many, and otherwise passed directly.
-type Request = (bool, usize, Option<Table>, Variadic<Value>);
+type Request = (bool, usize, Option<Table>, MultiValue);
 
 /// Runs a command. Returns its reply and whether the reply is an error. `true` stands for `OK`,
 /// because the prelude can build that table faster than Rust can.
@@ -70,7 +73,7 @@ pub(crate) fn call_host(
     (is_resp3, n_words, many, few): Request,
 ) -> mlua::Result<(Value, bool)> {
     let command = match many {
-        Some(many) => command((1..=n_words).map(|index| many.raw_get(index)), meter)?,
+        Some(many) => command((0..n_words).map(|index| many.raw_get(index + 1)), meter)?,
         None => command(few.into_iter().map(Ok), meter)?,
     };
     let Some(command) = command.filter(|_| n_words > 0) else {
@@ -93,16 +96,18 @@ pub(crate) fn call_host(
 
 /// Builds a command from Lua values. Returns `None` if one is neither a string nor a number.
 fn command(
-    values: impl Iterator<Item = mlua::Result<Value>>,
+    values: impl ExactSizeIterator<Item = mlua::Result<Value>>,
     meter: &Meter,
 ) -> Result<Option<Command>, Abort> {
-    let (mut words, mut n_bytes) = (Vec::new(), 0);
+    let buffer = BytesMut::with_capacity(values.len() * TYPICAL_WORD_BYTES);
+    let mut builder = CommandBuilder::new(buffer, values.len());
+    let mut n_bytes = 0;
     let mut push = |word: &[u8]| {
         n_bytes += WORD_BYTES + word.len();
         if n_bytes > MAX_BUFFER_BYTES {
             return Err(Abort::Memory);
         }
-        words.push(word.to_vec());
+        builder.push(word);
         meter.charge(word.len())
     };
     for value in values {
@@ -114,5 +119,5 @@ fn command(
             _ => return Ok(None),
         }
     }
-    Ok(Some(Command::new(&words)))
+    Ok(Some(builder.finish()))
 }
