@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use sha1::{Digest as _, Sha1};
 
 use super::{CommandResult, Reply, is_function_call};
 use crate::commands::{CommandSpec, Role, arity_error, lookup, unknown_subcommand_error};
-use crate::{Command, is_keyword};
+use crate::{Command, CommandBuilder, is_keyword};
 
 /// The reserved database in which a cluster stores scripts. Redis clients cannot select it.
 pub const SCRIPT_DATABASE: u8 = 16;
@@ -23,6 +23,8 @@ const MAX_SHARED_BYTES: usize = 64 << 10;
 /// Maximum size of a transaction's script commands after EVALSHA is rewritten as EVAL. A small
 /// transaction can grow large if it invokes a long script many times.
 const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;
+/// Maximum size of a buffer that is kept for the next request.
+const MAX_REUSED_BYTES: usize = 2 * MAX_SHARED_BYTES;
 
 const HELP: &str = "\
 SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -53,6 +55,8 @@ pub struct ScriptCache {
     order: VecDeque<Sha>,
     n_bytes: usize,
     max_bytes: usize,
+    /// The last frame of [`Self::encode`].
+    last_frame: Bytes,
 }
 
 impl Default for ScriptCache {
@@ -65,7 +69,13 @@ impl ScriptCache {
     /// Creates a cache of at most `max_bytes`, and never of more than the default 16 MiB.
     pub fn with_limit(max_bytes: usize) -> Self {
         let max_bytes = max_bytes.min(MAX_CACHED_BYTES);
-        Self { texts: HashMap::new(), order: VecDeque::new(), n_bytes: 0, max_bytes }
+        Self {
+            texts: HashMap::new(),
+            order: VecDeque::new(),
+            n_bytes: 0,
+            max_bytes,
+            last_frame: Bytes::new(),
+        }
     }
 
     /// The size of the cached script that [`Self::resolve`] would put into this command.
@@ -102,6 +112,23 @@ impl ScriptCache {
         let CachedScript { text, .. } = self.texts.get(&parse_sha(command.arg(1)?)?)?;
         let words = [name.as_bytes(), text].into_iter().chain(command.args().skip(2));
         Some(Command::new(&words.collect::<Vec<_>>()))
+    }
+
+    /// Encodes a request of about `n_bytes` that contains scripts. It reuses the buffer of the last
+    /// one if that has been dropped, because copying a script to uncached memory is much slower.
+    pub fn encode(&mut self, args: &[&[u8]], n_bytes: usize) -> Command {
+        if n_bytes > MAX_REUSED_BYTES {
+            return Command::new(args);
+        }
+        let buffer = match std::mem::take(&mut self.last_frame).try_into_mut() {
+            Ok(buffer) if buffer.capacity() >= n_bytes => buffer,
+            _ => BytesMut::with_capacity(n_bytes),
+        };
+        let mut builder = CommandBuilder::new(buffer, args.len());
+        args.iter().for_each(|arg| builder.push(arg));
+        let request = builder.finish();
+        self.last_frame = request.raw().clone();
+        request
     }
 
     /// Marks a cached script as shared, and returns it if it had not been shared before.

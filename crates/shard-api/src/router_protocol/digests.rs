@@ -97,7 +97,7 @@ pub fn restore(wrapper: &Command, cache: &mut ScriptCache, max_bytes: usize) -> 
     for (position, text) in &texts {
         *args.get_mut(*position)? = text;
     }
-    Some(Command::new(&args))
+    Some(cache.encode(&args, n_bytes))
 }
 
 /// Returns the point, and at least one position. The positions ascend.
