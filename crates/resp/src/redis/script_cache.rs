@@ -263,10 +263,12 @@ fn read_only(command: Command) -> Command {
 /// Parses 40 hexadecimal digits, ignoring case.
 fn parse_sha(word: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
-    let is_valid = word.len() == 2 * sha.len() && word.iter().all(u8::is_ascii_hexdigit);
-    let digits = std::str::from_utf8(word).ok().filter(|_| is_valid)?;
-    for (position, byte) in sha.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(digits.get(2 * position..2 * position + 2)?, 16).ok()?;
+    if word.len() != 2 * sha.len() {
+        return None;
+    }
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    for (byte, &[high, low]) in sha.iter_mut().zip(word.as_chunks::<2>().0) {
+        *byte = (digit(high)? * 16 + digit(low)?) as u8;
     }
     Some(sha)
 }
