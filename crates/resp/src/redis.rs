@@ -16,6 +16,7 @@ mod latency;
 mod login;
 mod markers;
 mod notifications;
+mod publishing;
 mod pubsub;
 mod reply;
 mod scan;
@@ -57,6 +58,7 @@ pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use markers::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX};
 pub use notifications::{EventClasses, KeyEvent, NOTIFY_KEYSPACE_EVENTS};
+pub use publishing::mentions_publish;
 pub use pubsub::{
     MatchBudget, Message, SubscriberIndex, Subscribers, SubscriptionChange, Subscriptions, Topic,
     TopicKind,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::publishing::mentions_publish;
 use crate::Command;
 
 /// Maximum size of a library's source.
@@ -71,7 +72,7 @@ impl Library {
     pub fn new(id: u64, name: String, source: Bytes, functions: Vec<Function>) -> Self {
         let key = |function: &Function| function.name.to_ascii_lowercase().into_bytes();
         let functions = functions.into_iter().map(|it| (key(&it), it)).collect();
-        let may_publish = source.windows(PUBLISH.len()).any(|it| it.eq_ignore_ascii_case(PUBLISH));
+        let may_publish = mentions_publish(&source);
         Self { id, name, source, functions, may_publish }
     }
 

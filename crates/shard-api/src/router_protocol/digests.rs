@@ -10,7 +10,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use resp::commands::split_confined;
-use resp::redis::{ScriptCache, Sha};
+use resp::redis::{ScriptCache, Sha, mentions_publish};
 use resp::{Command, Limits};
 use ring::{Point, RingRange};
 
@@ -36,8 +36,8 @@ pub fn abbreviate(
     let positions = script_positions(&request)?;
     // A refused slot does not hold back a later script that uses no key and only publishes.
     let mut key_counts = positions.iter().filter_map(|position| request.arg(position + 1));
-    let may_be_overtaken = key_counts.any(|count| split_confined(count).0 == b"0")
-        && frame.windows(7).any(|word| word.eq_ignore_ascii_case(b"publish"));
+    let may_be_overtaken =
+        key_counts.any(|count| split_confined(count).0 == b"0") && mentions_publish(frame);
     let is_too_long = WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args;
     if positions.is_empty() || may_be_overtaken || is_too_long {
         return None;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use resp::redis::{SCRIPT_DATABASE, Session};
+use resp::redis::{SCRIPT_DATABASE, Session, mentions_publish};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{alone, in_database, parse_in, routing_key};
@@ -223,7 +223,7 @@ impl PipelineEntry {
         if *scope == Scope::Key {
             return None;
         }
-        frame.windows(7).any(|word| word.eq_ignore_ascii_case(b"publish")).then_some(*point)
+        mentions_publish(frame).then_some(*point)
     }
 
     /// Reconstructs the client's command for the slow log, if it is still available.
