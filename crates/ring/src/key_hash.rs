@@ -43,6 +43,23 @@ impl KeyHash {
         tag.map_or(untagged, |tag| in_slot_of(Point::of(tag), untagged))
     }
 
+    /// Like [`Self::point`], but faster if `key` has the hash tag of `other`, whose point is known.
+    #[must_use]
+    pub fn point_beside(self, key: &[u8], other: &[u8], other_point: Point) -> Point {
+        if self.shares_tag(key, other) {
+            in_slot_of(other_point, self.untagged_point(key))
+        } else {
+            self.point(key)
+        }
+    }
+
+    /// Whether a common hash tag keeps two keys in one slot. This hashes neither of them.
+    #[must_use]
+    pub fn shares_tag(self, key: &[u8], other: &[u8]) -> bool {
+        self.hash_tags == HashTags::On
+            && hash_tag(key).is_some_and(|tag| hash_tag(other) == Some(tag))
+    }
+
     /// Whether the database is colocated.
     #[must_use]
     pub const fn is_colocated(self) -> bool {
@@ -161,6 +178,18 @@ mod tests {
     const PLAIN: KeyHash = KeyHash { hash_tags: HashTags::Off, ..TAGGED };
     const TAGGED: KeyHash =
         KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
+
+    #[test]
+    fn a_point_is_the_same_beside_any_other_key() {
+        let keys = ["a", "b", "{a}", "x{a}y", "{b}{a}", "{}a", "{}b", "{a"].map(str::as_bytes);
+        for hash in [PLAIN, TAGGED, KeyHash { database: 3, ..TAGGED }] {
+            for key in keys {
+                for other in keys {
+                    assert_eq!(hash.point_beside(key, other, hash.point(other)), hash.point(key));
+                }
+            }
+        }
+    }
 
     #[test]
     fn hash_tags_follow_the_redis_cluster_rules() {

@@ -75,17 +75,19 @@ pub fn collect_keys(
     keys: &mut Vec<RecordKey>,
 ) -> Result<(), CommandError> {
     let start = keys.len();
-    let record_key = |key: &[u8]| {
-        check_key_length(key).map(|()| RecordKey::of(hash, key)).map_err(CommandError::limit)
+    let record_key = |key: &[u8], first: Option<&RecordKey>| {
+        let build = |()| first.map_or_else(|| RecordKey::of(hash, key), |it| it.sibling(hash, key));
+        check_key_length(key).map(build).map_err(CommandError::limit)
     };
     // Most commands have one key, for which the general iterator is measurably slower.
     if let Keys { first: 1, last: 1, .. } = spec.keys
         && let Some(key) = command.arg(1)
     {
-        keys.push(record_key(key)?);
+        keys.push(record_key(key, None)?);
     } else {
         for index in spec.key_positions(command) {
-            keys.push(record_key(command.arg(index).unwrap_or_default())?);
+            let key = record_key(command.arg(index).unwrap_or_default(), keys.get(start))?;
+            keys.push(key);
         }
     }
     if matches!(spec.id, Id::Move | Id::Copy)

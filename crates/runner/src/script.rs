@@ -1,10 +1,14 @@
 //! Shell. Runs scripts and functions in a transaction whose writes are staged.
 
+use std::borrow::Cow;
+use std::slice;
 use std::time::Duration;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, confine, lookup, missing_feature, split_confined};
+use resp::commands::{
+    CommandSpec, Id, Kind, check_key_length, confine, lookup, missing_feature, split_confined,
+};
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
 };
@@ -22,6 +26,8 @@ use crate::local_interpreter::LocalInterpreter;
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+/// Searching more declared keys than this could take longer than hashing the key again.
+const MAX_SEARCHED_KEYS: usize = 16;
 
 /// Runs scripts and functions, creating the interpreter on first use.
 #[derive(Debug, Default)]
@@ -33,7 +39,7 @@ pub struct Scripts {
 /// The state of one script invocation.
 struct Run<'a, B> {
     backend: &'a mut B,
-    first_key: Option<&'a RecordKey>,
+    declared_keys: &'a [RecordKey],
     limits: Limits,
     read_only: bool,
     /// The databases to which the caller is confined.
@@ -92,7 +98,7 @@ impl Scripts {
         let max_reply_bytes = heap_bytes.min(max_working_bytes);
         let mut run = Run {
             backend,
-            first_key: keys.first(),
+            declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only,
             databases: split_confined(command.arg(2).unwrap_or_default()).1,
@@ -160,7 +166,7 @@ impl<B: Backend> Host for Run<'_, B> {
     }
 }
 
-impl<B: Backend> Run<'_, B> {
+impl<'a, B: Backend> Run<'a, B> {
     fn try_call(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
         if !spec.accepts_arg_count(command.len()) {
@@ -188,7 +194,7 @@ impl<B: Backend> Run<'_, B> {
         } else {
             let keys = self.keys_of(command, spec)?;
             let call = Call { command, spec, keys: &keys };
-            self.backend.admit(call, self.first_key)?;
+            self.backend.admit(call, self.declared_keys.first())?;
             self.backend.run(call, self.limits)
         };
         self.backend.check_limits()?;
@@ -199,15 +205,23 @@ impl<B: Backend> Run<'_, B> {
         &self,
         command: &Command,
         spec: &CommandSpec,
-    ) -> Result<Vec<RecordKey>, CommandError> {
-        // Most calls use the first key, which does not need to be hashed again.
-        let is_command_key =
-            |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
-        let mut keys = Vec::from_iter(self.first_key.filter(is_command_key).cloned());
-        if keys.is_empty() {
-            collect_keys(command, spec, self.backend.hash(), &mut keys)?;
+    ) -> Result<Cow<'a, [RecordKey]>, CommandError> {
+        let hash = self.backend.hash();
+        // Most calls use a declared key, or at least its hash tag, which need not be hashed again.
+        if spec.has_one_key()
+            && let Some(name) = command.arg(1)
+            && let Some(first) = self.declared_keys.first()
+        {
+            check_key_length(name).map_err(CommandError::limit)?;
+            let mut searched = self.declared_keys.iter().take(MAX_SEARCHED_KEYS);
+            return Ok(match searched.find(|key| key.key() == name) {
+                Some(key) => Cow::Borrowed(slice::from_ref(key)),
+                None => Cow::Owned(vec![first.sibling(hash, name)]),
+            });
         }
-        Ok(keys)
+        let mut keys = Vec::new();
+        collect_keys(command, spec, hash, &mut keys)?;
+        Ok(Cow::Owned(keys))
     }
 }
 

@@ -60,6 +60,13 @@ impl RecordKey {
         Self::in_database(hash.database, hash.point(key), key)
     }
 
+    /// Like [`RecordKey::of`], but faster if `key` has the hash tag of this key, which must have
+    /// been built with the same `hash`.
+    #[must_use]
+    pub fn sibling(&self, hash: KeyHash, key: &[u8]) -> Self {
+        Self::in_database(hash.database, hash.point_beside(key, self.key(), self.point()), key)
+    }
+
     #[inline]
     pub(super) fn in_database(database: u8, point: Point, key: &[u8]) -> Self {
         // Points encode only the lowest bits of a higher number.
