@@ -76,11 +76,11 @@ pub(crate) fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash
     let point = hash.point(first);
     let one = || one(point);
     let checked = |route| spec.check_keys(command).map_or_else(Route::Refuse, |()| route);
+    let is_colocated =
+        |key: &[u8]| hash.shares_tag(key, first) || hash.are_colocated(point, hash.point(key));
     match spec.spread {
         _ if uses_other_slots(spec.id, command, hash) => checked(Route::Spanning(spec)),
-        Spread::Together if !keys.all(|key| hash.are_colocated(point, hash.point(key))) => {
-            checked(Route::Spanning(spec))
-        }
+        Spread::Together if !keys.all(is_colocated) => checked(Route::Spanning(spec)),
         Spread::One | Spread::Together => one(),
         Spread::Elements | Spread::Ok | Spread::Sum if keys.next().is_none() => one(),
         Spread::Elements | Spread::Ok | Spread::Sum | Spread::Versions => {
