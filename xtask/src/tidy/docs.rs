@@ -17,7 +17,7 @@ pub(super) fn check(file: &File, files: &[File], violations: &mut Violations) {
         let calls =
             ["cargo run --release -- ", "--no-default-features -- ", "$ ringkv ", "`ringkv "];
         for name in calls.iter().flat_map(|call| words_after(line, call)) {
-            if !name.is_empty() && !has_subcommand(files, name) {
+            if !["", "--help", "--version"].contains(&name) && !has_subcommand(files, name) {
                 violations.add(file, number, format!("the binary has no command `{name}`"));
             }
         }

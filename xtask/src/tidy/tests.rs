@@ -135,6 +135,7 @@ fn documents() {
     expect("README.md", "run `cargo xtask test`\n", None);
     expect("README.md", "run `cargo xtask nothing`\n", Some("no task"));
     expect("README.md", "```\ncargo run --release -- local --nodes 5\n```\n", None);
+    expect("README.md", "$ ringkv --version\n", None);
     expect("README.md", "$ ringkv nothing\n", Some("no command `nothing`"));
 }
 
