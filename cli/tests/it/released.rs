@@ -26,7 +26,7 @@ fn nothing_that_was_released_is_gone() {
         let missing = names.split(' ').filter(|name| !offered.contains(*name));
         gone.extend(missing.map(|name| format!("{heading}: {name}")));
     }
-    assert!(gone.is_empty(), "docs/develop/compatibility.md promises that these stay: {gone:#?}");
+    assert!(gone.is_empty(), "docs/operate/upgrading.md promises that these stay: {gone:#?}");
 }
 
 /// Covers the parts of `/status` that only appear with replication, a rebalance or lost data.
