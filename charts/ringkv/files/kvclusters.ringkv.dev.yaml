@@ -129,7 +129,8 @@ spec:
                   usersSecret:
                     description: |-
                       Name of a Secret whose key `users` lists additional users, one per line, as `NAME ROLE
-                      PASSWORD [PASSWORD]`. The roles are read, write and admin. Changes need no restart.
+                      PASSWORD [PASSWORD]`. The roles are read, write and admin. The first two can be confined to
+                      databases, as in `write:1,2`. Changes need no restart.
                     maxLength: 253
                     nullable: true
                     type: string
