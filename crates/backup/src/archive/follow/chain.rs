@@ -282,7 +282,8 @@ impl Chain {
         // `None` is the least, so there is no point while any shard lacks a base.
         let since_ms = self.tracks.values().map(|it| Some(it.base?.started_ms)).min()??;
         let distance_ms = unix_ms - std::mem::replace(&mut self.restorable_ms, unix_ms);
-        let has_changes = !self.flushed.is_empty()
+        let has_changes = self.has_lost_log
+            || !self.flushed.is_empty()
             || self.tracks.values().any(|it| it.base_pages.is_some() || !it.log.is_empty());
         if !has_changes && self.may_skip(cut) {
             return None;
