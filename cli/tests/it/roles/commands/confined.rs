@@ -81,6 +81,8 @@ impl Databases {
     fn start() -> Self {
         let mut fixture = Fixture::on(Cluster::with_confined_user(2, ""));
         assert_eq!(fixture.admin.call_with(&["FUNCTION", "LOAD", LIBRARY]), "library");
+        // Otherwise CLUSTER would be refused in the user's database, and so go untested.
+        assert_eq!(run_all(&mut fixture.admin, "CONFIG SET standalone-databases 15"), ["+OK"]);
         let mut this = Self { fixture, foreign: Vec::new() };
         for database in FOREIGN {
             this.reset(database);
