@@ -95,8 +95,8 @@ pub(crate) struct LocalArgs {
     /// Remove the saved password requirement
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
-    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin; it is reloaded
-    /// when it changes [saved]
+    /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin, or names
+    /// databases as in write:1,2; it is reloaded when it changes [saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     users_file: Option<PathBuf>,
     /// Stop using the saved users file
