@@ -71,7 +71,7 @@ impl Command {
         let mut whole = BytesMut::with_capacity(frame.len() + 64);
         encode::array_header(&mut whole, words.len() + count);
         words.iter().for_each(|word| encode::bulk(&mut whole, word));
-        whole.extend_from_slice(frame.get(end + 2..).unwrap_or_default());
+        encode::append(&mut whole, frame.get(end + 2..).unwrap_or_default());
         whole.freeze()
     }
 

@@ -50,8 +50,26 @@ pub fn integer(out: &mut BytesMut, value: i64) {
 pub fn bulk(out: &mut BytesMut, value: &[u8]) {
     out.reserve(value.len() + 16);
     length(out, b'$', value.len());
-    out.extend_from_slice(value);
+    append(out, value);
     out.extend_from_slice(b"\r\n");
+}
+
+/// Appends bytes that follow a short header.
+///
+/// For long copies, glibc uses `rep movsb`. On some AMD processors, that is ten times slower if the
+/// destination's offset in its page is just above the source's. Large buffers are aligned to pages,
+/// so a header causes exactly that. Short copies use vector instructions instead.
+#[inline]
+pub(crate) fn append(out: &mut BytesMut, bytes: &[u8]) {
+    const PAGE_BYTES: usize = 4_096;
+    const SHORT_COPY_BYTES: usize = 2_048;
+    const MAX_SLOW_DISTANCE: usize = 31;
+    let distance = out.as_ptr_range().end.addr().wrapping_sub(bytes.as_ptr().addr()) % PAGE_BYTES;
+    if bytes.len() > SHORT_COPY_BYTES && (1..=MAX_SLOW_DISTANCE).contains(&distance) {
+        bytes.chunks(SHORT_COPY_BYTES).for_each(|chunk| out.extend_from_slice(chunk));
+    } else {
+        out.extend_from_slice(bytes);
+    }
 }
 
 /// Writes a null value.
@@ -205,4 +223,20 @@ fn decimal_line(out: &mut BytesMut, kind: u8, negative: bool, mut magnitude: u64
     }
     prepend(kind);
     out.extend_from_slice(text.get(start..).unwrap_or_default());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_value_is_copied_whole_from_every_offset_in_a_page() {
+        let source = Vec::from_iter((0..251_u8).cycle().take(5_000 + 4_096));
+        let mut out = BytesMut::with_capacity(5_000);
+        for value in source.windows(5_000) {
+            out.clear();
+            append(&mut out, value);
+            assert_eq!(out, value);
+        }
+    }
 }

@@ -115,7 +115,7 @@ impl ScriptCache {
     }
 
     /// Encodes a request of about `n_bytes` that contains scripts. It reuses the buffer of the last
-    /// one if that has been dropped, because copying a script to uncached memory is much slower.
+    /// one if that has been dropped, which saves a large allocation.
     pub fn encode(&mut self, args: &[&[u8]], n_bytes: usize) -> Command {
         if n_bytes > MAX_REUSED_BYTES {
             return Command::new(args);
