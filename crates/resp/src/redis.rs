@@ -66,7 +66,8 @@ pub use pubsub::{
 pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{
-    SCRIPT_DATABASE, ScriptCache, Sha, script_digest, script_sha, store_script_command,
+    SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, script_digest, script_sha,
+    store_script_command,
 };
 pub use server::{execute_acl, execute_server_command, time_reply};
 pub use server_info::{

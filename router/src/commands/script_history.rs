@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use resp::Command;
-use resp::redis::is_function_call;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use resp::redis::{ScriptSource, is_function_call};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Maximum number of scripts that a data thread remembers.
 const MAX_SCRIPTS: usize = 4_096;
@@ -28,15 +28,23 @@ impl Fingerprint {
             .iter()
             .filter(|it| it.name_is("EVAL") || it.name_is("EVAL_RO") || is_function_call(it));
         let hashes = scripts.map(|command| {
-            let has_tag = command.arg(3).is_some_and(|key| key.contains(&b'{'));
-            let seed = u64::from(has_tag) + 2 * u64::from(spans_slots);
-            xxh3_64_with_seed(command.arg(1).unwrap_or_default(), seed)
+            hash_call(command, xxh3_64(command.arg(1).unwrap_or_default()), spans_slots)
         });
         // A transaction that repeats one script gets the fingerprint of that script.
         let hash =
             hashes.reduce(|all, next| if all == next { all } else { all.wrapping_add(next) });
         hash.map(|hash| Self(hash as u32))
     }
+
+    /// The fingerprint that an EVALSHA in one slot would have as an EVAL.
+    pub(crate) fn of_pinned(call: &Command, source: &ScriptSource) -> Self {
+        Self(hash_call(call, source.fast_hash, false) as u32)
+    }
+}
+
+fn hash_call(call: &Command, text_hash: u64, spans_slots: bool) -> u64 {
+    let has_tag = call.arg(3).is_some_and(|key| key.contains(&b'{'));
+    xxh3_64_with_seed(&text_hash.to_le_bytes(), u64::from(has_tag) + 2 * u64::from(spans_slots))
 }
 
 /// What a script has done so far.
@@ -102,7 +110,22 @@ impl ScriptHistory {
 
 #[cfg(test)]
 mod tests {
+    use resp::commands::Role;
+    use resp::redis::{ScriptCache, script_sha};
+
     use super::*;
+
+    #[test]
+    fn a_pinned_call_has_the_fingerprint_of_its_eval() {
+        let mut cache = ScriptCache::default();
+        cache.insert(b"x");
+        for key in ["a", "{a}"] {
+            let call = Command::new(&["EVALSHA", &script_sha(b"x"), "1", key]);
+            let (call, source, _) = cache.pin(call, Role::Write);
+            let expected = Fingerprint::of(&[Command::new(&["EVAL", "x", "1", key])], false);
+            assert_eq!(Some(Fingerprint::of_pinned(&call, &source.unwrap())), expected);
+        }
+    }
 
     #[test]
     fn a_fingerprint_depends_on_the_text_and_on_the_use_of_a_hash_tag() {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
-use resp::redis::{CommandResult, ScriptCache, Sha, is_function_call, store_script_command};
+use resp::redis::{
+    CommandResult, ScriptCache, ScriptSource, Sha, is_function_call, store_script_command,
+};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
@@ -84,6 +86,13 @@ impl SharedScripts {
         let (command, new) = self.texts.lock().resolve(command, role);
         self.queue_for_storing(new);
         command
+    }
+
+    /// Like [`Self::resolve`], but returns the script of an EVALSHA beside the command.
+    pub(crate) fn pin(&self, command: Command, role: Role) -> (Command, Option<Arc<ScriptSource>>) {
+        let (command, source, new) = self.texts.lock().pin(command, role);
+        self.queue_for_storing(new);
+        (command, source)
     }
 
     /// Like [`Self::resolve`], for all commands of a transaction.

@@ -111,7 +111,7 @@ impl ClientState {
         self.routing.bypass_refusals();
         let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
-        let work = Work::One { frame, point, writes: true, scope: Scope::Key, sent: false };
+        let work = Work::one(frame, point, true, Scope::Key);
         self.enqueue(None, hash.database, 0, work, ctx);
     }
 
@@ -177,10 +177,7 @@ impl ClientState {
             Route::One { point, writes, spec } if !spec.is_script() => {
                 let is_multi_key = spec.spread == Spread::Together || spec.id == Id::Move;
                 let scope = if is_multi_key { Scope::Slot } else { Scope::Key };
-                (
-                    spec.id,
-                    Work::One { frame: command.into_raw(), point, writes, scope, sent: false },
-                )
+                (spec.id, Work::one(command.into_raw(), point, writes, scope))
             }
             Route::Spanning(spec) if !spec.is_script() => {
                 match planner(&self.thread, hash).spanning(ClientRequest::Command(command)) {
@@ -339,7 +336,7 @@ impl ClientState {
         mut work: Work,
         ctx: &DispatchContext,
     ) {
-        if let Work::One { frame, point, writes, .. } = &mut work {
+        if let Work::One { frame, point, writes, pinned, .. } = &mut work {
             if ctx.worker.transactions.is_queued(*point) {
                 self.retry.start_collecting();
             }
@@ -353,8 +350,8 @@ impl ClientState {
             } else {
                 tag_with_database(frame, database);
             }
-            // Resolving a script may make the frame longer than what the client sent.
-            len = frame.len();
+            // A script counts in full, because the entry keeps it alive and may have to send it.
+            len = frame.len() + pinned.as_ref().map_or(0, |source| source.text.len());
         } else if let Work::Gather(gather) = &work {
             // The parts are copies.
             len = 2 * len + gather.unsent().len() * KEY_BYTES;

@@ -11,12 +11,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use resp::redis::ScriptSource;
 use ring::{Point, RingRange};
 use shard_api::router_protocol::digests;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::data::client::{Client, RequestOutcome};
+use crate::data::client::{Client, RequestOutcome, full_frame};
 use crate::data::output::Output;
 use crate::data::thread::Thread;
 use crate::error_replies;
@@ -198,14 +199,23 @@ impl Upstream {
     }
 
     /// Replaces the scripts that the shard should know with their digests. The result must be sent
-    /// next. Returns `None` if the frame, which was routed by `point`, should be sent as it is.
+    /// next. Returns `None` if the frame, which was routed by `point`, should be sent in full.
     #[inline]
-    pub(crate) fn abbreviate(&self, frame: &Bytes, point: Point) -> Option<Bytes> {
-        if frame.len() < *digests::SCRIPT_BYTES.start() || !self.takes_compact_requests() {
+    pub(crate) fn abbreviate(
+        &self,
+        frame: &Bytes,
+        pinned: Option<&ScriptSource>,
+        point: Point,
+    ) -> Option<Bytes> {
+        let is_short = pinned.is_none() && frame.len() < *digests::SCRIPT_BYTES.start();
+        if is_short || !self.takes_compact_requests() {
             return None;
         }
         let mut sent = self.sent_scripts.borrow_mut();
-        digests::abbreviate(frame, point, |text| {
+        if let Some(source) = pinned.filter(|source| sent.contains(source)) {
+            return digests::abbreviate_call(frame, point, source);
+        }
+        digests::abbreviate(&full_frame(frame, pinned), point, |text| {
             sent.digest_or_insert(text, |digest| self.thread.scripts.text_of(digest))
         })
     }

@@ -148,3 +148,15 @@ fn a_script_that_its_shard_has_evicted_runs_once_and_in_order() {
         assert_eq!(take_texts(&world), 0);
     }
 }
+
+#[test]
+fn a_long_script_that_is_called_by_digest_may_leave_its_shard() {
+    let world = World::start(2);
+    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+    let mut client = world.client();
+    let sha = client.call_with(&["SCRIPT", "LOAD", &long_script(0).replace("KEYS", "ARGV")]);
+    assert_eq!(client.call("SELECT 1"), "OK");
+    for (key, expected) in [(&near, "1"), (&near, "2"), (&far, "1"), (&far, "2")] {
+        assert_eq!(client.call(&format!("EVALSHA {sha} 1 {near} {key}")), expected);
+    }
+}

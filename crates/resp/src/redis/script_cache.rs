@@ -1,10 +1,13 @@
 //! Pure. The script cache, which rewrites EVALSHA as EVAL and implements the SCRIPT command.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use sha1::{Digest as _, Sha1};
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::publishing::mentions_publish;
 use super::{CommandResult, Reply, is_function_call};
 use crate::commands::{CommandSpec, Role, arity_error, lookup, unknown_subcommand_error};
 use crate::{Command, CommandBuilder, is_keyword};
@@ -40,9 +43,31 @@ HELP
 /// The SHA-1 of a script.
 pub type Sha = [u8; 20];
 
+/// A script's text, and what would otherwise be computed from it for every call.
+#[derive(Debug)]
+pub struct ScriptSource {
+    /// The Lua source.
+    pub text: Bytes,
+    /// The digest of the text.
+    pub sha: Sha,
+    /// The XXH3 of the text.
+    pub fast_hash: u64,
+    /// Whether the text [mentions PUBLISH](mentions_publish).
+    pub may_publish: bool,
+}
+
+impl ScriptSource {
+    /// Rewrites an EVALSHA or `EVALSHA_RO` of this script with its text.
+    pub fn expand(&self, call: &Command) -> Command {
+        let name = if call.name_is("EVALSHA") { "EVAL" } else { "EVAL_RO" };
+        let words = [name.as_bytes(), &self.text[..]].into_iter().chain(call.args().skip(2));
+        Command::new(&words.collect::<Vec<_>>())
+    }
+}
+
 #[derive(Clone, Debug)]
 struct CachedScript {
-    text: Bytes,
+    source: Arc<ScriptSource>,
     /// Whether the script has already been returned for sharing with other processes.
     is_shared: bool,
 }
@@ -80,9 +105,14 @@ impl ScriptCache {
 
     /// The size of the cached script that [`Self::resolve`] would put into this command.
     pub fn expansion_bytes(&self, command: &Command) -> usize {
+        self.source_of(command).map_or(0, |source| source.text.len())
+    }
+
+    /// The cached script of an EVALSHA or `EVALSHA_RO`.
+    fn source_of(&self, command: &Command) -> Option<&Arc<ScriptSource>> {
         let is_by_digest = command.name_is("EVALSHA") || command.name_is("EVALSHA_RO");
         let sha = command.arg(1).filter(|_| is_by_digest).and_then(parse_sha);
-        sha.and_then(|sha| self.texts.get(&sha)).map_or(0, |known| known.text.len())
+        self.texts.get(&sha?).map(|known| &known.source)
     }
 
     /// Caches the script of an EVAL, or rewrites an EVALSHA as EVAL if its script is cached.
@@ -93,25 +123,35 @@ impl ScriptCache {
     /// A reader's command becomes its `_RO` variant, which shards do not allow to write. A reader's
     /// script is never shared, because sharing writes it to disk.
     pub fn resolve(&mut self, command: Command, role: Role) -> (Command, Option<Bytes>) {
+        let (command, source, to_share) = self.pin(command, role);
+        let expanded = source.map(|source| source.expand(&command));
+        (expanded.unwrap_or(command), to_share)
+    }
+
+    /// Like [`Self::resolve`], but returns the script of an EVALSHA beside the command instead of
+    /// copying it in. The script outlives a flush or an eviction.
+    pub fn pin(
+        &mut self,
+        command: Command,
+        role: Role,
+    ) -> (Command, Option<Arc<ScriptSource>>, Option<Bytes>) {
         let command = if role < Role::Write { read_only(command) } else { command };
         let word = command.arg(1).filter(|_| !is_function_call(&command));
-        let Some(word) = word else { return (command, None) };
+        let Some(word) = word else { return (command, None, None) };
         if command.name_is("EVALSHA") || command.name_is("EVALSHA_RO") {
-            let to_share = parse_sha(word).and_then(|sha| self.take_for_sharing(sha, role));
-            return (self.expand(&command).unwrap_or(command), to_share);
+            let source = self.source_of(&command).cloned();
+            let to_share = source.as_ref().and_then(|it| self.take_for_sharing(it.sha, role));
+            return (command, source, to_share);
         }
         let sha = script_digest(word);
         let to_share = self.take_for_sharing(sha, role);
         self.insert_with_sha(sha, word);
-        (command, to_share)
+        (command, None, to_share)
     }
 
     /// Rewrites an EVALSHA or `EVALSHA_RO` with its script, if that is cached.
     pub fn expand(&self, command: &Command) -> Option<Command> {
-        let name = if command.name_is("EVALSHA") { "EVAL" } else { "EVAL_RO" };
-        let CachedScript { text, .. } = self.texts.get(&parse_sha(command.arg(1)?)?)?;
-        let words = [name.as_bytes(), text].into_iter().chain(command.args().skip(2));
-        Some(Command::new(&words.collect::<Vec<_>>()))
+        self.source_of(command).map(|source| source.expand(command))
     }
 
     /// Encodes a request of about `n_bytes` that contains scripts. It reuses the buffer of the last
@@ -135,7 +175,8 @@ impl ScriptCache {
     fn take_for_sharing(&mut self, sha: Sha, role: Role) -> Option<Bytes> {
         let known = self.texts.get_mut(&sha).filter(|_| role >= Role::Write)?;
         let was_shared = std::mem::replace(&mut known.is_shared, true);
-        (!was_shared && known.text.len() <= MAX_SHARED_BYTES).then(|| known.text.clone())
+        (!was_shared && known.source.text.len() <= MAX_SHARED_BYTES)
+            .then(|| known.source.text.clone())
     }
 
     /// Marks all scripts as not shared, because the recipients may have lost them.
@@ -186,7 +227,7 @@ impl ScriptCache {
 
     /// The text of a cached script.
     pub fn get(&self, sha: &Sha) -> Option<Bytes> {
-        self.texts.get(sha).map(|known| known.text.clone())
+        self.texts.get(sha).map(|known| known.source.text.clone())
     }
 
     /// Adds a script to the cache.
@@ -203,11 +244,16 @@ impl ScriptCache {
             && let Some(oldest) = self.order.pop_front()
         {
             self.n_bytes -=
-                self.texts.remove(&oldest).map_or(0, |known| known.text.len() + ENTRY_BYTES);
+                self.texts.remove(&oldest).map_or(0, |known| known.source.text.len() + ENTRY_BYTES);
         }
         self.order.push_back(sha);
-        self.texts
-            .insert(sha, CachedScript { text: Bytes::copy_from_slice(text), is_shared: false });
+        let source = Arc::new(ScriptSource {
+            text: Bytes::copy_from_slice(text),
+            sha,
+            fast_hash: xxh3_64(text),
+            may_publish: mentions_publish(text),
+        });
+        self.texts.insert(sha, CachedScript { source, is_shared: false });
     }
 
     /// Executes a SCRIPT command. `check` validates the source for SCRIPT LOAD.

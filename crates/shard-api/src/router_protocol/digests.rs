@@ -10,7 +10,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use resp::commands::split_confined;
-use resp::redis::{ScriptCache, Sha, mentions_publish};
+use resp::redis::{ScriptCache, ScriptSource, Sha, mentions_publish};
 use resp::{Command, Limits};
 use ring::{Point, RingRange};
 
@@ -35,11 +35,9 @@ pub fn abbreviate(
     let request = Command::from_frame(frame)?;
     let positions = script_positions(&request)?;
     // A refused slot does not hold back a later script that uses no key and only publishes.
-    let mut key_counts = positions.iter().filter_map(|position| request.arg(position + 1));
-    let may_be_overtaken =
-        key_counts.any(|count| split_confined(count).0 == b"0") && mentions_publish(frame);
-    let is_too_long = WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args;
-    if positions.is_empty() || may_be_overtaken || is_too_long {
+    let may_be_overtaken = positions.iter().any(|position| has_no_keys(&request, *position))
+        && mentions_publish(frame);
+    if positions.is_empty() || may_be_overtaken || is_too_long(&request) {
         return None;
     }
     let mut header = point.to_be_bytes().to_vec();
@@ -55,6 +53,48 @@ pub fn abbreviate(
     Some(Command::new(&args).into_raw())
 }
 
+/// Rewrites the frame of an EVALSHA or `EVALSHA_RO`, in any database, with the text of its script.
+pub fn expand_call(frame: &Bytes, source: &ScriptSource) -> Option<Bytes> {
+    let call = Command::from_frame(frame)?;
+    Some(Command::new(&Vec::from_iter(eval_args(&call, &source.text))).into_raw())
+}
+
+/// Equals [`expand_call`] followed by [`abbreviate`], but does not read the text. The script must
+/// be one that the shard should have cached.
+pub fn abbreviate_call(frame: &Bytes, point: Point, source: &ScriptSource) -> Option<Bytes> {
+    let call = Command::from_frame(frame)?;
+    let position = name_position(&call) + 1;
+    let may_be_overtaken =
+        has_no_keys(&call, position) && (source.may_publish || mentions_publish(frame));
+    if may_be_overtaken || is_too_long(&call) {
+        return None;
+    }
+    let header =
+        [&point.to_be_bytes()[..], &u32::try_from(position).ok()?.to_be_bytes()[..]].concat();
+    let args = [NAME.as_bytes(), &header[..]].into_iter().chain(eval_args(&call, &source.sha));
+    Some(Command::new(&Vec::from_iter(args)).into_raw())
+}
+
+/// The arguments of an EVALSHA or `EVALSHA_RO`, as those of an EVAL or `EVAL_RO` of `script`.
+fn eval_args<'a>(call: &'a Command, script: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    let first = name_position(call);
+    let name = if call.arg_is(first, "EVALSHA") { "EVAL" } else { "EVAL_RO" };
+    call.args().take(first).chain([name.as_bytes(), script]).chain(call.args().skip(first + 2))
+}
+
+/// The position of the command's name, which follows the database if there is one.
+fn name_position(request: &Command) -> usize {
+    if request.name_is("RINGKV.IN") || request.name_is("RINGKV.ALONE") { 2 } else { 0 }
+}
+
+fn has_no_keys(request: &Command, script_position: usize) -> bool {
+    request.arg(script_position + 1).is_some_and(|count| split_confined(count).0 == b"0")
+}
+
+fn is_too_long(request: &Command) -> bool {
+    WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args
+}
+
 /// Finds the scripts of [`SCRIPT_BYTES`] in a command or an [`exec`](super::exec), in any database.
 fn script_positions(request: &Command) -> Option<Vec<usize>> {
     let script_in = |mut command: Range<usize>| {
@@ -62,7 +102,7 @@ fn script_positions(request: &Command) -> Option<Vec<usize>> {
         let position = command.nth(1).filter(|_| is_eval)?;
         SCRIPT_BYTES.contains(&request.arg(position)?.len()).then_some(position)
     };
-    let first = if request.name_is("RINGKV.IN") || request.name_is("RINGKV.ALONE") { 2 } else { 0 };
+    let first = name_position(request);
     if !request.arg_is(first, "RINGKV.EXEC") {
         return Some(Vec::from_iter(script_in(first..request.len())));
     }
@@ -122,7 +162,8 @@ pub fn is_miss(refusal: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use resp::redis::{Transaction, WatchedKey, script_digest};
+    use resp::commands::Role;
+    use resp::redis::{Transaction, WatchedKey, script_digest, script_sha};
 
     use super::super::{alone, exec, in_database};
     use super::*;
@@ -148,6 +189,33 @@ mod tests {
                     assert_eq!(restore(wrapper, &mut cache, usize::MAX).unwrap().raw(), &frame);
                 }
                 assert_eq!(restore(&short, &mut cache, frame.len() - 1), None);
+            }
+        }
+    }
+
+    #[test]
+    fn a_pinned_call_is_sent_like_its_eval_and_needs_no_cache() {
+        for (word, count, argument, role, name) in [
+            ("a", "0", "k", Role::Write, "EVAL"),
+            ("a", "1@1", "k", Role::Read, "EVAL_RO"),
+            ("a", "0", "publish", Role::Write, "EVAL"),
+            ("publish", "0@1", "k", Role::Write, "EVAL"),
+            ("publish", "1", "k", Role::Write, "EVAL"),
+        ] {
+            let text = word.repeat(600);
+            let call = Command::new(&["evalsha", &script_sha(text.as_bytes()), count, argument]);
+            let mut cache = ScriptCache::default();
+            cache.insert(text.as_bytes());
+            let (call, source, _) = cache.pin(call, role);
+            drop(cache);
+            let source = source.unwrap();
+            let plain =
+                [call, Command::new(&[name, &text, count, argument])].map(Command::into_raw);
+            let tagged = plain.each_ref().map(|frame| in_database(frame, 3));
+            for [call, eval] in [plain, tagged] {
+                let expected = wrap(&eval, true).map(Command::into_raw);
+                assert_eq!(abbreviate_call(&call, Point::MAX, &source), expected);
+                assert_eq!(expand_call(&call, &source), Some(eval));
             }
         }
     }

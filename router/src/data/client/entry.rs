@@ -1,13 +1,15 @@
 //! Pure. One command in a client's pipeline: what remains to be sent, and its partial reply.
 
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use resp::redis::{SCRIPT_DATABASE, Session, mentions_publish};
+use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{alone, in_database, parse_in, routing_key};
+use shard_api::router_protocol::{alone, digests, in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use super::task::{Action, Task};
@@ -97,6 +99,8 @@ pub(crate) enum Work {
         writes: bool,
         scope: Scope,
         sent: bool,
+        /// The script, if the frame is an EVALSHA that [`full_frame`] has yet to expand.
+        pinned: Option<Arc<ScriptSource>>,
     },
     /// A multi-key command or transaction, split into one part per shard.
     Gather(Box<Gather>),
@@ -116,6 +120,10 @@ pub(crate) enum Work {
 }
 
 impl Work {
+    pub(crate) const fn one(frame: Bytes, point: Point, writes: bool, scope: Scope) -> Self {
+        Self::One { frame, point, writes, scope, sent: false, pinned: None }
+    }
+
     pub(crate) fn task(action: Action) -> Self {
         Self::Task(Box::new(Task::new(action, None)))
     }
@@ -136,6 +144,13 @@ impl Work {
     pub(crate) fn spanning(request: ClientRequest, script: Option<Fingerprint>) -> Self {
         Self::Spanning(Box::new(Spanning::new(request, script)))
     }
+}
+
+/// The frame of a [`Work::One`] in a form that depends on no cache.
+#[inline]
+pub(crate) fn full_frame<'a>(frame: &'a Bytes, pinned: Option<&ScriptSource>) -> Cow<'a, Bytes> {
+    let expanded = pinned.and_then(|source| digests::expand_call(frame, source));
+    expanded.map_or(Cow::Borrowed(frame), Cow::Owned)
 }
 
 /// Rewrites an encoded command so that it runs in `database`. Shards default to database 0.
@@ -166,7 +181,9 @@ impl PipelineEntry {
     /// The request, if it is of a kind that a transaction can run.
     pub(crate) fn request(&self) -> Option<ClientRequest> {
         match &self.work {
-            Work::One { frame, .. } => ClientRequest::from_frame(frame),
+            Work::One { frame, pinned, .. } => {
+                ClientRequest::from_frame(&full_frame(frame, pinned.as_deref()))
+            }
             Work::Gather(gather) => Some(ClientRequest::Command(gather.command())),
             Work::Spanning(spanning) => Some(spanning.request.clone()),
             _ => None,
@@ -219,18 +236,19 @@ impl PipelineEntry {
     /// The point of a request for one shard that may publish. Since only running a script would
     /// tell, this looks for the word in the request.
     pub(super) fn publishing_point(&self) -> Option<Point> {
-        let Work::One { frame, point, scope, .. } = &self.work else { return None };
+        let Work::One { frame, point, scope, pinned, .. } = &self.work else { return None };
         if *scope == Scope::Key {
             return None;
         }
-        mentions_publish(frame).then_some(*point)
+        let is_in_script = pinned.as_ref().is_some_and(|source| source.may_publish);
+        (is_in_script || mentions_publish(frame)).then_some(*point)
     }
 
     /// Reconstructs the client's command for the slow log, if it is still available.
     pub(crate) fn command(&self) -> Option<Command> {
         match &self.work {
-            Work::One { frame, .. } => {
-                let command = Command::from_frame(frame)?;
+            Work::One { frame, pinned, .. } => {
+                let command = Command::from_frame(&full_frame(frame, pinned.as_deref()))?;
                 let command = parse_in(&command).map_or(command, |(_, command)| command);
                 let is_exec = command.name_is("RINGKV.EXEC");
                 Some(if is_exec { Command::new(&["EXEC"]) } else { command })

@@ -124,7 +124,10 @@ impl PipelineEntry {
             || spec.kind == Kind::PubSub
             || spec.name.starts_with("ringkv.");
         match &self.work {
-            Work::One { frame, .. } => !needs_shard && frame.len() <= MAX_JOINING_BYTES,
+            Work::One { frame, pinned, .. } => {
+                let text_bytes = pinned.as_ref().map_or(0, |source| source.text.len());
+                !needs_shard && frame.len() + text_bytes <= MAX_JOINING_BYTES
+            }
             Work::Gather(gather) => gather.is_atomic(),
             _ => false,
         }

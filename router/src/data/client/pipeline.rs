@@ -303,7 +303,14 @@ mod tests {
         let mut pipeline = Pipeline::default();
         for id in commands {
             let (frame, point) = ("publish".into(), Point(1));
-            let work = Work::One { frame, point, writes: true, scope: Scope::Slot, sent: true };
+            let work = Work::One {
+                frame,
+                point,
+                writes: true,
+                scope: Scope::Slot,
+                sent: true,
+                pinned: None,
+            };
             let timing = Timing { command: Some(id), read_at_micros: 0 };
             pipeline.push(Protocol::Resp2, 0, 0, work, timing);
         }
@@ -320,6 +327,7 @@ mod tests {
                 writes: false,
                 scope: Scope::Key,
                 sent: true,
+                pinned: None,
             };
             pipeline.push(Protocol::Resp2, 0, 3, work, Timing::default());
         }

@@ -1,10 +1,13 @@
 //! Pure. Chooses the work for scripts, transactions and commands on several keys: a request to one
 //! shard, a transaction across shards, or one part for each shard.
 
+use std::sync::Arc;
+
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{DATABASES, Transaction};
+use resp::redis::{DATABASES, ScriptSource, Transaction};
 use ring::{ClusterVersion, Feature, KeyHash, Point};
+use shard_api::router_protocol::digests::SCRIPT_BYTES;
 
 use super::transaction::{Placement, place, split};
 use crate::PipelineOrder;
@@ -56,22 +59,60 @@ impl Planner {
     ) -> Work {
         let mut scope = Scope::Slot;
         if let Some(script) = Fingerprint::of(request.commands(), false) {
-            let behavior = history.behavior(script);
-            // In a strict pipeline, nothing overtakes a script anyway.
-            let needs_trial =
-                trials.record(behavior.is_some()) && self.pipeline_order == PipelineOrder::PerKey;
-            scope = match behavior {
-                _ if !self.uses_transactions() || self.hash.is_colocated() => Scope::Script(script),
-                Some(Behavior::Escaped(_)) => return Work::spanning(request, Some(script)),
-                None if needs_trial => Scope::Trial(script),
-                None | Some(Behavior::Stayed) => Scope::Script(script),
-            };
+            match self.scope_of(script, history, trials) {
+                Some(predicted) => scope = predicted,
+                None => return Work::spanning(request, Some(script)),
+            }
         }
         let frame = match request {
             ClientRequest::Command(command) => command.into_raw(),
             transaction => transaction.frame(),
         };
-        Work::One { frame, point, writes, scope, sent: false }
+        Work::one(frame, point, writes, scope)
+    }
+
+    /// Like [`Self::in_slot`], for one call and its pinned script. A script that can travel as a
+    /// digest is not copied into the frame.
+    pub(super) fn call_in_slot(
+        self,
+        (call, pinned): (Command, Option<Arc<ScriptSource>>),
+        point: Point,
+        writes: bool,
+        history: &ScriptHistory,
+        trials: &mut Trials,
+    ) -> Work {
+        let Some(source) = pinned else {
+            return self.in_slot(ClientRequest::Command(call), point, writes, history, trials);
+        };
+        let script = Fingerprint::of_pinned(&call, &source);
+        let Some(scope) = self.scope_of(script, history, trials) else {
+            return Work::spanning(ClientRequest::Command(source.expand(&call)), Some(script));
+        };
+        let (call, pinned) = if SCRIPT_BYTES.contains(&source.text.len()) {
+            (call, Some(source))
+        } else {
+            (source.expand(&call), None)
+        };
+        Work::One { frame: call.into_raw(), point, writes, scope, sent: false, pinned }
+    }
+
+    /// Returns `None` if the script is expected to leave its slot.
+    fn scope_of(
+        self,
+        script: Fingerprint,
+        history: &ScriptHistory,
+        trials: &mut Trials,
+    ) -> Option<Scope> {
+        let behavior = history.behavior(script);
+        // In a strict pipeline, nothing overtakes a script anyway.
+        let needs_trial =
+            trials.record(behavior.is_some()) && self.pipeline_order == PipelineOrder::PerKey;
+        Some(match behavior {
+            _ if !self.uses_transactions() || self.hash.is_colocated() => Scope::Script(script),
+            Some(Behavior::Escaped(_)) => return None,
+            None if needs_trial => Scope::Trial(script),
+            None | Some(Behavior::Stayed) => Scope::Script(script),
+        })
     }
 
     /// Plans a request that is known to use several slots.

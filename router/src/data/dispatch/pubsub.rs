@@ -34,7 +34,7 @@ pub(super) fn plan(
     if !Subscriptions::are_changed_by(spec.id) {
         let point = point_of(spec.id, &command);
         let writes = spec.has_effects();
-        Ok(Work::One { frame: command.into_raw(), point, writes, scope: Scope::Slot, sent: false })
+        Ok(Work::one(command.into_raw(), point, writes, Scope::Slot))
     } else if is_stream {
         Ok(Work::task(Action::Subscription(spec.id, command)))
     } else {

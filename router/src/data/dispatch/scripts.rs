@@ -93,9 +93,9 @@ impl<'a> ScriptResolver<'a> {
                 let reroute = || route_command(self.thread, &command, self.rights, self.hash);
                 match route.unwrap_or_else(reroute) {
                     Route::One { point, writes, .. } => {
-                        let request = ClientRequest::Command(scripts.resolve(command, role));
+                        let call = scripts.pin(command, role);
                         let writes = writes && role >= Role::Write;
-                        Ok(planner.in_slot(request, point, writes, &history, self.trials))
+                        Ok(planner.call_in_slot(call, point, writes, &history, self.trials))
                     }
                     Route::Spanning(_) => {
                         planner.spanning(ClientRequest::Command(scripts.resolve(command, role)))

@@ -20,7 +20,7 @@ use crate::commands::spanning::Stage;
 use crate::commands::walk::{Target, Walk};
 use crate::data::client::{
     DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
-    tag_with_database,
+    full_frame, tag_with_database,
 };
 use crate::data::transactions::{Submission, Track};
 use crate::data::upstream::{Destination, Upstream};
@@ -68,7 +68,7 @@ impl<'a> Sender<'a> {
         }
         match work {
             Work::Done(_) | Work::Blocking(_) | Work::Task(_) | Work::Spanning(_) => {}
-            Work::One { frame, point, writes, scope, sent } => {
+            Work::One { frame, point, writes, scope, sent, pinned } => {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
                 upstream.check(*point, client, self.routing.bypasses_refusals())?;
@@ -83,11 +83,12 @@ impl<'a> Sender<'a> {
                     upstream.send(&frame, self.start_request(0), *writes, now);
                 } else if let Scope::Script(_) | Scope::Trial(_) = scope
                     && !wait.as_ref().is_some_and(|wait| may_have_missed(&wait.reason))
-                    && let Some(frame) = upstream.abbreviate(frame, *point)
+                    && let Some(frame) = upstream.abbreviate(frame, pinned.as_deref(), *point)
                 {
                     upstream.send(&frame, self.start_request(0), *writes, now);
                 } else {
-                    upstream.send(frame, self.start_request(0), *writes, now);
+                    let frame = full_frame(frame, pinned.as_deref());
+                    upstream.send(&frame, self.start_request(0), *writes, now);
                 }
                 *sent = true;
                 if let Scope::Script(_) = scope {
@@ -225,7 +226,7 @@ impl<'a> Sender<'a> {
         let mut frame = alone::frame(&frame, entry.database);
         // After a miss, the request runs as a transaction, so it must not be too large for one.
         if spanning.script.is_some() && spanning.too_large.is_none() {
-            frame = upstream.abbreviate(&frame, point).unwrap_or(frame);
+            frame = upstream.abbreviate(&frame, None, point).unwrap_or(frame);
         }
         upstream.mark_independent();
         upstream.send(&frame, self.start_request(0), spanning.writes, self.ctx.now);

@@ -43,9 +43,7 @@ pub(super) fn place(transaction: &Transaction, hash: KeyHash) -> Placement {
 /// # Errors
 /// Returns the text of a CROSSSLOT error if the request must be atomic but cannot be.
 pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Result<Work, String> {
-    let one = |point, writes| {
-        Ok(Work::One { frame: request.frame(), point, writes, scope: Scope::Slot, sent: false })
-    };
+    let one = |point, writes| Ok(Work::one(request.frame(), point, writes, Scope::Slot));
     match request {
         ClientRequest::Transaction(transaction) => match place(transaction, hash) {
             Placement::InSlot { point, writes } => one(point, writes),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use resp::redis::{Sha, script_digest};
+use resp::redis::{ScriptSource, Sha, script_digest};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of scripts that a connection remembers.
@@ -14,6 +14,10 @@ const MAX_SCRIPTS: usize = 256;
 pub(super) struct SentScripts(BTreeMap<u64, Sha>);
 
 impl SentScripts {
+    pub(super) fn contains(&self, source: &ScriptSource) -> bool {
+        self.0.get(&source.fast_hash) == Some(&source.sha)
+    }
+
     /// Returns the digest of a script that was sent before, or else records that it is sent now.
     /// `text_of` looks a digest up, so that a collision of the fast hash runs no other script.
     pub(super) fn digest_or_insert(
