@@ -10,7 +10,7 @@ const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("operator/Cargo.toml", ["kvnode", "router"]),
 ];
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 18] = [
+const PURE_DEPENDENCIES: [&str; 19] = [
     "bytes",
     "crc",
     "crc-fast",
@@ -29,6 +29,7 @@ const PURE_DEPENDENCIES: [&str; 18] = [
     "sha1",
     "slog",
     "thiserror",
+    "xxhash-rust",
 ];
 
 /// The feature that enables planted bugs, split in two so that this file passes its own check.
