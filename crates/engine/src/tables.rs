@@ -256,13 +256,18 @@ impl Tables {
         let mut has_changed = false;
         for tree in &self.trees {
             let before = tree.lsm.current_version().id();
-            let compacted = self.write(|| Ok(compact(&tree.lsm)?));
+            let compacted = self.write(|| {
+                compact(&tree.lsm)?;
+                // Count it under the lock, for which a failed write may be waiting to clean up.
+                let is_new = tree.lsm.current_version().id() != before;
+                self.n_compactions.fetch_add(u64::from(is_new), Ordering::Relaxed);
+                Ok(())
+            });
             compacted.map_err(|error| {
                 let _exclusive = self.writing.write();
                 compaction_error(tree, error)
             })?;
             if tree.lsm.current_version().id() != before {
-                self.n_compactions.fetch_add(1, Ordering::Relaxed);
                 tree.refresh();
                 has_changed = true;
             }
