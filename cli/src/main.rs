@@ -146,10 +146,14 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
         Command::Operator(args) => args.log,
         _ => LogOptions::default(),
     };
-    line.warnings().for_each(|warning| log.warn(&warning));
-    if matches!(command, Command::Local(_) | Command::Node(_) | Command::Router(_)) {
-        allocator::adapt_to_memory_limit()?;
+    match command {
+        Command::Local(_) | Command::Node(_) | Command::Router(_) => {
+            allocator::adapt_to_memory_limit()?;
+        }
+        Command::Restore(_) => allocator::release_promptly()?,
+        _ => {}
     }
+    line.warnings().for_each(|warning| log.warn(&warning));
     match command {
         Command::Local(args) => local::run(&args, line),
         Command::Status(args) => status::run(&args),

@@ -30,12 +30,25 @@ const AMPLE_BYTES: u64 = 4 << 30;
 /// # Errors
 /// Fails if the program cannot be executed again.
 pub fn adapt_to_memory_limit() -> anyhow::Result<()> {
-    let delay = match shell::memory::limit_bytes() {
-        _ if env::var_os(PURGE_DELAY_VARIABLE).is_some() => return Ok(()),
-        None | Some(AMPLE_BYTES..) => return Ok(()),
-        Some(..SCARCE_BYTES) => "0",
-        Some(_) => SHORT_PURGE_DELAY,
-    };
+    match shell::memory::limit_bytes() {
+        None | Some(AMPLE_BYTES..) => Ok(()),
+        Some(..SCARCE_BYTES) => restart_with_delay("0"),
+        Some(_) => release_promptly(),
+    }
+}
+
+/// Like [`adapt_to_memory_limit`] under a low limit, for work that frees many large buffers.
+///
+/// # Errors
+/// Fails if the program cannot be executed again.
+pub fn release_promptly() -> anyhow::Result<()> {
+    restart_with_delay(SHORT_PURGE_DELAY)
+}
+
+fn restart_with_delay(delay: &str) -> anyhow::Result<()> {
+    if env::var_os(PURGE_DELAY_VARIABLE).is_some() {
+        return Ok(());
+    }
     let mut command = shell::program::command().context("cannot locate ringkv")?;
     command.envs([(PURGE_DELAY_VARIABLE, delay), MAX_POOLED_SIZE]);
     let error = command.args(env::args_os().skip(1)).exec();
