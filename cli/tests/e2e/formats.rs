@@ -17,7 +17,7 @@ use stages::processes::output_of;
 fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
         for (format, newest) in [(11, 13), (12, 14), (13, 13), (14, 14)] {
-            let mut cluster = open(&format!("store-format-{format}")).await?;
+            let mut cluster = open(&format!("store-format-{format}"), 3).await?;
             require_contents(&cluster).await?;
             let path = cluster.data.join("kv-0/store/FORMAT");
             let expected = format!("ringkv store {newest}\n");
@@ -47,7 +47,7 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
 fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()> {
     scenario(async {
         for (fixture, shards) in [("release-0.3.0", 1), ("release-0.3.0-replicated", 4)] {
-            let mut cluster = open(fixture).await?;
+            let mut cluster = open(fixture, 3).await?;
             require_contents_of_0_3_0(&cluster).await?;
             cluster.change("/scale", json!({ "servers": shards })).await?;
             cluster.wait_settled(shards).await?;
@@ -59,8 +59,23 @@ fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()
     })
 }
 
-async fn open(fixture: &str) -> anyhow::Result<LocalCluster> {
-    let mut cluster = LocalCluster::prepare(Options::shards(3))?;
+/// This fixture is `release-0.3.0` after 0.4.0 has finalized it and moved its keys to two shards.
+/// Its ring and its shards' ownership decisions have format 15.
+#[test]
+fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = open("release-0.4.0", 2).await?;
+        require_contents_of_0_3_0(&cluster).await?;
+        cluster.change("/scale", json!({ "servers": 1 })).await?;
+        cluster.wait_settled(1).await?;
+        require_contents_of_0_3_0(&cluster).await?;
+        cluster.wait_version("0.4", "Finalized").await?;
+        cluster.stop().await
+    })
+}
+
+async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
+    let mut cluster = LocalCluster::prepare(Options::shards(shards))?;
     fs::create_dir(&cluster.data)?;
     let archive = format!("{}/tests/e2e/fixtures/{fixture}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     output_of(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(&cluster.data))?;
