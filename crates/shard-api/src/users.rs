@@ -15,6 +15,8 @@ pub const MAX_USERS_FILE_BYTES: usize = 256 << 10;
 const MAX_NAME_BYTES: usize = 128;
 /// The length of the longest word that counts as stray punctuation, such as `=`, `->` or `...`.
 const MAX_PUNCTUATION_CHARS: usize = 3;
+/// The characters that people put between or around the numbers of databases.
+const LIST_PUNCTUATION: &[char] = &[',', ':', ';', '-', '=', '/', '(', ')', '[', ']', '{', '}'];
 
 /// The users of a cluster, with their roles and passwords. `Debug` hides the passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,7 +77,10 @@ pub enum LineError {
     #[error("a password must be at most {MAX_SECRET_BYTES} bytes of printable text")]
     Password,
     /// An earlier line has the same name.
-    #[error("an earlier line defines the same user; put both passwords on one line")]
+    #[error(
+        "an earlier line defines the same user; a user has one role, so put all of its databases \
+         and passwords on one line"
+    )]
     Duplicate,
 }
 
@@ -100,7 +105,7 @@ impl Users {
             let (name, account) = parse_line(line).map_err(|it| UsersError::Line(number, it))?;
             if account.rights.is_confined() {
                 users.first_confined_line.get_or_insert(number);
-            } else if line.split_whitespace().nth(2).is_some_and(resembles_databases) {
+            } else if line.split_whitespace().skip(2).any(resembles_databases) {
                 users.detached_list_lines.push(number);
             }
             if users.accounts.insert(name.into(), account).is_some() {
@@ -118,8 +123,8 @@ impl Users {
         &self.punctuation_lines
     }
 
-    /// The numbers of the lines such as `shop write 1,2 SECRET`. They are valid, but their first
-    /// password was probably meant as a list of databases.
+    /// The numbers of the lines such as `shop write 1,2 SECRET`. They are valid, but one of their
+    /// passwords was probably meant as a list of databases.
     pub fn detached_list_lines(&self) -> &[usize] {
         &self.detached_list_lines
     }
@@ -216,10 +221,11 @@ fn parse_role(word: &str) -> Result<Role, LineError> {
     role.ok_or(LineError::Role)
 }
 
-/// Whether a word, such as `2`, `,2`, `:1,2` or `read:2`, seems to belong to the role before it.
+/// Whether a word, such as `2`, `:1,2`, `1-3`, `db2` or `read:2`, seems to belong to the role.
 fn resembles_databases(word: &str) -> bool {
-    let list = DatabaseSet::parse(word.trim_start_matches([':', ',']).as_bytes());
-    list.is_some_and(|list| !list.is_empty())
+    let list = word.to_ascii_lowercase().replace("db", ",");
+    let mut numbers = list.split(LIST_PUNCTUATION).filter(|part| !part.is_empty()).peekable();
+    (numbers.peek().is_some() && numbers.all(|number| parse_database(number.as_bytes()).is_ok()))
         || parse_rights(word).is_ok_and(|(rights, _)| rights.is_confined())
 }
 
@@ -322,6 +328,7 @@ mod tests {
             ("bob write:1, 2 hunter2", LineError::Databases),
             ("bob write:1 ,2 hunter2", LineError::Databases),
             ("bob write:1 2 hunter2", LineError::Databases),
+            ("bob write:1 4-5 hunter2", LineError::Databases),
             ("bob write:1 read:2 hunter2", LineError::Databases),
             ("bob read hunter2 #comment", LineError::Quoted),
             ("bob read \"hunter2 two\"", LineError::Quoted),
@@ -357,9 +364,12 @@ mod tests {
 
     #[test]
     fn a_list_without_its_colon_is_reported_and_remains_a_password() {
-        let users = Users::parse(b"ann write 1,2 a\nbob write 1234 b").expect("users");
-        assert_eq!(users.detached_list_lines(), [1]);
-        assert_eq!(users.first_confined_line(), None);
-        assert_eq!(role_with(&users, "ann", "1,2"), Some(Role::Write));
+        for list in ["2", "1,2", ":1,2", "1-3", "[1,2]", "db2", "DB=2", "/2"] {
+            let file = format!("ann write {list} a\nbob write b {list}\ncy write 1234 db-2x");
+            let users = Users::parse(file.as_bytes()).expect("users");
+            assert_eq!(users.detached_list_lines(), [1, 2], "{list}");
+            assert_eq!(users.first_confined_line(), None);
+            assert_eq!(role_with(&users, "ann", list), Some(Role::Write));
+        }
     }
 }
