@@ -41,6 +41,11 @@ impl Accounts {
         self.users()?.first_confined_line().filter(|_| !version.allows(Feature::ConfinedRoles))
     }
 
+    /// The number of the first line with a password that resembles a list of databases.
+    pub(crate) fn suspicious_line(&self) -> Option<usize> {
+        self.users()?.detached_list_lines().first().copied()
+    }
+
     /// Checks a name and password. The single password takes precedence over a line for the
     /// default user, so that it always has the role admin.
     pub(crate) fn check(

@@ -266,6 +266,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
             premature_users_line: api.0.accounts.premature_line(api.version()),
+            suspicious_users_line: api.0.accounts.suspicious_line(),
         },
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),

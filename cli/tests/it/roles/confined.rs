@@ -185,6 +185,12 @@ fn a_mistyped_line_is_refused_with_its_number_and_the_previous_users_stay() {
         ("GET key", "$1 1"),
     ]);
     assert!(cluster.log_in("shop 1").is_none());
+
+    cluster.write("users", "audit read pw-audit\nshop write 3 pw-shop\n");
+    until("the missing colon is reported", || {
+        let (_, status) = request(cluster.local.http, &basic("audit:pw-audit"), "GET /status", "");
+        status.contains("Line 2 of the users file is probably mistyped")
+    });
 }
 
 #[test]

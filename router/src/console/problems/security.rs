@@ -30,6 +30,8 @@ pub(crate) struct Credentials {
     pub(crate) has_users_reload_failed: bool,
     /// The first line of the users file that the cluster version does not allow yet.
     pub(crate) premature_users_line: Option<usize>,
+    /// The first line of the users file that is valid, but probably mistyped.
+    pub(crate) suspicious_users_line: Option<usize>,
 }
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
@@ -58,6 +60,12 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         let remedy = "Finalize the upgrade, or remove the databases from the role. The previous \
                       release does not start with this file.";
         problems.push(Problem::new(Kind::ReloadFailed, summary, remedy));
+    }
+    if let Some(line) = facts.credentials.suspicious_users_line {
+        // Problems are shown without a login, so only the log says what the line grants.
+        let summary = format!("Line {line} of the users file is probably mistyped.");
+        let remedy = "Correct it as the router's log describes.";
+        problems.push(Problem::new(Kind::ReloadFailed, summary, remedy).with_command(logs));
     }
     problems
 }

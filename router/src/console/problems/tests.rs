@@ -111,6 +111,7 @@ impl Case {
                 has_tls_reload_failed: self.have_reloads_failed,
                 has_users_reload_failed: self.have_reloads_failed,
                 premature_users_line: None,
+                suspicious_users_line: None,
             },
             url: "http://localhost:5001",
             uptime: self.uptime,
