@@ -8,8 +8,9 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 /// Unix times from 2001 on have this many digits, in seconds and in milliseconds.
 const SECONDS_DIGITS: usize = 10;
 const MILLISECONDS_DIGITS: usize = 13;
-/// How `date -u` and `git log` print a time.
-const OTHER_FORMATS: [&str; 2] = ["%a %b %d %H:%M:%S %z %Y", "%a %b %d %H:%M:%S %Y %z"];
+/// How `date -u` prints a time, with 24 or 12 hours, and how `git log` does.
+const OTHER_FORMATS: [&str; 3] =
+    ["%a %b %d %H:%M:%S %z %Y", "%a %b %d %I:%M:%S %p %z %Y", "%a %b %d %H:%M:%S %Y %z"];
 
 /// Selects a restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +52,13 @@ fn absolute(text: &str) -> Option<u64> {
         (Ok(seconds), SECONDS_DIGITS) => return Some(seconds * 1_000),
         (Ok(ms), MILLISECONDS_DIGITS) => return Some(ms),
         _ => {}
+    }
+    // MONITOR prints Unix times with a fraction.
+    if let Some((seconds, fraction)) = digits.split_once('.')
+        && seconds.len() == SECONDS_DIGITS
+        && seconds.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit())
+    {
+        return format!("{seconds}{fraction:0<3.3}").parse().ok();
     }
     let text = text.replace("GMT", "UTC").replace("UTC+", "+").replace("UTC-", "-");
     // Go, and so much of Kubernetes, prints both the offset and the name.
@@ -96,7 +104,10 @@ mod tests {
             "Sat, 14 Mar 2026 14:02:00 GMT",
             "Sat Mar 14 14:02:00 UTC 2026",
             "Sat Mar 14 15:02:00 2026 +0100",
+            "Sat Mar 14 02:02:00 PM UTC 2026",
             "@1773496920",
+            "1773496920.0",
+            "1773496920.000999",
             "1773496920000",
         ] {
             assert_eq!(text.parse(), Ok(Moment::At(unix_ms)), "{text}");
