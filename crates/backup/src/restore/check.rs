@@ -118,7 +118,8 @@ impl Run<'_> {
         let Presence { expected, found } = total;
         if found < expected {
             self.progress.warn(format!(
-                "the cluster has {found} of {expected} restored keys; clients have deleted the rest"
+                "the cluster has {found} of {expected} restored keys; the rest have since been \
+                 deleted or evicted"
             ));
         }
         Ok(expected)
