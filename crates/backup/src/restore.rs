@@ -61,6 +61,12 @@ pub struct RestoreOptions {
     pub require_colocation: bool,
 }
 
+impl RestoreOptions {
+    const fn is_merge(&self) -> bool {
+        self.overwrite || !self.only.is_empty()
+    }
+}
+
 /// The result of a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Restored {
@@ -94,6 +100,7 @@ pub async fn restore(
         moment: options.moment,
         pinned,
         databases: (0..DATABASES).filter(is_selected).collect(),
+        merges_all: options.is_merge() && options.databases.is_all(),
     };
     let Some((archive, id)) = Box::pin(archive::select(storage, cluster, wanted, progress)).await?
     else {
@@ -121,8 +128,7 @@ async fn observe_unless_merging(
     cluster: &Cluster,
     options: &RestoreOptions,
 ) -> Result<Option<Target>, Error> {
-    let is_merge = options.overwrite || !options.only.is_empty();
-    if is_merge { Ok(None) } else { observe(cluster, &options.databases).await.map(Some) }
+    if options.is_merge() { Ok(None) } else { observe(cluster, &options.databases).await.map(Some) }
 }
 
 async fn load(

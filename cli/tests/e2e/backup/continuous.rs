@@ -161,9 +161,11 @@ fn a_flush_is_undone_in_a_spare_database_and_in_the_live_one() -> anyhow::Result
         let undo = |map: &str| archive.restore(&cluster).args(["--before-flush", "--db", map]);
         // Each restore waits for the next point, or for a timeout if the cluster is idle.
         let spare = undo("0:5");
+        let everywhere = archive.restore(&cluster).args(["--before-flush", "--only=*"]);
         let (restored, ..) = tokio::try_join!(
             spare.json(),
             require_failure(undo("2"), &["no flush"]),
+            require_failure(everywhere, &["only database 1", "--db"]),
             require_failure(undo("0"), &["not empty", "--only"]),
             archiver.next_point(&cluster),
         )?;

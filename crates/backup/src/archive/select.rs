@@ -29,6 +29,8 @@ pub(crate) struct Wanted {
     pub(crate) pinned: Option<BackupId>,
     /// The selected databases of the source.
     pub(crate) databases: DatabaseSet,
+    /// Whether keys go into databases that may be in use, and the user has not named any.
+    pub(crate) merges_all: bool,
 }
 
 /// An archive, and one of its points.
@@ -75,7 +77,7 @@ pub(crate) async fn select<'a>(
         Some(Moment::Latest) => search.latest().await,
         Some(Moment::At(unix_ms)) => search.at(unix_ms).await.map(Some),
         Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms)).await.map(Some),
-        Some(Moment::BeforeFlush) => search.before_flush(wanted.databases).await.map(Some),
+        Some(Moment::BeforeFlush) => search.before_flush(&wanted).await.map(Some),
     }
 }
 
@@ -221,10 +223,18 @@ impl<'a> Search<'a, '_> {
             sleep(POLL_INTERVAL).await;
             point = newest(self.storage, path, now_ms).await?.unwrap_or(point);
         }
+        if point.unix_ms() < now_ms {
+            self.progress.warn(format!(
+                "the archive ends at {}, so it lacks any later flush; if there was one, check the \
+                 archiver, or pass that time with --at",
+                format_time(point.unix_ms())
+            ));
+        }
         Ok(point)
     }
 
-    async fn before_flush(&self, databases: DatabaseSet) -> Result<Selected<'a>, Error> {
+    async fn before_flush(&self, wanted: &Wanted) -> Result<Selected<'a>, Error> {
+        let databases = wanted.databases;
         let (path, newest) = match self.own_head().await? {
             Some((path, point)) => (path.clone(), self.await_point(path, *point).await?),
             None => self.newest_head().await?.clone(),
@@ -239,6 +249,13 @@ impl<'a> Search<'a, '_> {
                 format_time(newest.unix_ms())
             ))
         })?;
+        if wanted.merges_all && flush.databases != databases {
+            return Err(Error::Usage(format!(
+                "the last flush emptied only database {}, but this would bring back old keys in \
+                 all databases; select the ones to restore with --db",
+                flush.databases
+            )));
+        }
         self.progress.warn(format!(
             "undoing the flush of database {} between {} and {}; the writes in that period are \
              not restored",
