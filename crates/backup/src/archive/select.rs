@@ -95,6 +95,19 @@ pub(super) async fn find(storage: &Storage, id: BackupId) -> Result<Option<Selec
     Ok(None)
 }
 
+/// Fails if the newest point is older than even that of an idle cluster would be. The archive's
+/// last flush is then not known to be the cluster's.
+fn check_is_current(newest_ms: u64, now_ms: u64) -> Result<(), String> {
+    if now_ms.saturating_sub(newest_ms) <= IDLE_INTERVAL_MS + MAX_DISTANCE_MS {
+        return Ok(());
+    }
+    Err(format!(
+        "has no restore point after {}, so it may lack the last flush; start the archiver, or \
+         pass --at with a time from `ringkv backup list`",
+        format_time(newest_ms)
+    ))
+}
+
 struct Search<'a, 'b> {
     storage: &'a Storage,
     cluster: &'b Cluster,
@@ -217,9 +230,9 @@ impl<'a> Search<'a, '_> {
     ) -> Result<PointName, Error> {
         self.progress.set_phase("waiting for the next restore point", None);
         let now_ms = self.cluster.now_ms().await?;
-        let recent = now_ms.saturating_sub(IDLE_INTERVAL_MS + MAX_DISTANCE_MS)..now_ms;
+        check_is_current(point.unix_ms(), now_ms).map_err(|problem| self.refuse(problem))?;
         let deadline = Instant::now() + MAX_POINT_WAIT;
-        while recent.contains(&point.unix_ms()) && Instant::now() < deadline {
+        while point.unix_ms() < now_ms && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             point = newest(self.storage, path, now_ms).await?.unwrap_or(point);
         }
@@ -274,5 +287,17 @@ impl<'a> Search<'a, '_> {
             self.progress.warn("the archive has a later gap, which may hide another flush");
         }
         Ok((archive, flush.before))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_archive_cannot_tell_which_flush_was_the_last() {
+        assert_eq!(check_is_current(10_000, 0), Ok(()));
+        assert_eq!(check_is_current(10_000, 100_000), Ok(()));
+        assert!(check_is_current(10_000, 100_001).unwrap_err().contains("--at"));
     }
 }
