@@ -86,7 +86,9 @@ pub fn collect_keys(
         keys.push(record_key(key, None)?);
     } else {
         for index in spec.key_positions(command) {
-            let key = record_key(command.arg(index).unwrap_or_default(), keys.get(start))?;
+            // The keys of a script usually share a tag. For MGET, looking for one does not pay.
+            let first = keys.get(start).filter(|_| spec.is_script());
+            let key = record_key(command.arg(index).unwrap_or_default(), first)?;
             keys.push(key);
         }
     }
