@@ -1,5 +1,7 @@
 //! Shell. `ringkv balance`: evens out the shards' sizes and loads, and follows the rebalance.
 
+use std::time::Duration;
+
 use clap::Args;
 use rebalance::{CANCEL_BALANCE, ClusterState, Status, skew_warning};
 use serde_json::json;
@@ -45,6 +47,7 @@ HTTP API:
   curl -X POST localhost:5000/balance
   curl -X POST localhost:5000/cancel-balance";
 
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STATUS_PATH: &str = "/status?count=false";
 
 pub(crate) fn run(args: &BalanceArgs) -> Result<(), Failure> {
@@ -59,9 +62,9 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         false => ("/balance", "requested a balance\n"),
     };
     let response: BalanceResponse = client.post(path, &json!({})).await?;
-    // A blocked cluster moves nothing, and would not settle.
-    if args.no_wait || args.cancel && before.state == ClusterState::Blocked {
-        Terminal::print_document(args.json, &response, |_| accepted.to_owned());
+    let print_accepted = || Terminal::print_document(args.json, &response, |_| accepted.to_owned());
+    if args.no_wait {
+        print_accepted();
         return Ok(());
     }
     // Another client's request may replace this one, or follow it between two polls. Either does
@@ -71,7 +74,14 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         completed.is_some() && *completed != before.balance.completed_request
     };
     let again = "the cluster was restarted; run this command again to make sure it is balanced";
-    follow(&client, is_done, |_| Some(again.to_owned())).await?;
+    tokio::select! {
+        settled = Box::pin(follow(&client, is_done, |_| Some(again.to_owned()))) => settled?,
+        // A blocked cluster moves nothing, and would not settle.
+        () = Box::pin(until_blocked(&client)), if args.cancel => {
+            print_accepted();
+            return Ok(());
+        }
+    }
 
     let after = client.status(STATUS_PATH).await?.status;
     let moved = after.epoch != before.epoch;
@@ -98,4 +108,18 @@ async fn balance(args: &BalanceArgs) -> Result<(), Failure> {
         outcome.to_owned() + &oversized_slots(slots) + &warning
     });
     Ok(())
+}
+
+/// Returns once two polls in a row have found the cluster blocked.
+async fn until_blocked(client: &ClusterClient) {
+    let mut was_blocked = false;
+    loop {
+        let response = client.status(STATUS_PATH).await;
+        let is_blocked = response.is_ok_and(|it| it.status.state == ClusterState::Blocked);
+        if was_blocked && is_blocked {
+            return;
+        }
+        was_blocked = is_blocked;
+        tokio::time::sleep(BLOCKED_POLL_INTERVAL).await;
+    }
 }
