@@ -31,9 +31,11 @@ const LONG_ROUNDS: usize = 3;
 const CACHE: u8 = 1;
 const CACHE_OPTIONS: [&str; 2] = ["--eviction=1=allkeys-lru", "--eviction-bytes=256KiB"];
 const CACHED_VALUE_BYTES: usize = 4_000;
-/// More than the cache holds on four shards, and less than it holds on one.
+/// More than the cache holds on four shards.
 const OVERFLOWING_KEYS: usize = 400;
 const CROWDED_KEYS: usize = 40;
+/// A balance ignores shards of less than 1 MiB.
+const CROWDED_VALUE_BYTES: usize = 60_000;
 /// Makes handoffs and the transfers to new replicas last long enough to overlap with cuts.
 const TRANSFER_BYTES_PER_SECOND: u64 = 500_000;
 
@@ -151,10 +153,17 @@ async fn take(
             cluster.wait_settled(wanted).await.map(drop)
         }
         Balance => {
-            fill_cache(cluster, crowded_tags(cluster, CROWDED_KEYS).await?, random).await?;
-            let result = Ringkv::new(["balance"]).url(cluster).json().await?;
-            ensure!(result["moved"] == true, "{result}");
-            Ok(())
+            let keys = crowded_tags(cluster, CROWDED_KEYS).await?.into_iter();
+            let mut record = || Record::string(random.bytes(CROWDED_VALUE_BYTES));
+            let records: Contents = keys.map(|key| ((2, key.into_bytes()), record())).collect();
+            wait::until("a balance moves data", SETTLE_TIMEOUT, async || {
+                contents::write(&mut cluster.client().await?, &records).await?;
+                let result = Ringkv::new(["balance"]).url(cluster).json().await?;
+                ensure!(result["moved"] == true, "{result}");
+                Ok(())
+            })
+            .await?;
+            run(cluster, 2, &[("FLUSHDB", "OK")]).await
         }
         Replicas(factor) => {
             cluster.change("/copies", json!({ "copies": factor })).await?;
