@@ -61,11 +61,31 @@ fn separate(namespace: &Namespace, volumes: Volumes, shards: usize) -> anyhow::R
         Volumes::Networked => audit.require_none()?,
     }
     if shards > 3 {
-        for status in statuses.iter().map(|event| &event.object["status"]) {
-            ensure!(status["copies"] == "3/3", "{status}");
-        }
+        require_three_replicas(&statuses)?;
     }
     fixture.finish()
+}
+
+/// Checks that every leader had three in-sync replicas. One of them may be a former leader that is
+/// restarting as a follower, which keeps its data.
+fn require_three_replicas(statuses: &[Event]) -> anyhow::Result<()> {
+    let mut leaders = BTreeSet::new();
+    for status in statuses.iter().map(|event| &event.object["status"]) {
+        for shard in status["servers"].as_array().context("the status lists no shards")? {
+            let name = shard["name"].as_str();
+            // Only a leader knows which replicas are in sync.
+            let Some(leader) = shard["leader"].as_str() else { continue };
+            leaders.insert((name, leader));
+            let replicas = shard["copies"].as_object().context("a shard lists no replicas")?;
+            let n_in_sync = replicas.values().filter(|state| *state == "Complete").count();
+            let is_restarting = replicas
+                .iter()
+                .any(|(pod, state)| state != "Complete" && leaders.contains(&(name, pod.as_str())));
+            ensure!(n_in_sync + usize::from(is_restarting) >= 3, "{status}");
+        }
+    }
+    ensure!(!leaders.is_empty(), "no status names a leader");
+    Ok(())
 }
 
 fn is_colocated(resource: &Value) -> bool {
