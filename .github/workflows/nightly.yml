@@ -1,4 +1,4 @@
-# Runs every stage at full size, and checks the dependencies for new advisories.
+# Runs every stage except soak at full size, and checks the dependencies for new advisories.
 name: nightly
 on:
   schedule:
