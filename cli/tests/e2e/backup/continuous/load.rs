@@ -34,8 +34,8 @@ const CACHED_VALUE_BYTES: usize = 4_000;
 /// More than the cache holds on four shards.
 const OVERFLOWING_KEYS: usize = 400;
 const CROWDED_KEYS: usize = 40;
-/// A balance ignores shards of less than 1 MiB.
-const CROWDED_VALUE_BYTES: usize = 60_000;
+/// A balance ignores large slots until they total 1 MiB for each shard, and there are four shards.
+const CROWDED_VALUE_BYTES: usize = 130_000;
 /// Makes handoffs and the transfers to new replicas last long enough to overlap with cuts.
 const TRANSFER_BYTES_PER_SECOND: u64 = 500_000;
 
