@@ -19,6 +19,7 @@ use self::client::SubmittedPipeline;
 use self::stall_clock::TICK_INTERVAL;
 use self::thread::Thread;
 use self::worker::Worker;
+use crate::commands::scripts::QueuedScript;
 use crate::memory::{Account, MAX_ALLOWANCE_BYTES, Usage};
 use crate::peers;
 use crate::routing::table::Table;
@@ -63,7 +64,7 @@ pub(crate) struct DataThread {
     pub(crate) tables: watch::Receiver<Arc<Table>>,
     pub(crate) requests: mpsc::Receiver<Request>,
     /// New scripts to store in the cluster. Set only on the thread that runs background work.
-    pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
+    pub(crate) new_scripts: Option<mpsc::Receiver<QueuedScript>>,
     pub(crate) drain: DrainToken,
     /// Enables busy polling ([`busy_poll`]). Requires a dedicated thread and a real clock.
     pub(crate) busy_polls: bool,

@@ -2,8 +2,9 @@
 
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
-use e2e::resp::Client;
+use e2e::resp::{Client, frame};
 use e2e::{scenario, wait};
+use resp::redis::script_sha;
 
 const SENT: &str = "return(redis.call('incrby',KEYS[1],ARGV[1]))";
 const LOADED: &str = "return(redis.call('get',KEYS[1]))";
@@ -17,17 +18,9 @@ fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
         for sum in ["3", "6"] {
             ensure!(client.words(&format!("EVAL {SENT} 1 k 3")).await? == sum);
         }
-        let name = format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {SENT}");
-        let sent = client.words(&name).await?;
         let loaded = client.words(&format!("SCRIPT LOAD {LOADED}")).await?;
-        let shard = cluster.first_shard().await?;
-        wait::until("the script is persisted", SETTLE_TIMEOUT, async || {
-            let mut shard = Client::connect(&shard).await?;
-            let found = shard.words(&format!("RINGKV.IN 16 EXISTS {sent}")).await?;
-            ensure!(found == "1", "{found}");
-            Ok(())
-        })
-        .await?;
+        let sent = script_sha(SENT.as_bytes());
+        wait_persisted(&cluster, &sent).await?;
         cluster.stop().await?;
         cluster.launch()?;
         cluster.wait_ready().await?;
@@ -49,4 +42,34 @@ fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
         }
         cluster.stop().await
     })
+}
+
+#[test]
+fn a_flush_covers_the_scripts_that_are_not_yet_persisted() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::start(Options::shards(1)).await?;
+        let mut client = cluster.client().await?;
+        let scripts: Vec<String> = (0..200).map(|n| format!("return {n}")).collect();
+        let run_twice = |script: &str| vec![frame(&[b"EVAL", script.as_bytes(), b"0"]); 2];
+        let mut pipeline: Vec<_> = scripts.iter().flat_map(|script| run_twice(script)).collect();
+        pipeline.push(frame(&[b"SCRIPT", b"FLUSH"]));
+        // Scripts are persisted in order, so the queue is empty once this one has been.
+        let last = "return 'last'";
+        pipeline.extend(run_twice(last));
+        client.exchange(&pipeline).await?;
+        wait_persisted(&cluster, &script_sha(last.as_bytes())).await?;
+        for script in &scripts {
+            let sha = script_sha(script.as_bytes());
+            client.require(&format!("SCRIPT EXISTS {sha}"), "[0]").await?;
+        }
+        cluster.stop().await
+    })
+}
+
+async fn wait_persisted(cluster: &LocalCluster, sha: &str) -> anyhow::Result<()> {
+    let shard = cluster.first_shard().await?;
+    wait::until("the script is persisted", SETTLE_TIMEOUT, async || {
+        Client::connect(&shard).await?.require(&format!("RINGKV.IN 16 EXISTS {sha}"), "1").await
+    })
+    .await
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 pub(crate) use confinement::unmarked_args;
 pub use confinement::{
-    Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, split_confined,
+    Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, mark_of, split_confined,
 };
 pub use missing::missing_feature;
 pub use rights::Rights;

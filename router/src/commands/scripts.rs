@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use resp::redis::{
     CommandResult, ScriptCache, ScriptSource, Sha, is_function_call, store_script_command,
 };
 use resp::{Command, Value};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard, mpsc};
 
 use crate::commands::catalog_cache::CatalogCache;
 use crate::commands::request::ClientRequest;
@@ -19,20 +20,38 @@ use crate::commands::request::ClientRequest;
 /// Capacity of the queue of scripts waiting to be stored.
 const MAX_PENDING_STORES: usize = 256;
 
+/// A script that is waiting to be stored in the cluster.
+#[derive(Debug)]
+pub(crate) struct QueuedScript {
+    pub(crate) text: Bytes,
+    /// The number of flushes before it was queued.
+    n_flushes: u64,
+}
+
 /// A handle to the script cache. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedScripts {
     texts: Arc<Mutex<ScriptCache>>,
-    to_store: mpsc::Sender<Bytes>,
+    to_store: mpsc::Sender<QueuedScript>,
+    /// Held while a queued script is being stored.
+    storing: Arc<AsyncMutex<()>>,
+    n_flushes: Arc<AtomicU64>,
     pub(crate) functions: Arc<CatalogCache>,
 }
 
 impl SharedScripts {
     /// Creates a cache of `max_bytes`, and a receiver for the scripts to store in the cluster.
-    pub(crate) fn new(max_bytes: usize) -> (Self, mpsc::Receiver<Bytes>) {
+    pub(crate) fn new(max_bytes: usize) -> (Self, mpsc::Receiver<QueuedScript>) {
         let (to_store, receiver) = mpsc::channel(MAX_PENDING_STORES);
         let texts = Arc::new(Mutex::new(ScriptCache::with_limit(max_bytes)));
-        (Self { texts, to_store, functions: Arc::default() }, receiver)
+        let scripts = Self {
+            texts,
+            to_store,
+            storing: Arc::default(),
+            n_flushes: Arc::default(),
+            functions: Arc::default(),
+        };
+        (scripts, receiver)
     }
 
     /// How many bytes [`Self::resolve_all`] would add to these commands.
@@ -147,8 +166,24 @@ impl SharedScripts {
         self.texts.lock().reset_shared();
     }
 
+    /// Returns a guard to hold while `script` is being stored, or `None` if it has been flushed.
+    pub(crate) async fn start_storing(&self, script: &QueuedScript) -> Option<MutexGuard<'_, ()>> {
+        let guard = self.storing.lock().await;
+        (script.n_flushes == self.n_flushes.load(Relaxed)).then_some(guard)
+    }
+
+    /// Discards the queued scripts at once. The future waits for the one that is being stored.
+    pub(crate) fn flush_queue(&self) -> impl Future<Output = ()> + use<> {
+        self.n_flushes.fetch_add(1, Relaxed);
+        let storing = Arc::clone(&self.storing);
+        async move { drop(storing.lock().await) }
+    }
+
     fn queue_for_storing(&self, to_store: impl IntoIterator<Item = Bytes>) {
-        // If the queue is full, the script is stored after the next periodic refresh.
-        to_store.into_iter().for_each(|text| drop(self.to_store.try_send(text)));
+        for text in to_store {
+            let n_flushes = self.n_flushes.load(Relaxed);
+            // If the queue is full, the script is stored after the next periodic refresh.
+            drop(self.to_store.try_send(QueuedScript { text, n_flushes }));
+        }
     }
 }

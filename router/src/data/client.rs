@@ -40,6 +40,7 @@ mod pipeline;
 mod reply_mode;
 mod retry;
 mod routing;
+mod slow_command;
 mod submitted;
 mod task;
 mod waiter;
@@ -277,10 +278,12 @@ impl Client {
     #[cold]
     pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
         let state = self.state.borrow();
-        if state.session.database() == MARKER_DATABASE {
+        // Commands in the reserved databases are the cluster's own, not its clients'.
+        if state.session.database() >= DATABASES {
             return;
         }
-        let Some(command) = state.pipeline.find(sequence).and_then(PipelineEntry::command) else {
+        let Some(entry) = state.pipeline.find(sequence) else { return };
+        let Some(command) = slow_command::reconstruct(entry.timing.command, &entry.work) else {
             return;
         };
         let finished_at = Duration::from_millis(state.thread.clock.unix_ms());

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use planted::Bug;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, confine, lookup};
+use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, confine, lookup, mark_of};
 use resp::redis::{Blocking, DATABASES, Reply, Transaction};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
@@ -250,9 +250,12 @@ impl ClientState {
 
     /// Adds a confined user's databases to the commands that are checked where they run.
     fn mark_confined(&self, commands: &mut [Command]) {
-        let Some(own) = self.session.rights().databases else { return };
+        let own = self.session.rights().databases;
         for command in commands {
-            if let Some(marked) = confine(command, own) {
+            // A second mark invalidates one that the client has sent.
+            if let Some(databases) = own.or_else(|| mark_of(command))
+                && let Some(marked) = confine(command, databases)
+            {
                 *command = marked;
             }
         }
@@ -268,7 +271,7 @@ impl ClientState {
                 self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
                 self.script_resolver().plan(then, None)
             }
-            None => self.script_resolver().plan_calls(then, None),
+            None => self.script_resolver().plan_after_task(then),
         };
         match planned {
             Ok((database, work)) => self.pipeline.replace_work(position, database, work),

@@ -95,6 +95,19 @@ fn channels_are_shared_except_for_the_events_of_other_databases() {
 }
 
 #[test]
+fn no_user_can_send_the_mark_of_a_confined_command() {
+    let cluster = Cluster::with_confined_user(1, "");
+    for user in ["shop", "admin"] {
+        cluster.client_in(user, 3).check(&[
+            ("EVAL return(1) 0@1", "-ERR value is not an integer"),
+            ("EVAL return(1) 2@1 a b", "-ERR value is not an integer"),
+            ("PUBSUB CHANNELS@1", "-ERR unknown subcommand"),
+            ("EVAL return(ARGV[1]) 0 0@1", "$3 0@1"),
+        ]);
+    }
+}
+
+#[test]
 fn blocking_pops_and_flushes_affect_only_the_selected_database() {
     let cluster = Cluster::with_confined_user(2, "");
     let mut worker = block(&cluster, 3);

@@ -149,6 +149,11 @@ pub fn confine(command: &Command, own: DatabaseSet) -> Option<Command> {
     Some(Command::new(&words))
 }
 
+/// The databases in a command's mark, if it has a valid one. See [`confine`].
+pub fn mark_of(command: &Command) -> Option<DatabaseSet> {
+    split_confined(command.arg(mark_position(command)?)?).1
+}
+
 /// The name and the arguments of a command, without the mark of [`confine`].
 pub(crate) fn unmarked_args(command: &Command) -> impl Iterator<Item = &[u8]> {
     let position = mark_position(command);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
-use resp::{Command, Protocol, Rope, Value};
+use resp::{Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{alone, digests, in_database, parse_in, routing_key};
+use shard_api::router_protocol::{alone, digests, in_database, routing_key};
 use tokio::time::Instant;
 
 use super::task::{Action, Task};
@@ -128,11 +128,16 @@ impl Work {
         Self::Task(Box::new(Task::new(action, None)))
     }
 
+    /// The work for a request that is planned once `action` has succeeded.
+    pub(crate) fn after_task(action: Action, request: ClientRequest) -> Self {
+        Self::Task(Box::new(Task::new(action, Some(request))))
+    }
+
     /// The work for a FUNCTION command, or for a request that first needs a valid catalog.
     pub(crate) fn catalog(request: ClientRequest) -> Self {
         match request.function_command() {
             Some(command) => Self::task(Action::Function(command.clone())),
-            None => Self::Task(Box::new(Task::new(Action::RefreshCatalog, Some(request)))),
+            None => Self::after_task(Action::RefreshCatalog, request),
         }
     }
 
@@ -242,23 +247,6 @@ impl PipelineEntry {
         }
         let is_in_script = pinned.as_ref().is_some_and(|source| source.may_publish);
         (is_in_script || mentions_publish(frame)).then_some(*point)
-    }
-
-    /// Reconstructs the client's command for the slow log, if it is still available.
-    pub(crate) fn command(&self) -> Option<Command> {
-        match &self.work {
-            Work::One { frame, pinned, .. } => {
-                let command = Command::from_frame(&full_frame(frame, pinned.as_deref()))?;
-                let command = parse_in(&command).map_or(command, |(_, command)| command);
-                let is_exec = command.name_is("RINGKV.EXEC");
-                Some(if is_exec { Command::new(&["EXEC"]) } else { command })
-            }
-            Work::Gather(gather) => Some(gather.command()),
-            Work::Spanning(spanning) => Some(spanning.command()),
-            Work::Walk(walk) => Some(Command::new(&[walk.name()])),
-            Work::Blocking(blocking) => Some(blocking.command.clone()),
-            Work::Done(_) | Work::Task(_) | Work::Lookup { .. } => None,
-        }
     }
 
     /// How long the command may wait to be sent, given the default timeout `wait`.

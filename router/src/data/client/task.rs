@@ -68,6 +68,11 @@ impl Task {
         }
     }
 
+    /// Whether the task only prepares for a request, which provides the reply.
+    pub(crate) const fn is_preparatory(&self) -> bool {
+        self.then.is_some()
+    }
+
     pub(super) const fn writes(&self) -> bool {
         self.writes
     }

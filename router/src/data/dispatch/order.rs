@@ -291,7 +291,9 @@ impl ClientState {
             }
             Action::Deferred(reply) => {
                 spawn_local(complete_later(reply, entry.protocol, sender.start_request(0)));
-                self.pipeline.hold_messages_behind(position);
+                if !task.is_preparatory() {
+                    self.pipeline.hold_messages_behind(position);
+                }
             }
             Action::Subscription(id, command) => {
                 let change = check_messaging(&worker).and_then(|()| {

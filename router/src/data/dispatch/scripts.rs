@@ -1,6 +1,7 @@
 //! Shell. Resolves the scripts and functions of a request from the router's caches, so that the
 //! request can be planned.
 
+use futures_util::FutureExt as _;
 use resp::Command;
 use resp::commands::{Rights, Role};
 use resp::redis::{Reply, SCRIPT_DATABASE};
@@ -13,7 +14,7 @@ use crate::commands::request::ClientRequest;
 use crate::commands::route::Route;
 use crate::commands::script_history::Trials;
 use crate::commands::walk::Walk;
-use crate::data::client::Work;
+use crate::data::client::{Action, Work};
 use crate::data::thread::Thread;
 
 /// The database and the work for the shards, or an immediate reply.
@@ -64,8 +65,16 @@ impl<'a> ScriptResolver<'a> {
         Ok((self.hash.database, Work::catalog(request)))
     }
 
+    /// Plans a request whose preparatory task has succeeded: SCRIPT FLUSH, or calls of functions.
+    pub(super) fn plan_after_task(&mut self, request: ClientRequest) -> Plan {
+        if matches!(&request, ClientRequest::Command(command) if command.name_is("SCRIPT")) {
+            return Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))));
+        }
+        self.plan_calls(request, None)
+    }
+
     /// Plans a request that calls functions, and for which the router's catalog is valid.
-    pub(super) fn plan_calls(&mut self, mut request: ClientRequest, route: Option<Route>) -> Plan {
+    fn plan_calls(&mut self, mut request: ClientRequest, route: Option<Route>) -> Plan {
         // Routing by the name sends all calls of a function without keys to one shard.
         let route = match &request {
             ClientRequest::Command(command) => {
@@ -101,17 +110,20 @@ impl<'a> ScriptResolver<'a> {
                         planner.spanning(ClientRequest::Command(scripts.resolve(command, role)))
                     }
                     Route::Refuse(error) => Err(error),
-                    _ => return self.plan_script_command(&command),
+                    _ => return self.plan_script_command(command),
                 }
             }
         };
         work.map(|work| (self.hash.database, work)).map_err(|error| Reply::Error(error.into()))
     }
 
-    fn plan_script_command(&self, command: &Command) -> Plan {
-        match self.thread.scripts.execute(command).unwrap_or_else(Reply::Error) {
+    fn plan_script_command(&self, command: Command) -> Plan {
+        match self.thread.scripts.execute(&command).unwrap_or_else(Reply::Error) {
             Reply::Ok if command.arg_is(1, "FLUSH") && self.thread.supports_databases.get() => {
-                Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
+                // A write that is in flight could otherwise bring its script back after the flush.
+                let stored = self.thread.scripts.flush_queue();
+                let wait = Action::Deferred(stored.map(|()| Ok(Reply::Ok)).boxed_local());
+                Ok((SCRIPT_DATABASE, Work::after_task(wait, ClientRequest::Command(command))))
             }
             reply => Err(reply),
         }
