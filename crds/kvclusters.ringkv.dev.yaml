@@ -3838,8 +3838,8 @@ spec:
                     type: boolean
                   completedRequest:
                     description: |-
-                      The last value of the annotation `ringkv.dev/balance` whose balance has finished, up to 256
-                      characters of it.
+                      The last value of the annotation `ringkv.dev/balance` for which a placement has been chosen,
+                      up to 256 characters of it. Data may still be moving.
                     nullable: true
                     type: string
                   oversizedSlots:

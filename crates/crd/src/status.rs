@@ -173,8 +173,8 @@ pub struct VolumeReplacement {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BalanceStatus {
-    /// The last value of the annotation `ringkv.dev/balance` whose balance has finished, up to 256
-    /// characters of it.
+    /// The last value of the annotation `ringkv.dev/balance` for which a placement has been chosen,
+    /// up to 256 characters of it. Data may still be moving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_request: Option<String>,
     /// The slots that are too large or too busy for any placement to balance the shards.
