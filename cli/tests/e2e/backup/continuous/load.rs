@@ -33,6 +33,7 @@ const CACHE_OPTIONS: [&str; 2] = ["--eviction=1=allkeys-lru", "--eviction-bytes=
 const CACHED_VALUE_BYTES: usize = 4_000;
 /// More than the cache holds on four shards.
 const OVERFLOWING_KEYS: usize = 400;
+const CROWDED_DATABASE: u8 = 2;
 const CROWDED_KEYS: usize = 40;
 /// A balance ignores large slots until they total 1 MiB for each shard, and there are four shards.
 const CROWDED_VALUE_BYTES: usize = 130_000;
@@ -135,7 +136,8 @@ async fn take(
 ) -> anyhow::Result<()> {
     match step {
         Evict => {
-            fill_cache(cluster, (0..OVERFLOWING_KEYS).map(|n| n.to_string()), random).await?;
+            let keys = (0..OVERFLOWING_KEYS).map(|n| n.to_string());
+            fill(cluster, CACHE, keys, CACHED_VALUE_BYTES, random).await?;
             let mut client = cluster.client().await?;
             client.require(&format!("SELECT {CACHE}"), "OK").await?;
             wait::until("keys are evicted", SETTLE_TIMEOUT, async || {
@@ -153,17 +155,15 @@ async fn take(
             cluster.wait_settled(wanted).await.map(drop)
         }
         Balance => {
-            let keys = crowded_tags(cluster, CROWDED_KEYS).await?.into_iter();
-            let mut record = || Record::string(random.bytes(CROWDED_VALUE_BYTES));
-            let records: Contents = keys.map(|key| ((2, key.into_bytes()), record())).collect();
+            let keys = crowded_tags(cluster, CROWDED_KEYS).await?;
+            fill(cluster, CROWDED_DATABASE, keys, CROWDED_VALUE_BYTES, random).await?;
             wait::until("a balance moves data", SETTLE_TIMEOUT, async || {
-                contents::write(&mut cluster.client().await?, &records).await?;
                 let result = Ringkv::new(["balance"]).url(cluster).json().await?;
                 ensure!(result["moved"] == true, "{result}");
                 Ok(())
             })
             .await?;
-            run(cluster, 2, &[("FLUSHDB", "OK")]).await
+            run(cluster, CROWDED_DATABASE, &[("FLUSHDB", "OK")]).await
         }
         Replicas(factor) => {
             cluster.change("/copies", json!({ "copies": factor })).await?;
@@ -173,17 +173,19 @@ async fn take(
     }
 }
 
-async fn fill_cache(
+async fn fill(
     cluster: &LocalCluster,
+    database: u8,
     keys: impl IntoIterator<Item = String>,
+    value_bytes: usize,
     random: &mut Random,
 ) -> anyhow::Result<()> {
-    let record = Record::string(random.bytes(CACHED_VALUE_BYTES));
-    let records =
-        keys.into_iter().map(|key| ((u32::from(CACHE), key.into_bytes()), record.clone()));
-    let records: Contents = records.collect();
+    let record = |key: String| {
+        ((u32::from(database), key.into_bytes()), Record::string(random.bytes(value_bytes)))
+    };
+    let records: Contents = keys.into_iter().map(record).collect();
     let write = async || contents::write(&mut cluster.client().await?, &records).await;
-    wait::until("the cache is written", SETTLE_TIMEOUT, write).await
+    wait::until("the keys are written", SETTLE_TIMEOUT, write).await
 }
 
 async fn contents_of(
