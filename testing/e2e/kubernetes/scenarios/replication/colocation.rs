@@ -70,6 +70,7 @@ fn separate(namespace: &Namespace, volumes: Volumes, shards: usize) -> anyhow::R
 /// restarting as a follower, which keeps its data.
 fn require_three_replicas(statuses: &[Event]) -> anyhow::Result<()> {
     let mut leaders = BTreeSet::new();
+    let mut restarting = BTreeSet::new();
     for status in statuses.iter().map(|event| &event.object["status"]) {
         for shard in status["servers"].as_array().context("the status lists no shards")? {
             let name = shard["name"].as_str();
@@ -78,9 +79,17 @@ fn require_three_replicas(statuses: &[Event]) -> anyhow::Result<()> {
             leaders.insert((name, leader));
             let replicas = shard["copies"].as_object().context("a shard lists no replicas")?;
             let n_in_sync = replicas.values().filter(|state| *state == "Complete").count();
-            let is_restarting = replicas
-                .iter()
-                .any(|(pod, state)| state != "Complete" && leaders.contains(&(name, pod.as_str())));
+            // A former leader is excused only until it is in sync again.
+            for (pod, state) in replicas {
+                let replica = (name, pod.as_str());
+                if state == "Complete" {
+                    restarting.remove(&replica);
+                } else if leaders.remove(&replica) {
+                    restarting.insert(replica);
+                }
+            }
+            let is_restarting =
+                replicas.keys().any(|pod| restarting.contains(&(name, pod.as_str())));
             ensure!(n_in_sync + usize::from(is_restarting) >= 3, "{status}");
         }
     }
