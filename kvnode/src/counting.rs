@@ -19,7 +19,7 @@ use std::time::Duration;
 use commands::collection::Head;
 use resp::redis::DATABASES;
 use ring::{PageRange, RangeSet};
-use shard_api::router_protocol::Stored;
+use shard_api::view::Stored;
 use shard_api::{CollectionSize, LargeKey, MAX_PROFILE_WAIT, Profile};
 use shell::clock::thread_time;
 use shell::drain::DrainToken;

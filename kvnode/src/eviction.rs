@@ -20,7 +20,7 @@ use std::time::Duration;
 use commands::KeyAccess;
 use ring::{PAGE_DATABASE, Point};
 use shard_api::EvictionUsage;
-use shard_api::router_protocol::EvictionSettings;
+use shard_api::view::EvictionSettings;
 use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey, unix_ms_of};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::RangeSet;
-use shard_api::router_protocol::Replication;
+use shard_api::view::Replication;
 use shell::drain::{Drain, DrainToken};
 use store::{ExpiredKeys, HybridClock, Store, StoreError, Sweeper};
 use tokio::sync::{mpsc, oneshot, watch};

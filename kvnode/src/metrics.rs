@@ -12,7 +12,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
 use shard_api::EvictionUsage;
-use shard_api::router_protocol::Lookups;
+use shard_api::view::Lookups;
 
 pub(crate) use databases::DatabaseFigures;
 use databases::DatabaseMetrics;

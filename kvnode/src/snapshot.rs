@@ -18,7 +18,7 @@ use std::time::Duration;
 use barrier::{PendingCommit, Unconfirmed};
 use bytes::Bytes;
 use dump::{PageError, apply_intents, read_page};
-use engine::Marker;
+use engine::LogMarker;
 use handoff::Shard;
 use parking_lot::Mutex;
 use ring::{RangeSet, RingRange};
@@ -124,7 +124,11 @@ impl Snapshots {
         Ok(Committed { ids })
     }
 
-    async fn new_marker(&self, id: SnapshotId, request: MarkerRequest) -> Result<Marker, Problem> {
+    async fn new_marker(
+        &self,
+        id: SnapshotId,
+        request: MarkerRequest,
+    ) -> Result<LogMarker, Problem> {
         let MarkerRequest { archived_index, mut restorable_ms } = request;
         let written_ms = SystemClock::new().unix_ms();
         // An archiver that has just started does not know its newest point yet.
@@ -134,7 +138,7 @@ impl Snapshots {
             let previous = previous.filter(|marker| marker.is_live(written_ms));
             restorable_ms = previous.map_or(0, |marker| marker.restorable_ms);
         }
-        Ok(Marker { id: id.0, archived_index, written_ms, restorable_ms })
+        Ok(LogMarker { id: id.0, archived_index, written_ms, restorable_ms })
     }
 
     /// Returns the maximum pause if the request is meant for this shard and there is room for it.

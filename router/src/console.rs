@@ -2,6 +2,5 @@
 
 pub(crate) mod databases;
 pub(crate) mod history;
-pub(crate) mod problems;
 pub(crate) mod ring_layout;
 pub(crate) mod statistics;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use router_protocol::RangeRefusal;
 use serde::Deserialize;
-use shard_api::router_protocol::RangeRefusal;
 use shard_api::{RingMembership, ShardView};
 
 use crate::http::conditions::Conditions;

@@ -11,6 +11,7 @@ mod data;
 mod error_replies;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
+mod health;
 mod http;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;

@@ -14,10 +14,10 @@ use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::{LatencyMonitor, SlowLog};
 use ring::Feature;
+use router_protocol::RangeRefusal;
 use serde::{Deserialize, Serialize};
 use shard_api::ProcessMetrics;
 use shard_api::health::Kind;
-use shard_api::router_protocol::RangeRefusal;
 
 use self::calls::CallCounters;
 use self::errors::ErrorCounters;

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
-use shard_api::router_protocol::{Hello, Welcome};
+use router_protocol::{Hello, Welcome};
 use shard_api::{Secret, Token};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use shard_api::router_protocol::notifications::NotificationSetting;
+use router_protocol::notifications::NotificationSetting;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;

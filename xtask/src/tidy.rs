@@ -3,6 +3,7 @@
 
 mod cycles;
 mod docs;
+mod layers;
 pub(crate) mod links;
 mod manifests;
 mod simulated;
@@ -30,17 +31,7 @@ const EXTENSIONS: [&str; 12] =
     ["rs", "toml", "lock", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 9] = [
-    "crates/barrier/",
-    "crates/btree/",
-    "crates/capacity/",
-    "crates/consensus/",
-    "crates/ring/",
-    "crates/resp/",
-    "crates/handoff/",
-    "crates/renaming/",
-    "crates/rdb/",
-];
+const PURE_CRATES: [&str; 2] = ["crates/data/btree/", "crates/protocols/"];
 
 /// A file of the repository. Its path is relative to the repository root.
 #[derive(Clone, Debug)]
@@ -81,6 +72,7 @@ fn check(files: &[File]) -> Vec<String> {
         docs::check(file, files, &mut violations);
     }
     links::check(files, &mut violations);
+    layers::check(files, &mut violations);
     cycles::check(files, &mut violations);
     versions::check(files, &mut violations);
     violations.0

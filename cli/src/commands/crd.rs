@@ -13,7 +13,7 @@ pub(crate) struct CrdArgs {}
 const EXAMPLES: &str = "\
 Examples:
   ringkv crd | kubectl apply --server-side -f -    install or update the CRD
-  ringkv crd > crds/kvclusters.ringkv.dev.yaml     regenerate it after changing crates/crd";
+  ringkv crd > crds/kvclusters.ringkv.dev.yaml     regenerate it after changing crates/control/crd";
 
 pub(crate) fn run(_: &CrdArgs) -> Result<(), Failure> {
     let yaml = serde_saphyr::to_string(&::crd::definition())

@@ -4,8 +4,8 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use bulk::{Marker, MarkerState, OnConflict, Operation, Write};
+use router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
 use serde_json::{Value, json};
-use shard_api::router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::bulk::{client, string};

@@ -68,7 +68,7 @@ fn current_names(components: &Components, help: &str, heading: &str) -> BTreeSet
             columns.iter().filter_map(|it| it["name"].as_str()).map(str::to_owned).collect()
         }
         // The program only emits these on Kubernetes, so look for them in the source code.
-        "condition types and reasons" => string_literals(&root().join("crates/crd/src")),
+        "condition types and reasons" => string_literals(&root().join("crates/control/crd/src")),
         "event reasons" => string_literals(&root().join("operator/src")),
         _ => match (heading.split_once(" of "), heading.strip_prefix("charts/")) {
             (Some(("metrics", component)), _) => {

@@ -10,7 +10,8 @@ use crate::{LIGHT_STORAGE, PROGRAM, isolated};
 
 const OPTIONS: &str = "--shards 2 --router-threads 2 --max-value-bytes 1MiB";
 /// A backup that records no settings, like those of release 0.3.0. It has a key in database 0.
-const OLD_BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/backup/fixtures/format-3");
+const OLD_BACKUP: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/tools/backup/fixtures/format-3");
 
 fn connect(port: u16) -> Client {
     let mut client = Client::connect(port);

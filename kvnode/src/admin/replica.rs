@@ -16,7 +16,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use shard_api::router_protocol::Replication;
+use shard_api::view::Replication;
 use shard_api::{Access, Membership, Peers, ReplicaState, SyncState};
 use tokio::sync::watch;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet, RingRange};
-use shard_api::router_protocol::Stored;
+use shard_api::view::Stored;
 use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES, Weights};
 use store::{OWNER_PAGE, RecordKey, Scope, Slice, Writes};
 

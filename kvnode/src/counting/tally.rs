@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use shard_api::router_protocol::Stored;
+use shard_api::view::Stored;
 
 /// The offsets of a database's figures: its keys, those with a TTL, and its bytes.
 const KEYS: usize = 0;

@@ -1,7 +1,7 @@
 //! Pure. Decides whether this shard may serve a command on a given point.
 
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::RangeRefusal;
+use router_protocol::RangeRefusal;
 
 use super::range_table::{Admission, RangeTable};
 

@@ -24,8 +24,8 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::{Feature, Point};
+use router_protocol::{RangeRefusal, alone, parse_in, routing_key};
 use runner::Call;
-use shard_api::router_protocol::{RangeRefusal, alone, parse_in, routing_key};
 use store::RecordKey;
 
 use super::eviction::check_room;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use commands::Session;
 use planted::Bug;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
-use shard_api::router_protocol::RangeRefusal;
+use router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::check::{check_point, check_unblocked};

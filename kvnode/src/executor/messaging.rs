@@ -11,11 +11,11 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Awaited, Reply, Subscriptions};
 use ring::{Feature, RingRange};
+use router_protocol::RangeRefusal;
+use router_protocol::attempt::WaiterId;
+use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
+use router_protocol::notifications::NotificationSetting;
 use runner::Limits;
-use shard_api::router_protocol::RangeRefusal;
-use shard_api::router_protocol::attempt::WaiterId;
-use shard_api::router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
-use shard_api::router_protocol::notifications::NotificationSetting;
 use shell::clock::since_boot;
 use store::{BatchNo, MetaKey, ReadMode, RecordKey, Store, Writer};
 

@@ -9,8 +9,8 @@ use engine::Lease;
 use resp::commands::Id;
 use resp::redis::Reply;
 use ring::{Point, RingRange};
+use router_protocol::RangeRefusal;
 use shard_api::delta::Tag;
-use shard_api::router_protocol::RangeRefusal;
 use store::BatchNo;
 
 use super::{CaptureQueue, RecordRead};

@@ -5,11 +5,9 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
+use router_protocol::notifications::NotificationSetting;
 use shard_api::delta::Revision;
-use shard_api::router_protocol::notifications::NotificationSetting;
-use shard_api::router_protocol::{
-    AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored,
-};
+use shard_api::view::{AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
 

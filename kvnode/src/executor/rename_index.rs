@@ -10,7 +10,7 @@ use store::RecordKey;
 
 /// The database that stores intents, the records of unfinished renames. No client can select it.
 pub(super) const INTENTS_DATABASE: u8 = 17;
-const _: () = assert!(INTENTS_DATABASE != shard_api::router_protocol::MARKER_DATABASE);
+const _: () = assert!(INTENTS_DATABASE != router_protocol::MARKER_DATABASE);
 /// Maximum size of one report of abandoned renames. The rest follow in later reports.
 const MAX_REPORTED_BYTES: usize = 256 << 10;
 /// Bytes charged per reported rename, in addition to its two key names.

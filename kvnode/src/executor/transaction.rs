@@ -26,8 +26,9 @@ use planted::Bug;
 use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Reply};
 use ring::{ClusterVersion, Point, RangeSet};
+use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
-use shard_api::router_protocol::{Lookups, MARKER_DATABASE, MARKER_PREFIX};
+use shard_api::view::Lookups;
 use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{

@@ -16,7 +16,7 @@ use net::{Stream, close};
 use planted::Bug;
 use resp::redis::Reply;
 use resp::{CommandDecoder, ReadAhead};
-use shard_api::router_protocol::{BYE, LEAVING};
+use router_protocol::{BYE, LEAVING};
 use shell::drain::DrainToken;
 use store::BatchNo;
 use tokio::io::AsyncReadExt as _;

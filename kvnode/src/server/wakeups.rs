@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shard_api::router_protocol::wakeup::Wakeup;
+use router_protocol::wakeup::Wakeup;
 use shell::clock::since_boot;
 use tokio::sync::Notify;
 

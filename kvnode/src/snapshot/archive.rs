@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, Query, State};
 use axum::response::IntoResponse;
 use bytes::Bytes;
-use engine::{LogPage, LogQuery, Marker};
+use engine::{LogMarker, LogPage, LogQuery};
 use rustix::io::Errno;
 use shard_api::{
     ARCHIVE_PAGE_BYTES, BasePageQuery, INDEX_HEADER, LogPageQuery, NEXT_HEADER, Problem,
@@ -57,8 +57,8 @@ pub(super) async fn base_page(
         let _permit = permit;
         let page = shared.pacer.measure(|| store.base_page(from, PAGE_BYTES))?;
         // A log with this marker has every write that the page may show.
-        let marker = Marker { id: marker.0, ..store.marker()?.unwrap_or_default() };
-        store.put_meta(MetaKey::Marker, marker.encode())?;
+        let marker = LogMarker { id: marker.0, ..store.marker()?.unwrap_or_default() };
+        store.put_meta(MetaKey::LogMarker, marker.encode())?;
         Ok(page)
     });
     let (changes, next) = read.await?.map_err(problem_of)?;

@@ -7,8 +7,8 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Rights};
 use resp::redis::{ErrorKind, latest_id_arguments};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::alone;
-use shard_api::router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
+use router_protocol::alone;
+use router_protocol::attempt::{Mode, POLL_INTERVAL, Unfinished};
 use shell::backoff::Backoff;
 use tokio::time::Instant;
 

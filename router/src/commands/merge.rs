@@ -6,8 +6,8 @@ use resp::commands::{CommandSpec, Keys, Kind, Spread};
 use resp::redis::{Reply, Session, Transaction, WatchedKey};
 use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::feed::point_of;
-use shard_api::router_protocol::{exec, first_key};
+use router_protocol::feed::point_of;
+use router_protocol::{exec, first_key};
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};
 

@@ -5,7 +5,7 @@ use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{Transaction, is_function_call};
 use resp::{Command, Limits};
 use ring::KeyHash;
-use shard_api::router_protocol::{exec, parse_exec, parse_in};
+use router_protocol::{exec, parse_exec, parse_in};
 
 /// What a client expects to run atomically.
 #[derive(Clone, Debug)]
@@ -113,7 +113,7 @@ pub(crate) fn uses_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool
 
 #[cfg(test)]
 mod tests {
-    use shard_api::router_protocol::in_database;
+    use router_protocol::in_database;
 
     use super::*;
 

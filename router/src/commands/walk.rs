@@ -12,8 +12,8 @@ use bytes::Bytes;
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::listing::{ListReply, ListRequest, MAX_RANGES};
-use shard_api::router_protocol::{self, MAX_FLUSH_RANGES};
+use router_protocol::MAX_FLUSH_RANGES;
+use router_protocol::listing::{ListReply, ListRequest, MAX_RANGES};
 use tokio::time::Instant;
 
 use crate::error_replies::{UNEXPECTED_REPLY, error_with_note, merge_error};

@@ -6,7 +6,7 @@ use std::mem::take;
 
 use handoff::Incarnation;
 use serde::{Deserialize, Serialize};
-use shard_api::router_protocol::{EvictionSettings, Lookups, Stored};
+use shard_api::view::{EvictionSettings, Lookups, Stored};
 use shard_api::{Activity, DatabaseActivity, KeyName, LargeKey, ShardView};
 
 use crate::routing::table::{Owner, Table};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use resp::{Limits, Value};
 use shard_api::delta::Revision;
-use shard_api::{ShardClient, ShardView, router_protocol};
+use shard_api::{ShardClient, ShardView};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -106,7 +106,7 @@ async fn follow(
     let connecting = dialer.dial_without_timeout(shard, cluster);
     let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
     let mut known = Revision::default();
-    let mut request = router_protocol::watch(0);
+    let mut request = shard_api::view::watch(0);
     loop {
         // The shard replies within a second even if nothing has changed.
         let reply = shard_timeout.run(connection.call(&request)).await?;
@@ -127,9 +127,9 @@ async fn follow(
         }
         *has_view = true;
         request = if new.supports_deltas {
-            router_protocol::watch_changes(new.view, known.tag())
+            shard_api::view::watch_changes(new.view, known.tag())
         } else {
-            router_protocol::watch(new.view)
+            shard_api::view::watch(new.view)
         };
         let update = Update::View { address: Arc::clone(&shard.address), view: Box::new(new) };
         if updates.send(update).await.is_err() {

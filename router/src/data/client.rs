@@ -18,8 +18,8 @@ use resp::Rope;
 use resp::redis::{
     ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, SlowCommand,
 };
+use router_protocol::MARKER_DATABASE;
 use shard_api::Users;
-use shard_api::router_protocol::MARKER_DATABASE;
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;

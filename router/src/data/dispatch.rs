@@ -9,7 +9,7 @@ use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, confine, lookup, mar
 use resp::redis::{Blocking, DATABASES, Reply, Transaction};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{MARKER_DATABASE, in_database_from, in_database_no_touch};
+use router_protocol::{MARKER_DATABASE, in_database_from, in_database_no_touch};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 

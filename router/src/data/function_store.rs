@@ -8,7 +8,7 @@ use futures_util::future::join;
 use planted::Bug;
 use resp::redis::{Catalog, Library, Reply};
 use resp::{Command, Protocol, Value};
-use shard_api::router_protocol::FUNCTIONS_KEY;
+use router_protocol::FUNCTIONS_KEY;
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::redis::ScriptSource;
 use ring::{Point, RingRange};
-use shard_api::router_protocol::digests;
+use router_protocol::digests;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 

@@ -23,8 +23,8 @@ use super::kv::percent_decode;
 use super::routes::{Routes, check_database};
 use super::{Administration, Api, HttpError, health, status};
 use crate::console::history::{Event, Sample};
-use crate::console::problems::Certificate;
 use crate::console::ring_layout::{RingLayout, position};
+use crate::health::Certificate;
 use crate::routing::table::Table;
 
 /// How long `GET /locate` waits for the type, size and TTL of a key.
@@ -36,6 +36,7 @@ static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
     name.map_or_else(|_| "router".to_owned(), |name| name.trim().to_owned())
 });
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().confined_route(Method::GET, "/overview", Role::Read, overview).confined_route(
         Method::GET,

@@ -13,9 +13,9 @@ use rebalance::Status;
 use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, DiscoveryMode};
 use ring::DatabaseSet;
+use router_protocol::MARKER_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use shard_api::router_protocol::MARKER_KEY;
 use shard_api::{LastBackup, STANDALONE_KEY};
 use shell::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
@@ -28,14 +28,13 @@ use super::transactions::TransactionStatus;
 use super::{Administration, Api, HttpError};
 use crate::Config;
 use crate::console::databases;
-use crate::console::problems::{
-    Certificate, Credentials, Facts, Marker, Problem, Service, Tracker,
-};
 use crate::console::statistics::unreachable;
+use crate::health::{Certificate, Credentials, Facts, Marker, Problem, Service, Tracker};
 
 mod figures;
 mod record;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default().confined_route(Method::GET, "/status", Role::Read, status).route(
         Method::GET,

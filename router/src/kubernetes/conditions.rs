@@ -12,7 +12,7 @@ use rebalance::Status;
 
 use super::advice::accept_loss_command;
 use super::resource::Resource;
-use crate::console::problems::{Kind, Kubernetes, Problem, sentence};
+use crate::health::{Kind, Kubernetes, Problem, sentence};
 
 /// How long the operator may take to react to a change of the spec.
 const RECONCILE_GRACE: Duration = Duration::from_secs(30);

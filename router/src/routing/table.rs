@@ -13,8 +13,8 @@ use renaming::Rename;
 use ring::{
     DatabaseSet, HashTags, KeyHash, Point, RangeMap, RangeSet, Ring, RingDocument, RingRange,
 };
-use shard_api::router_protocol::notifications::NotificationSetting;
-use shard_api::router_protocol::{AbandonedTransaction, Replication};
+use router_protocol::notifications::NotificationSetting;
+use shard_api::view::{AbandonedTransaction, Replication};
 use shard_api::{RingMembership, ShardView, value_limit};
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_api::router_protocol::RangeRefusal;
+use router_protocol::RangeRefusal;
 
 /// Why a command is waiting. No waiting request has modified any data.
 #[derive(Clone, Debug, PartialEq, Eq)]

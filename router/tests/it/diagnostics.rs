@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ring::RingRange;
 use router::{Config, Router};
+use router_protocol::{Hello, feed};
 use shard_api::UsersFile;
-use shard_api::router_protocol::{Hello, feed};
 use tempfile::TempDir;
 use testkit::{Client, until};
 

@@ -25,8 +25,8 @@ pub(crate) enum Trial {
 const FIXED: [(&str, &str); 7] = [
     ("storage.labels", "it recreates the StatefulSet: see the Kubernetes scenario platform"),
     ("storage.annotations", "it recreates the StatefulSet: see the Kubernetes scenario platform"),
-    ("virtualNodes", "the CRD forbids it: crates/crd/tests/bad"),
-    ("placement", "the CRD forbids it: crates/crd/tests/bad"),
+    ("virtualNodes", "the CRD forbids it: crates/control/crd/tests/bad"),
+    ("placement", "the CRD forbids it: crates/control/crd/tests/bad"),
     ("storage.class", "it deletes PVCs: see the Kubernetes scenario replication::storage"),
     ("hibernated", "it stops serving pods: see the Kubernetes scenario replication::hibernation"),
     ("storage.size", "volumes cannot shrink: see the workflow storage-grows"),

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use resp::Command;
-use shard_api::router_protocol::attempt::{self, Unfinished};
-use shard_api::router_protocol::feed::{Event, Request};
+use router_protocol::attempt::{self, Unfinished};
+use router_protocol::feed::{Event, Request};
 
 /// Parses the input as each kind of frame. Whatever parses must survive a round trip.
 pub(crate) fn frames(bytes: &[u8]) {

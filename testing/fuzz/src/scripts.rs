@@ -6,8 +6,8 @@ use std::cell::RefCell;
 use bytes::{Bytes, BytesMut};
 use resp::redis::{Catalog, Reply};
 use resp::{Command, CommandDecoder, Decoded, Limits};
+use router_protocol::{exec, parse_exec};
 use scripting::{Host, Interpreter, Script};
-use shard_api::router_protocol::{exec, parse_exec};
 
 /// A script that passes the input to the Lua libraries. Where a function takes a format or pattern,
 /// that is the input's first line, and the rest is the data.

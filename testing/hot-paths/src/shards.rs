@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kvnode::hot_paths::{BenchShard, Chunk};
 use resp::Command;
 use resp::redis::Transaction;
-use shard_api::router_protocol;
 use store::{Kind, Record, RecordKey};
 use tempfile::TempDir;
 

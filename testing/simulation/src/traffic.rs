@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use bytes::BytesMut;
 use resp::{Command, CommandDecoder, Decoded, Limits};
 use ring::Point;
-use shard_api::router_protocol::feed;
+use router_protocol::feed;
 use transactions::forwarding::{Answer, Message, Status};
 use transactions::{Lock, LockMode, Request, TransactionId};
 use turmoil::{Protocol, Segment, Sim};

@@ -1,19 +1,14 @@
-//! Pure. Rules for Cargo.toml files: lints and dependency versions come from the workspace, certain
-//! dependencies are forbidden, and only test builds enable planted bugs.
+//! Pure. Rules for Cargo.toml files: lints and dependency versions come from the workspace, pure
+//! crates have only pure dependencies, and only test builds enable planted bugs.
 
 use super::{File, PURE_CRATES, Violations};
 
-/// Manifests, each with the crates that it must not depend on, except in its tests.
-const FORBIDDEN: [(&str, [&str; 2]); 3] = [
-    ("kvnode/Cargo.toml", ["router", "operator"]),
-    ("router/Cargo.toml", ["kvnode", "operator"]),
-    ("operator/Cargo.toml", ["kvnode", "router"]),
-];
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 19] = [
+const PURE_DEPENDENCIES: [&str; 20] = [
     "bytes",
     "crc",
     "crc-fast",
+    "handoff",
     "insta",
     "invariant",
     "judge",
@@ -48,12 +43,8 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
         violations.add(file, 0, "lacks `[lints]` with `workspace = true`");
     }
     let is_pure = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
-    let is_forbidden =
-        |name| FORBIDDEN.iter().any(|(path, names)| *path == file.path && names.contains(&name));
     for (line, name, value) in dependencies(&file.text) {
-        let table = file.text.lines().take(line).filter(|line| line.starts_with('[')).last();
-        let is_for_tests = table == Some("[dev-dependencies]");
-        if is_forbidden(name) && !is_for_tests || is_pure && !PURE_DEPENDENCIES.contains(&name) {
+        if is_pure && !PURE_DEPENDENCIES.contains(&name) {
             violations.add(file, line, format!("may not depend on {name}"));
         }
         if !name.ends_with(".workspace") && !value.contains("workspace = true") {
@@ -73,7 +64,7 @@ fn is_xtask_dev_dependency(file: &File, line: &str) -> bool {
 fn check_planted(file: &File, violations: &mut Violations) {
     let may_plant = MAY_ENABLE_PLANTED.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
-    let is_own = file.path == "crates/planted/Cargo.toml";
+    let is_own = file.path == "crates/foundation/planted/Cargo.toml";
     for (index, line) in file.text.lines().enumerate() {
         let enables_feature = line.contains(PLANTED_FEATURE) && !may_plant;
         let enables = is_manifest
@@ -89,7 +80,7 @@ fn check_planted(file: &File, violations: &mut Violations) {
 }
 
 /// Returns the line number, crate name and value of each entry in the dependency tables.
-fn dependencies(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
+pub(super) fn dependencies(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     let mut inside = false;
     text.lines().enumerate().filter_map(move |(index, line)| {
         if line.starts_with('[') {

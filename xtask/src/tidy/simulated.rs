@@ -5,13 +5,23 @@ use super::source::{has_word, is_test};
 use super::{File, Violations};
 
 /// The code that storage processes run in the simulation. They share a runtime.
-const STORAGE: [&str; 4] = ["crates/net/", "crates/shard-api/", "crates/store/", "kvnode/"];
+const STORAGE: [&str; 4] = [
+    "crates/communication/net/",
+    "crates/communication/shard-api/",
+    "crates/data/store/",
+    "kvnode/",
+];
 /// The other code with side effects that the simulation runs.
-const OTHERS: [&str; 5] =
-    ["crates/commands/", "crates/rebalance/", "crates/runner/", "crates/scripting/", "router/"];
+const OTHERS: [&str; 5] = [
+    "crates/data/commands/",
+    "crates/control/rebalance/",
+    "crates/data/runner/",
+    "crates/data/scripting/",
+    "router/",
+];
 /// The files that start a real process's threads, which the simulation does not do.
 const EXEMPT: [&str; 5] = [
-    "crates/net/src/security/reload.rs",
+    "crates/communication/net/src/security/reload.rs",
     "kvnode/src/app.rs",
     "kvnode/src/replication.rs",
     "kvnode/src/server.rs",

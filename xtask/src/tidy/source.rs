@@ -5,7 +5,7 @@ use super::{File, PURE_CRATES, Violations};
 
 const MAX_FILE_LINES: usize = 500;
 /// This file is one sorted list, which splitting would only make harder to search.
-const COMMAND_TABLE: &str = "crates/resp/src/commands/table.rs";
+const COMMAND_TABLE: &str = "crates/protocols/resp/src/commands/table.rs";
 /// Counted from the `fn` line to the closing brace.
 const MAX_FUNCTION_LINES: usize = 70;
 const MAX_LINE_CHARS: usize = 100;

@@ -85,12 +85,16 @@ fn conventions() {
 
 #[test]
 fn purity() {
-    expect("crates/ring/src/x.rs", "//! Pure.\nuse std::fs::File;\n", Some("std::fs"));
-    expect("crates/ring/src/x.rs", "//! Shell.\n", Some("in a pure crate"));
-    expect("crates/ring/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", Some("Instant"));
-    expect("crates/consensus/src/x.rs", "//! Pure.\nstd::env::var(name);\n", Some("env::var"));
-    expect("crates/consensus/src/tests.rs", "std::env::var(name);\n", None);
-    expect("crates/consensus/src/tests.rs", "use std::fs;\n", Some("std::fs"));
+    expect("crates/protocols/ring/src/x.rs", "//! Pure.\nuse std::fs::File;\n", Some("std::fs"));
+    expect("crates/protocols/ring/src/x.rs", "//! Shell.\n", Some("in a pure crate"));
+    expect("crates/protocols/ring/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", Some("Instant"));
+    expect(
+        "crates/protocols/consensus/src/x.rs",
+        "//! Pure.\nstd::env::var(name);\n",
+        Some("env::var"),
+    );
+    expect("crates/protocols/consensus/src/tests.rs", "std::env::var(name);\n", None);
+    expect("crates/protocols/consensus/src/tests.rs", "use std::fs;\n", Some("std::fs"));
     expect("router/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", None);
     expect("router/src/x.rs", "//! Pure.\nlet now = Instant::now();\n", Some("Instant::now"));
     expect("router/src/x.rs", "//! Pure.\n// tokio::net would be wrong here\n", None);
@@ -102,12 +106,28 @@ fn manifests() {
     let manifest = |dependency: &str| {
         format!("[package]\n\n[lints]\nworkspace = true\n\n[dependencies]\n{dependency}\n")
     };
-    expect("crates/ring/Cargo.toml", &manifest("serde.workspace = true"), None);
-    expect("crates/ring/Cargo.toml", &manifest("tokio.workspace = true"), Some("tokio"));
-    expect("router/Cargo.toml", &manifest("kvnode = { workspace = true }"), Some("kvnode"));
-    expect("router/Cargo.toml", &manifest("[dev-dependencies]\nkvnode.workspace = true"), None);
+    expect("crates/protocols/ring/Cargo.toml", &manifest("serde.workspace = true"), None);
+    expect("crates/protocols/ring/Cargo.toml", &manifest("tokio.workspace = true"), Some("tokio"));
     expect("router/Cargo.toml", &manifest("serde = \"1\""), Some("[workspace.dependencies]"));
     expect("router/Cargo.toml", "[package]\n", Some("[lints]"));
+}
+
+#[test]
+fn a_crate_depends_only_on_its_own_directory_and_the_layers_below() {
+    let is_allowed = |directory: &str, table: &str, other_directory: &str| {
+        let lints = "[lints]\nworkspace = true\n";
+        let own = format!("{lints}[{table}]\nother.workspace = true\n");
+        let other = format!("name = \"other\"\n{lints}");
+        let own = file(&format!("{directory}/Cargo.toml"), &own);
+        check(&[own, file(&format!("{other_directory}/Cargo.toml"), &other)]).is_empty()
+    };
+    assert!(is_allowed("crates/data/a", "dependencies", "crates/data/b"));
+    assert!(is_allowed("router", "dependencies", "crates/data/b"));
+    assert!(is_allowed("router", "dev-dependencies", "kvnode"));
+    assert!(!is_allowed("router", "dependencies", "kvnode"));
+    assert!(!is_allowed("crates/data/a", "dependencies", "crates/control/b"));
+    assert!(!is_allowed("cli", "dependencies", "testing/kit"));
+    assert!(!is_allowed("crates/a", "dependencies", "crates/foundation/b"));
 }
 
 #[test]
@@ -118,9 +138,9 @@ fn only_test_builds_may_enable_planted_bugs() {
     let features = "planted = { workspace = true, features = [\"planted\"] }";
     expect("router/Cargo.toml", &manifest(features), enables_feature);
     let own = |features: &str| format!("[lints]\nworkspace = true\n\n[features]\n{features}\n");
-    expect("crates/planted/Cargo.toml", &own("planted = []"), None);
+    expect("crates/foundation/planted/Cargo.toml", &own("planted = []"), None);
     expect(
-        "crates/planted/Cargo.toml",
+        "crates/foundation/planted/Cargo.toml",
         &own("default = [\"planted\"]\nplanted = []"),
         enables_feature,
     );

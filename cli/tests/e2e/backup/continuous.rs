@@ -184,7 +184,7 @@ fn a_flush_is_undone_in_a_spare_database_and_in_the_live_one() -> anyhow::Result
 #[test]
 fn an_archive_of_format_1_is_restored() -> anyhow::Result<()> {
     scenario(async {
-        let fixture = stages::root().join("crates/backup/fixtures/archive-1");
+        let fixture = stages::root().join("crates/tools/backup/fixtures/archive-1");
         let scratch = tempfile::tempdir()?;
         let listed = overview(&fixture).await?;
         verify(&fixture).json().await?;

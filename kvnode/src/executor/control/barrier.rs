@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use barrier::{Gate, Refusal};
-use engine::Marker;
+use engine::LogMarker;
 use shard_api::{Problem, SnapshotId};
 use shell::clock::since_boot;
 use store::TransactionRecordKind;
@@ -78,7 +78,7 @@ impl Barrier {
         context: &mut BarrierContext<'_>,
         id: SnapshotId,
         max_pause: Duration,
-        marker: Option<Marker>,
+        marker: Option<LogMarker>,
     ) -> Result<BegunHold, Problem> {
         self.check_hold(context)?;
         let participant = &context.locks.participant;

@@ -3,7 +3,7 @@
 
 use resp::redis::DATABASES;
 use ring::{DatabaseSet, Feature, PageRange};
-use shard_api::router_protocol::Stored;
+use shard_api::view::Stored;
 use store::Flushes;
 
 use super::requests::DatabaseRequest;

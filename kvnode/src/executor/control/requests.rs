@@ -8,10 +8,10 @@ use std::time::Duration;
 use barrier::{PendingCommit, Released, Unconfirmed};
 use commands::CommandError;
 use commands::collection::PageExtent;
-use engine::Marker;
+use engine::LogMarker;
 use handoff::{HandoffId, Version};
 use ring::{DatabaseSet, PageRange, Point, RangeSet};
-use shard_api::router_protocol::{Replication, Stored};
+use shard_api::view::{Replication, Stored};
 use shard_api::{LargeKey, Problem, SnapshotId, TagRequest, TagResponse};
 use store::{BatchNo, Flushes, RecordKey, TransactionRecord};
 use tokio::sync::{mpsc, oneshot};
@@ -150,7 +150,7 @@ pub(crate) enum BarrierRequest {
     /// Checks that a hold could begin.
     Prepare(oneshot::Sender<Result<(), Problem>>),
     /// Holds commands for at most this long, and logs the marker if there is one.
-    Hold(SnapshotId, Duration, Option<Marker>, oneshot::Sender<Result<BegunHold, Problem>>),
+    Hold(SnapshotId, Duration, Option<LogMarker>, oneshot::Sender<Result<BegunHold, Problem>>),
     /// Resumes commands.
     Release(SnapshotId, oneshot::Sender<Result<Released<Claims>, Unconfirmed>>),
 }

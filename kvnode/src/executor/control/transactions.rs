@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use planted::Bug;
 use ring::RingRange;
-use shard_api::router_protocol::AbandonedTransaction;
-use shard_api::router_protocol::wakeup::Wakeup;
+use router_protocol::wakeup::Wakeup;
+use shard_api::view::AbandonedTransaction;
 use shell::clock::since_boot;
 use store::{StoreError, TransactionRecord};
 use transactions::{Abandoned, TransactionId, Wake};

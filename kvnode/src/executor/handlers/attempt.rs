@@ -4,8 +4,8 @@ use commands::{Growth, Session};
 use resp::Command;
 use resp::commands::{Id, lookup};
 use resp::redis::Blocking;
+use router_protocol::attempt::{self, Mode};
 use runner::{Call, Found};
-use shard_api::router_protocol::attempt::{self, Mode};
 use shell::clock::since_boot;
 
 use super::backend::ShardBackend;

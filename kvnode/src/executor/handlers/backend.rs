@@ -8,8 +8,8 @@ use resp::Command;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
+use router_protocol::RangeRefusal;
 use runner::{Backend, Call, DISK_FULL, LibrarySource, Limits, Scripts};
-use shard_api::router_protocol::RangeRefusal;
 use store::RecordKey;
 
 use super::listing;

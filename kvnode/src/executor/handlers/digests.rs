@@ -2,7 +2,7 @@
 
 use commands::Session;
 use resp::Command;
-use shard_api::router_protocol::digests;
+use router_protocol::digests;
 
 use super::error_reply;
 use crate::executor::{CommandOutcome, Executor};

@@ -6,8 +6,8 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
 use resp::redis::{Reply, WatchedKey, may_be_queued};
+use router_protocol::parse_exec;
 use runner::{Call, exec_abort_reply, run_queued};
-use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
 use super::backend::ShardBackend;

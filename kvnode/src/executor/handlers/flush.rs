@@ -4,8 +4,8 @@ use commands::Session;
 use planted::Bug;
 use resp::redis::DATABASES;
 use ring::RangeSet;
-use shard_api::router_protocol::RangeRefusal;
-use shard_api::router_protocol::feed::Event;
+use router_protocol::RangeRefusal;
+use router_protocol::feed::Event;
 use store::{BatchNo, Flushes, Scope};
 
 use crate::executor::check::check_point;

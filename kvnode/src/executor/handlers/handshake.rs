@@ -4,7 +4,7 @@ use commands::{CommandError, Session};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::Reply;
-use shard_api::router_protocol::{Hello, Welcome};
+use router_protocol::{Hello, Welcome};
 use store::Durability;
 
 use crate::Access;

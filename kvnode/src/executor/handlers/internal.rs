@@ -4,7 +4,8 @@ use commands::{Chunk, Session};
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::Reply;
-use shard_api::router_protocol::{feed, next_reply, parse_range, parse_watch, parse_watch_tag};
+use router_protocol::{feed, next_reply, parse_range};
+use shard_api::view::{parse_watch, parse_watch_tag};
 
 use super::transact::Invocation;
 use super::{digests, immediate_reply};

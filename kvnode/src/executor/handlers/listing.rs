@@ -10,9 +10,9 @@ use resp::redis::{
     parse_cursor,
 };
 use ring::{HashTags, Point, RingRange};
+use router_protocol::CHUNK_OPTIONS;
+use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
-use shard_api::router_protocol::CHUNK_OPTIONS;
-use shard_api::router_protocol::listing::{ListReply, ListRequest};
 use store::{BatchNo, RecordKey};
 use transactions::{List, Listed, MAX_LISTED_BYTES};
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::SCRIPT_DATABASE;
 use ring::{Feature, HashTags, Point, RingRange};
-use shard_api::router_protocol::RangeRefusal;
+use router_protocol::RangeRefusal;
 use store::{BatchNo, RecordHeader, RecordKey, Scope};
 
 use crate::executor::check::check_unblocked;

@@ -8,8 +8,8 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
+use router_protocol::{attempt, parse_exec, parse_in};
 use runner::{Call, Limits, Scripts, collect_keys};
-use shard_api::router_protocol::{attempt, parse_exec, parse_in};
 use store::{BatchNo, RecordKey, Store};
 
 use super::backend::ShardBackend;

@@ -8,7 +8,7 @@ use resp::commands::{Id, lookup};
 use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
 use ring::{Feature, PAGE_DATABASE, colocated_slot};
-use shard_api::router_protocol::RangeRefusal;
+use router_protocol::RangeRefusal;
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::{

@@ -4,8 +4,8 @@
 use commands::CommandError;
 use resp::Command;
 use ring::RangeSet;
+use router_protocol::{is_no_touch, parse_origin};
 use runner::Scripts;
-use shard_api::router_protocol::{is_no_touch, parse_origin};
 use store::{BatchNo, RecordKey};
 
 use super::reach::Reach;

@@ -16,7 +16,7 @@ use resp::redis::{
     EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
     TopicKind, check_not_sentinel_event,
 };
-use shard_api::router_protocol::feed::{Event, Predecessor};
+use router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use shard_api::router_protocol::feed::Event;
+use router_protocol::feed::Event;
 
 /// Events, each with the ID of the feed that it is for.
 pub(super) type Events = Vec<(u64, Event)>;

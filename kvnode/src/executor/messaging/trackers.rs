@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use commands::client_database;
 use ring::{ClusterVersion, Feature};
-use shard_api::router_protocol::feed::Event;
+use router_protocol::feed::Event;
 use store::RecordKey;
 
 /// An event ends with the key that takes it past this many bytes.

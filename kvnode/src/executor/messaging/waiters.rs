@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resp::redis::Awaited;
-use shard_api::router_protocol::attempt::{POLL_INTERVAL, WaiterId};
+use router_protocol::attempt::{POLL_INTERVAL, WaiterId};
 use store::RecordKey;
 
 /// A waiter whose router has not polled for this long is dropped.

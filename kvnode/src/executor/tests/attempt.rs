@@ -1,6 +1,6 @@
 //! Tests of single attempts at blocking commands.
 
-use shard_api::router_protocol::feed::{Event, Request};
+use router_protocol::feed::{Event, Request};
 
 use super::*;
 use crate::executor::messaging::broker::FeedEvents;

@@ -205,7 +205,7 @@ fn renames_across_shards_never_outlast_a_change_of_placement() {
         let (source, target) = (b"a".to_vec(), b"b".to_vec());
         let rename = renaming::Rename { id: 1, database, source, target };
         let command = renaming::Request { rename, step: renaming::Step::Open }.command();
-        Command::parse(&shard_api::router_protocol::in_database(command.raw(), database)).unwrap()
+        Command::parse(&router_protocol::in_database(command.raw(), database)).unwrap()
     };
     let mut fixture = fixture();
     fixture.call_command(&open(2));

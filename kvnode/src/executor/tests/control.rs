@@ -1,4 +1,4 @@
-use shard_api::router_protocol::{Lookups, Replication, Stored};
+use shard_api::view::{Lookups, Replication, Stored};
 use shard_api::{Given, KeyName, ShardView};
 
 use super::*;

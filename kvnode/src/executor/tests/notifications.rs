@@ -1,7 +1,7 @@
 //! Pure. Tests when keyspace events may leave the shard.
 
 use resp::redis::{EventClasses, Topic, TopicKind};
-use shard_api::router_protocol::feed::Event;
+use router_protocol::feed::Event;
 
 use super::*;
 

@@ -1,4 +1,4 @@
-use shard_api::router_protocol::listing::ListRequest;
+use router_protocol::listing::ListRequest;
 
 use super::*;
 

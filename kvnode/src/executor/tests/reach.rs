@@ -1,4 +1,4 @@
-use shard_api::router_protocol::alone::DECLINED;
+use router_protocol::alone::DECLINED;
 
 use super::*;
 

@@ -45,7 +45,7 @@ fn a_script_reads_its_own_writes_and_commits_atomically() {
 
 #[test]
 fn a_message_waits_for_earlier_writes_that_its_script_has_not_read() {
-    use shard_api::router_protocol::feed::Request;
+    use router_protocol::feed::Request;
 
     let mut fixture = Fixture::new();
     let mut events = fixture.executor.open_feed(1).unwrap();

@@ -10,8 +10,8 @@ use ::transactions::{
     Ticket, TransactionId, Write,
 };
 use commands::Change;
-use shard_api::router_protocol::RangeRefusal;
-use shard_api::router_protocol::wakeup::Wakeup;
+use router_protocol::RangeRefusal;
+use router_protocol::wakeup::Wakeup;
 
 use super::*;
 

@@ -210,7 +210,8 @@ fn an_empty_wal_file_between_others_survives_restarts() {
 
 #[test]
 fn stores_in_older_formats_convert_to_replicas_and_back_without_loss() {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store/src/tests/fixtures");
+    let fixtures =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/data/store/src/tests/fixtures");
     for fixture in ["format_2", "format_3", "format_4"] {
         let dir = tempfile::tempdir().unwrap();
         copy_directory(&fixtures.join(fixture), dir.path()).unwrap();

@@ -1,7 +1,7 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
 use resp::{Command, Decoded};
-use shard_api::router_protocol::overtaking;
+use router_protocol::overtaking;
 use tokio::time::Instant;
 
 use super::super::lookahead::Queued;

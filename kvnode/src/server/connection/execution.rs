@@ -6,8 +6,8 @@ use std::time::Duration;
 use resp::commands::Id;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
+use router_protocol::exec;
 use shard_api::delta::Tag;
-use shard_api::router_protocol::exec;
 use store::BatchNo;
 use tokio::time::Instant;
 

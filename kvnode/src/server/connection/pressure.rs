@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use resp::{CommandDecoder, Decoded, ProtocolError};
-use shard_api::router_protocol::digests;
+use router_protocol::digests;
 use tokio::time::Instant;
 
 use super::super::memory::{

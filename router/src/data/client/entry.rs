@@ -9,7 +9,7 @@ use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
 use resp::{Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use shard_api::router_protocol::{alone, digests, in_database, routing_key};
+use router_protocol::{alone, digests, in_database, routing_key};
 use tokio::time::Instant;
 
 use super::task::{Action, Task};

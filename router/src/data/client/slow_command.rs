@@ -3,7 +3,7 @@
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::script_sha;
-use shard_api::router_protocol::parse_in;
+use router_protocol::parse_in;
 
 use super::entry::Work;
 
@@ -40,7 +40,7 @@ fn by_digest(name: &str, eval: &Command) -> Option<Command> {
 #[cfg(test)]
 mod tests {
     use ring::Point;
-    use shard_api::router_protocol::in_database;
+    use router_protocol::in_database;
 
     use super::*;
     use crate::commands::request::ClientRequest;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shard_api::router_protocol::attempt::WaiterId;
+use router_protocol::attempt::WaiterId;
 
 /// A client's registration, from the first attempt of a blocking command until its reply.
 pub(crate) struct Waiter {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use planted::Bug;
 use resp::redis::{RESTORING, Reply};
 use ring::Feature;
-use shard_api::router_protocol::MARKER_DATABASE;
+use router_protocol::MARKER_DATABASE;
 use tokio::task::spawn_local;
 
 use super::DispatchContext;

@@ -7,7 +7,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{DATABASES, ScriptSource, Transaction};
 use ring::{ClusterVersion, Feature, KeyHash, Point};
-use shard_api::router_protocol::digests::SCRIPT_BYTES;
+use router_protocol::digests::SCRIPT_BYTES;
 
 use super::transaction::{Placement, place, split};
 use crate::PipelineOrder;

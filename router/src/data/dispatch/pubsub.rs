@@ -3,7 +3,7 @@
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Reply, Session, Subscriptions};
-use shard_api::router_protocol::feed::{NOT_UPGRADED, point_of};
+use router_protocol::feed::{NOT_UPGRADED, point_of};
 
 use crate::data::client::{Accounting, Action, Scope, Work};
 use crate::data::worker::Worker;

@@ -8,9 +8,9 @@ use bytes::BytesMut;
 use resp::Protocol;
 use resp::redis::{Reply, Session};
 use ring::{Feature, Point};
+use router_protocol::alone;
+use router_protocol::attempt::{self, Mode};
 use runner::{Body, Request};
-use shard_api::router_protocol::alone;
-use shard_api::router_protocol::attempt::{self, Mode};
 
 use super::DispatchContext;
 use crate::commands::blocking::{BlockingCommand, Path};

@@ -1,6 +1,6 @@
 //! Pure. Tracks whether a worker has received every message of one shard.
 
-use shard_api::router_protocol::feed::Predecessor;
+use router_protocol::feed::Predecessor;
 use tokio::time::Instant;
 
 /// Whether subscribers can rely on what they have received.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use resp::PIECE_BYTES;
-use shard_api::router_protocol::feed::{self, Event, Request};
+use router_protocol::feed::{self, Event, Request};
 use shell::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};

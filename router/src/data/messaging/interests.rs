@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use shard_api::router_protocol::feed::MAX_TRACKED_PREFIXES;
+use router_protocol::feed::MAX_TRACKED_PREFIXES;
 
 /// The memory that a client's interest in one key takes, in bytes.
 pub(super) const ENTRY_BYTES: usize = 64;

@@ -4,8 +4,8 @@
 use std::collections::HashSet;
 
 use ring::Point;
+use router_protocol::attempt::{Mode, Unfinished};
 use runner::{Body, Request};
-use shard_api::router_protocol::attempt::{Mode, Unfinished};
 use transactions::MAX_CONTENDED_KEYS;
 
 /// The queues on which a blocking command has found something at once.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use shard_api::router_protocol::AbandonedTransaction;
+use shard_api::view::AbandonedTransaction;
 use shell::backoff::Backoff;
 use tokio::time::sleep;
 use transactions::{ABANDONED_AFTER, CommitOutcome, Failure, Request, Response, TransactionId};

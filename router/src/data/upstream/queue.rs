@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::{Point, RingRange};
-use shard_api::router_protocol::{self, overtaking};
+use router_protocol::overtaking;
 use tokio::time::Instant;
 
 use crate::data::client::Client;

@@ -5,8 +5,8 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use resp::redis::SLOW_THRESHOLD;
 use resp::{PIECE_BYTES, ReplyDecoder};
-use shard_api::router_protocol::wakeup::Wakeup;
-use shard_api::router_protocol::{BYE, RangeRefusal, digests, overtaking};
+use router_protocol::wakeup::Wakeup;
+use router_protocol::{BYE, RangeRefusal, digests, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};

@@ -49,7 +49,7 @@ fn top<K: Clone>(
 #[cfg(test)]
 mod tests {
     use rebalance::{ReplicationStatus, ShardStatus};
-    use shard_api::router_protocol::Stored;
+    use shard_api::view::Stored;
     use shard_api::{Activity, KeyName, LargeKey};
 
     use super::*;

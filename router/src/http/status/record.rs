@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use resp::{Command, Value};
+use router_protocol::MARKER_DATABASE;
 use serde::de::DeserializeOwned;
-use shard_api::router_protocol::MARKER_DATABASE;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::console::problems::tests::check_wording;
+use crate::health::tests::check_wording;
 use crate::kubernetes::status::tests::{cluster, condition, hosts, observed};
 use crate::kubernetes::watch_state::ObservedState;
 

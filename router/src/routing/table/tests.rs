@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use shard_api::router_protocol::{EvictionSettings, Lookups, Stored};
+use shard_api::view::{EvictionSettings, Lookups, Stored};
 use shard_api::{RangeClaim, ShardAddresses};
 
 use super::*;

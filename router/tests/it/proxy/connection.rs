@@ -10,7 +10,7 @@ use resp::commands::{Id, lookup};
 use resp::redis::SYNTAX_ERROR;
 use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
 use ring::{Point, RangeSet, RingRange};
-use shard_api::router_protocol::{self, BYE, LEAVING, RangeRefusal, Welcome};
+use router_protocol::{BYE, LEAVING, RangeRefusal, Welcome};
 use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -93,7 +93,7 @@ impl Connection<'_> {
         let spec = lookup(command.name()).expect("a known command");
         if spec.id == Id::RingkvWatch {
             proxy.changes.subscribe().wait_for(|_| !proxy.state().holds_watches).await.ok()?;
-            return self.watch(router_protocol::parse_watch(command).expect("a view")).await;
+            return self.watch(shard_api::view::parse_watch(command).expect("a view")).await;
         }
         let is_held = || proxy.state().holds.is_some_and(|selects| selects(spec));
         if is_held() {
@@ -167,7 +167,7 @@ impl Connection<'_> {
         let started = Instant::now();
         let mut changes = self.proxy.changes.subscribe();
         let mut view = loop {
-            let reply = Value::parse(&self.forward(&router_protocol::watch(0)).await?).ok()?;
+            let reply = Value::parse(&self.forward(&shard_api::view::watch(0)).await?).ok()?;
             let mut view: ShardView = serde_json::from_slice(reply.as_bytes()?).ok()?;
             view.view += *changes.borrow_and_update();
             if view.view != known || started.elapsed() >= WATCH_DURATION {

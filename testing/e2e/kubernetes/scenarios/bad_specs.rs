@@ -21,7 +21,7 @@ fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
     scenario("bad-specs", |namespace| {
         // Testing a rejected update creates a valid cluster first. The quota blocks its pods.
         namespace.kubectl.run(&["create", "quota", "nothing", "--hard=pods=0"])?;
-        let files = files_in("crates/crd/tests/bad")?;
+        let files = files_in("crates/control/crd/tests/bad")?;
         let mut wrong = Vec::new();
         for file in &files {
             if let Err(error) = require_refused(namespace, file) {
@@ -30,7 +30,7 @@ fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
         }
         println!("    {} bad manifests were refused", files.len() - wrong.len());
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
-        for file in files_in("crates/crd/tests/good")? {
+        for file in files_in("crates/control/crd/tests/good")? {
             for document in documents(&file)?.1 {
                 let apply = ["apply", "--dry-run=server", "--validate=strict", "--filename=-"];
                 let applied = namespace.kubectl.feed(&apply, Some(&document));

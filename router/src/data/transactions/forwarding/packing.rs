@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::Command;
 use resp::redis::{Transaction, WatchedKey, script_sha};
+use router_protocol::attempt::Mode;
+use router_protocol::digests::SCRIPT_BYTES;
 use runner::Body;
-use shard_api::router_protocol::attempt::Mode;
-use shard_api::router_protocol::digests::SCRIPT_BYTES;
 use transactions::forwarding::{Form, Forwarded, Run};
 
 use crate::data::transactions::job::Job;

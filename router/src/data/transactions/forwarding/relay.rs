@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use resp::Limits;
 use ring::Point;
-use shard_api::router_protocol::feed::{self, Event, MAX_RELAYED_BYTES, Request};
+use router_protocol::feed::{self, Event, MAX_RELAYED_BYTES, Request};
 use shell::backoff::Backoff;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc;

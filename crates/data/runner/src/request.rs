@@ -1,0 +1,229 @@
+//! Pure. A client's request that a router runs on copies of its keys.
+
+use std::borrow::Cow;
+use std::ops::Range;
+use std::sync::Arc;
+
+use commands::CommandError;
+use resp::Command;
+use resp::commands::{CommandSpec, Id, lookup};
+use resp::redis::{
+    Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
+};
+use ring::{ClusterVersion, KeyHash, Point};
+use router_protocol::attempt::Mode;
+use store::RecordKey;
+
+use crate::call::{Call, INVALID, collect_keys};
+use crate::libraries::LibrarySource;
+use crate::limits::Limits;
+
+const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
+    pipeline has already used; it was not applied; send it again, list all its keys in KEYS, or \
+    use --pipeline-order strict (router.pipelineOrder)";
+
+/// What a client has sent. Its role must have been checked, EVALSHA replaced with EVAL, and FCALL
+/// [bound](Catalog::bind).
+#[derive(Clone, Debug)]
+pub enum Body {
+    /// A command or a script.
+    Command(Command),
+    /// Watched keys and queued commands.
+    Exec(Transaction),
+    /// One attempt at a blocking command. It registers no waiter.
+    Attempt(Mode, Command),
+}
+
+impl Body {
+    /// The command, or the queued ones.
+    pub fn commands(&self) -> &[Command] {
+        match self {
+            Self::Command(command) | Self::Attempt(_, command) => std::slice::from_ref(command),
+            Self::Exec(transaction) => &transaction.commands,
+        }
+    }
+
+    fn watched(&self) -> &[WatchedKey] {
+        if let Self::Exec(transaction) = self { &transaction.watched } else { &[] }
+    }
+}
+
+/// A request that has been parsed and hashed, once for all its attempts.
+#[derive(Clone, Debug)]
+pub struct Request {
+    hash: KeyHash,
+    body: Body,
+    pub(crate) limits: Limits,
+    /// The watched keys, followed by those of each command.
+    keys: Vec<RecordKey>,
+    /// For each command, where its keys are.
+    specs: Vec<(&'static CommandSpec, Range<usize>)>,
+    /// The reply to an invalid request.
+    pub(crate) error: Option<Cow<'static, str>>,
+    avoided_slots: Vec<Point>,
+    catalog: Option<Arc<Catalog>>,
+    /// The cluster version, which is the newest unless the router lowers it.
+    pub cluster_version: ClusterVersion,
+    /// Whether to report the keys that its scripts read, because the client caches the result.
+    pub is_tracked: bool,
+}
+
+impl Request {
+    /// Parses a request for the database of `hash`. An invalid one has no keys, and gets its error
+    /// as its reply.
+    pub fn new(hash: KeyHash, body: Body, limits: Limits) -> Self {
+        let mut request = Self {
+            hash,
+            limits,
+            keys: body.watched().iter().map(|it| RecordKey::of(hash, &it.key)).collect(),
+            specs: Vec::with_capacity(body.commands().len()),
+            body,
+            error: None,
+            avoided_slots: Vec::new(),
+            catalog: None,
+            cluster_version: ClusterVersion::NEWEST,
+            is_tracked: false,
+        };
+        if let Err(error) = request.parse_commands() {
+            request.keys.clear();
+            request.specs.clear();
+            request.error = Some(error.into_text());
+        }
+        request
+    }
+
+    fn parse_commands(&mut self) -> Result<(), CommandError> {
+        for command in self.body.commands() {
+            let spec = lookup(command.name()).filter(|spec| may_be_queued(spec)).ok_or(INVALID)?;
+            if !spec.accepts_arg_count(command.len()) {
+                return Err(spec.arity_error().into());
+            }
+            let start = self.keys.len();
+            collect_keys(command, spec, self.hash, &mut self.keys)?;
+            self.specs.push((spec, start..self.keys.len()));
+        }
+        Ok(())
+    }
+
+    /// Makes the request fail with TRYAGAIN, and without effect, if it uses a key in one of these
+    /// slots. They are named by their first points.
+    #[must_use]
+    pub fn avoiding(self, mut slots: Vec<Point>) -> Self {
+        slots.sort_unstable();
+        Self { avoided_slots: slots, ..self }
+    }
+
+    /// Takes the request's functions from a catalog, which is asked for only if it calls any.
+    #[must_use]
+    pub fn with_catalog(self, catalog: impl FnOnce() -> Arc<Catalog>) -> Self {
+        let catalog = self.body.commands().iter().any(is_function_call).then(catalog);
+        Self { catalog, ..self }
+    }
+
+    pub(crate) fn library_source(&self) -> LibrarySource<'_> {
+        self.catalog.as_deref().map_or(LibrarySource::Unavailable, LibrarySource::Catalog)
+    }
+
+    /// The hash function of the request's database.
+    pub const fn hash(&self) -> KeyHash {
+        self.hash
+    }
+
+    /// What the client has sent.
+    pub const fn body(&self) -> &Body {
+        &self.body
+    }
+
+    /// The watched and the declared keys. They may repeat.
+    pub fn keys(&self) -> &[RecordKey] {
+        &self.keys
+    }
+
+    /// Whether the request certainly neither writes nor publishes.
+    pub fn is_read_only(&self) -> bool {
+        !self.calls().any(|call| self.has_effects(call))
+    }
+
+    /// Like [`Self::keys`], each with whether its command may write.
+    pub fn accesses(&self) -> impl Iterator<Item = (&RecordKey, bool)> {
+        let declared = self.calls().flat_map(|call| {
+            let may_write = self.has_effects(call);
+            call.keys.iter().map(move |key| (key, may_write))
+        });
+        self.watched().map(|(key, _)| (key, false)).chain(declared)
+    }
+
+    /// Whether this is the first attempt at a blocking pop, which often finds nothing to write.
+    pub fn is_tentative(&self) -> bool {
+        let is_pop = |spec: &CommandSpec| spec.has_effects() && spec.id != Id::XReadGroup;
+        matches!(self.body, Body::Attempt(Mode::First, _)) && self.calls().all(|it| is_pop(it.spec))
+    }
+
+    /// Whether its database and its body are all that another router needs in order to run it.
+    pub fn is_self_contained(&self) -> bool {
+        self.avoided_slots.is_empty() && !(self.is_tracked && self.has_script())
+    }
+
+    /// Whether its catalog has the versions of the libraries to which its calls are bound.
+    pub fn has_bound_libraries(&self) -> bool {
+        let calls = self.body.commands().iter().filter(|command| is_function_call(command));
+        calls.filter_map(FunctionReference::of).all(|reference| {
+            let library = self.catalog.as_ref().and_then(|it| it.library_of(reference.name));
+            library.is_some_and(|library| library.id == reference.library_id)
+        })
+    }
+
+    fn has_effects(&self, Call { command, spec, .. }: Call<'_>) -> bool {
+        spec.has_effects()
+            && !matches!(self.body, Body::Attempt(Mode::Peek, _))
+            && !(spec.is_script() && self.declares_no_writes(command))
+    }
+
+    fn declares_no_writes(&self, script: &Command) -> bool {
+        if !is_function_call(script) {
+            return script.arg(1).is_some_and(scripting::is_read_only);
+        }
+        let name = FunctionReference::of(script).map_or(&[][..], |reference| reference.name);
+        let library = self.catalog.as_ref().and_then(|catalog| catalog.library_of(name));
+        library.and_then(|library| library.function(name)).is_some_and(|it| it.is_read_only())
+    }
+
+    /// Whether the request is or contains a script.
+    pub fn has_script(&self) -> bool {
+        self.specs.iter().any(|(spec, _)| spec.is_script())
+    }
+
+    /// The size of the commands and the watched keys, in bytes.
+    pub fn n_bytes(&self) -> usize {
+        let watched = self.body.watched().iter().map(|watched| watched.key.len());
+        self.body.commands().iter().map(|command| command.raw().len()).chain(watched).sum()
+    }
+
+    /// The part of [`Self::n_bytes`] that is the text of scripts.
+    pub fn script_bytes(&self) -> usize {
+        let scripts = self.calls().filter(|call| call.spec.is_script());
+        scripts.filter_map(|call| call.command.arg(1)).map(<[u8]>::len).sum()
+    }
+
+    pub(crate) fn calls(&self) -> impl ExactSizeIterator<Item = Call<'_>> {
+        let commands = self.body.commands().iter().zip(&self.specs);
+        commands.map(|(command, (spec, keys))| Call {
+            command,
+            spec,
+            keys: &self.keys[keys.clone()],
+        })
+    }
+
+    /// The watched keys, with the versions that WATCH has seen.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = (&RecordKey, i64)> {
+        self.keys.iter().zip(self.body.watched().iter().map(|watched| watched.version))
+    }
+
+    /// See [`Self::avoiding`].
+    pub(crate) fn check_slot(&self, key: &RecordKey) -> Result<(), CommandError> {
+        match self.avoided_slots.binary_search(&key.point().slot().start()) {
+            Ok(_) => Err(CommandError::limit(OVERTAKEN)),
+            Err(_) => Ok(()),
+        }
+    }
+}

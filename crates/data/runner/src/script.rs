@@ -1,0 +1,254 @@
+//! Shell. Runs scripts and functions in a transaction whose writes are staged.
+
+use std::borrow::Cow;
+use std::slice;
+use std::time::Duration;
+
+use commands::CommandError;
+use resp::Command;
+use resp::commands::{
+    CommandSpec, Id, Kind, check_key_length, confine, lookup, missing_feature, split_confined,
+};
+use resp::redis::{
+    NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
+};
+use ring::DatabaseSet;
+use router_protocol::RangeRefusal;
+use scripting::{FunctionCall, Host, Interpreter, Script};
+use store::RecordKey;
+
+use crate::backend::Backend;
+use crate::call::{Call, collect_keys};
+use crate::libraries::LibraryCache;
+use crate::limits::Limits;
+use crate::local_interpreter::LocalInterpreter;
+
+const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+/// Searching more declared keys than this could take longer than hashing the key again.
+const MAX_SEARCHED_KEYS: usize = 16;
+
+/// Runs scripts and functions, creating the interpreter on first use.
+#[derive(Debug, Default)]
+pub struct Scripts {
+    interpreter: LocalInterpreter,
+    libraries: LibraryCache,
+}
+
+/// The state of one script invocation.
+struct Run<'a, B> {
+    backend: &'a mut B,
+    declared_keys: &'a [RecordKey],
+    limits: Limits,
+    read_only: bool,
+    /// The databases to which the caller is confined.
+    databases: Option<DatabaseSet>,
+    /// Why the script was aborted, if the cause lies outside the interpreter.
+    aborted: Option<CommandError>,
+}
+
+impl Scripts {
+    /// Runs an EVAL or an FCALL. If an error [aborts](CommandError::aborts), staged writes must be
+    /// dropped.
+    pub fn run(
+        &mut self,
+        call: Call<'_>,
+        backend: &mut impl Backend,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
+        let Call { command, spec, .. } = call;
+        match spec.id {
+            Id::EvalSha | Id::EvalShaRo => Err(NO_SCRIPT.into()),
+            Id::FCall | Id::FCallRo => {
+                let (library, name) = self.libraries.find(command, backend.library_source())?;
+                let function = library.function(name).ok_or(NO_SUCH_FUNCTION)?;
+                let [keys, arguments] = split_words(command, "ERR Bad number of keys provided")?;
+                let read_only = is_read_only(spec, Some(function.is_read_only()))?;
+                let function = FunctionCall { library: &library, function, keys, arguments };
+                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
+                    interpreter.call_function(&function, max_bytes, host)
+                })
+            }
+            _ => {
+                let [keys, arguments] = split_words(command, NOT_AN_INTEGER)?;
+                let text = command.arg_bytes(1).unwrap_or_default();
+                let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(&text));
+                let read_only = is_read_only(spec, no_writes)?;
+                let script = Script { text: &text, keys, arguments };
+                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
+                    interpreter.run(&script, max_bytes, host)
+                })
+            }
+        }
+    }
+
+    /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
+    fn interpret(
+        &mut self,
+        Call { command, keys, .. }: Call<'_>,
+        read_only: bool,
+        backend: &mut impl Backend,
+        limits: Limits,
+        body: impl FnOnce(&mut Interpreter, usize, &mut dyn Host) -> Result<Reply, String>,
+    ) -> Result<Reply, CommandError> {
+        let heap_bytes = limits.max_script_bytes();
+        // A reply exists beside the heap, whether it is converted to Lua values or from them.
+        let max_working_bytes = limits.max_working_bytes - heap_bytes;
+        let max_reply_bytes = heap_bytes.min(max_working_bytes);
+        let mut run = Run {
+            backend,
+            declared_keys: keys,
+            limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
+            read_only,
+            databases: split_confined(command.arg(2).unwrap_or_default()).1,
+            aborted: None,
+        };
+        let outcome = self.interpreter.with(|interpreter| {
+            interpreter.set_time_limit(limits.max_transaction_time);
+            interpreter.set_memory_limit(heap_bytes);
+            if let Some(seed) = run.backend.script_seed() {
+                interpreter.seed(seed);
+            }
+            body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run)
+        });
+        match outcome {
+            // Without the prefix, a router would take this for a refusal and resend the script.
+            Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
+                Ok(Reply::Error(format!("ERR {text}").into()))
+            }
+            Ok(reply) => Ok(reply),
+            Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text))),
+        }
+    }
+}
+
+/// Returns the keys and the other arguments of a script.
+fn split_words<'a>(
+    command: &'a Command,
+    not_a_number: &'static str,
+) -> Result<[Vec<&'a [u8]>; 2], &'static str> {
+    let (count, _) = split_confined(command.arg(2).unwrap_or_default());
+    let n_keys = parse_integer(count).ok_or(not_a_number)?;
+    let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
+    let mut args = command.args().skip(3);
+    if n_keys > args.len() {
+        return Err("ERR Number of keys can't be greater than number of args");
+    }
+    Ok([args.by_ref().take(n_keys).collect(), args.collect()])
+}
+
+/// Whether a script must not write. `no_writes` is `None` if the script declares no flags at all.
+fn is_read_only(spec: &CommandSpec, no_writes: Option<bool>) -> Result<bool, &'static str> {
+    match (spec.kind, no_writes) {
+        (Kind::Read, Some(false)) => {
+            Err("ERR Can not execute a script with write flag using *_ro command.")
+        }
+        (kind, _) => Ok(kind == Kind::Read || no_writes == Some(true)),
+    }
+}
+
+impl<B: Backend> Host for Run<'_, B> {
+    fn time_limit(&self) -> Option<Duration> {
+        Some(self.backend.max_time())
+    }
+
+    fn call(&mut self, command: Command) -> Result<Reply, String> {
+        match self.try_call(&command) {
+            Ok(reply) => Ok(reply),
+            Err(error) if !error.aborts() => Ok(error.into_reply()),
+            Err(reason) => {
+                // `Scripts::run` returns this reason instead of the empty error below.
+                self.aborted = Some(reason);
+                Err(String::new())
+            }
+        }
+    }
+}
+
+impl<'a, B: Backend> Run<'a, B> {
+    fn try_call(&mut self, command: &Command) -> Result<Reply, CommandError> {
+        let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
+        if !spec.accepts_arg_count(command.len()) {
+            return Err("ERR Wrong number of args calling Redis command from script".into());
+        }
+        match spec.id {
+            Id::Time => return Ok(time_reply(self.backend.time())),
+            Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
+            Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
+            _ if spec.lists_keys() => {
+                self.backend.check_limits()?;
+                return self.backend.list(spec.id, command, self.limits);
+            }
+            _ => check_allowed(spec)?,
+        }
+        if self.read_only && spec.has_effects() {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if let Some(own) = self.databases {
+            spec.check_confinement(command, own, self.backend.hash().database)?;
+        }
+        let reply = if spec.kind == Kind::PubSub {
+            let confined = self.databases.and_then(|own| confine(command, own));
+            self.backend.publish(spec.id, confined.as_ref().unwrap_or(command), self.limits)
+        } else {
+            let keys = self.keys_of(command, spec)?;
+            let call = Call { command, spec, keys: &keys };
+            self.backend.admit(call, self.declared_keys.first())?;
+            self.backend.run(call, self.limits)
+        };
+        self.backend.check_limits()?;
+        reply
+    }
+
+    fn keys_of(
+        &self,
+        command: &Command,
+        spec: &CommandSpec,
+    ) -> Result<Cow<'a, [RecordKey]>, CommandError> {
+        let hash = self.backend.hash();
+        // Most calls use a declared key, or at least its hash tag, which need not be hashed again.
+        if spec.has_one_key()
+            && let Some(name) = command.arg(1)
+            && let Some(first) = self.declared_keys.first()
+        {
+            check_key_length(name).map_err(CommandError::limit)?;
+            let mut searched = self.declared_keys.iter().take(MAX_SEARCHED_KEYS);
+            return Ok(match searched.find(|key| key.key() == name) {
+                Some(key) => Cow::Borrowed(slice::from_ref(key)),
+                None => Cow::Owned(vec![first.sibling(hash, name)]),
+            });
+        }
+        let mut keys = Vec::new();
+        collect_keys(command, spec, hash, &mut keys)?;
+        Ok(Cow::Owned(keys))
+    }
+}
+
+/// The error for an unknown command. If Redis has the command, the script is aborted and cannot
+/// catch the error, because the call would have succeeded in Redis.
+fn unknown(command: &Command) -> CommandError {
+    match missing_feature(command.name()) {
+        Some(feature) => {
+            CommandError::limit(format!("{UNKNOWN}: ringkv does not support {feature}"))
+        }
+        None => UNKNOWN.into(),
+    }
+}
+
+/// Scripts may only use keys and channels. The error is catchable if Redis rejects the call too.
+fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
+    let is_refused_by_redis = spec.is_script()
+        || Subscriptions::are_changed_by(spec.id)
+        || spec.kind == Kind::Connection && spec.id != Id::Select
+        || matches!(
+            spec.id,
+            Id::Watch | Id::Script | Id::Function | Id::Config | Id::Acl | Id::Module
+        );
+    let is_versioned = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
+    match spec.kind {
+        _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),
+        Kind::Read | Kind::Write | Kind::PubSub if !is_versioned => Ok(()),
+        _ => Err(CommandError::limit(NOT_ALLOWED)),
+    }
+}

@@ -1,0 +1,227 @@
+//! Tests of an archive's files, and shared fixtures. The end-to-end tests use a cluster.
+
+mod timeline;
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use bulk::Progress;
+use bytes::Bytes;
+use engine::{Change, ColumnFamily, LogMarker, encode_changes};
+use ring::{DatabaseSet, RingRange};
+use shard_api::SnapshotId;
+use store::MetaKey;
+use tempfile::TempDir;
+
+use super::names::PointName;
+use super::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
+use super::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
+use super::{Interval, list, prune, verify};
+use crate::crypto::{Cipher, Hex256, NONCE_BYTES};
+use crate::manifest::{Settings, seal};
+use crate::policy::DAY_MS;
+use crate::{
+    BackupId, Defect, Error, Key, Lineage, Location, Retention, Selector, Storage, StorageOptions,
+};
+
+pub(super) fn id(unix_ms: u64) -> BackupId {
+    BackupId::new(unix_ms, 0).unwrap()
+}
+
+pub(super) fn source() -> Source {
+    Source {
+        cluster_id: "c".repeat(32),
+        cluster_name: None,
+        lineage: Lineage { id: "1".repeat(16), parent: None, restored: None },
+        colocated_databases: DatabaseSet::EMPTY,
+        during_import: false,
+        settings: Settings {
+            standalone_databases: DatabaseSet::EMPTY,
+            notify_keyspace_events: String::new(),
+        },
+    }
+}
+
+/// The first point of a chain has a `previous_ms` of 0.
+fn name(unix_ms: u64, previous_ms: u64, since_ms: u64) -> PointName {
+    let previous = (previous_ms > 0).then(|| id(previous_ms));
+    let flushed = DatabaseSet::EMPTY;
+    PointName { id: id(unix_ms), previous, since_ms, flushed, follows_gap: false }
+}
+
+fn put(cf: ColumnFamily, key: &[u8], value: &[u8]) -> Change {
+    Change::Put(cf, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))
+}
+
+async fn put_segment(storage: &Storage, id: BackupId) -> Segment {
+    let changes = [put(ColumnFamily::Records, b"key", b"value")];
+    let (file, segment) = segment::encode(id, &changes, None, [0; NONCE_BYTES]).unwrap();
+    storage.put(&source().archive().segment(id), file).await.unwrap();
+    segment
+}
+
+/// Stores a point for each of the days 1 to 6. The first and the fourth have a new base.
+async fn six_days() -> (TempDir, Storage, Vec<RestorePoint>) {
+    let dir = tempfile::tempdir().unwrap();
+    let location = Location::Directory(dir.path().into());
+    let storage = Storage::new(location, &StorageOptions::default()).unwrap();
+    let mut points = Vec::new();
+    for day in 1..=6 {
+        let started_ms = if day < 4 { 0 } else { 3 * DAY_MS };
+        let name = name(day * DAY_MS, (day - 1) * DAY_MS, started_ms);
+        let base_pages = match day {
+            1 | 4 => Some(vec![put_segment(&storage, BackupId::new(started_ms, 1).unwrap()).await]),
+            _ => None,
+        };
+        let shard = ShardPoint {
+            name: "kv-0".to_owned(),
+            index: day,
+            table_bytes: 0,
+            base: Base { started_ms, ..Base::default() },
+            base_pages,
+            ranges: Some(vec![RingRange::FULL]),
+            log: vec![put_segment(&storage, name.id).await],
+        };
+        let point = RestorePoint {
+            format: FORMAT,
+            name,
+            source: source(),
+            encryption: None,
+            marker: SnapshotId(day.into()),
+            committed: BTreeSet::new(),
+            shards: vec![shard],
+        };
+        let file = seal(&point, None).unwrap();
+        storage.put(&source().archive().point(&name), file.into()).await.unwrap();
+        points.push(point);
+    }
+    (dir, storage, points)
+}
+
+async fn verify_day(storage: &Storage, day: u64) -> Result<(), Error> {
+    let verified = verify(storage, Selector::Id(id(day * DAY_MS)), None, &Progress::new()).await?;
+    assert_eq!(verified.len(), 1);
+    Ok(())
+}
+
+#[test]
+fn a_name_has_one_spelling_and_refers_only_to_the_past() {
+    let text = "19700101T000000.009Z-00000000_19700101T000000.005Z-00000000_3_800a_gap.json";
+    let flushed = DatabaseSet::from_iter([1, 3, 15]);
+    let expected = PointName { flushed, follows_gap: true, ..name(9, 5, 3) };
+    assert_eq!(PointName::parse(text), Some(expected));
+    for (valid, invalid) in [
+        (".005Z", ".009Z"),
+        (".005Z", "?"),
+        ("_3_", "_9_"),
+        ("_3_", "_03_"),
+        ("800a", "800A"),
+        ("gap", "copy"),
+        (".json", ".json.tmp"),
+    ] {
+        assert_eq!(PointName::parse(&text.replace(valid, invalid)), None, "{invalid}");
+    }
+}
+
+#[test]
+fn a_page_collapses_to_the_last_changes_that_a_restore_reads() {
+    let meta = |key: MetaKey, value: &[u8]| put(ColumnFamily::Meta, key.key(), value);
+    let marker = |id| meta(MetaKey::LogMarker, &LogMarker { id, ..LogMarker::default() }.encode());
+    let dropped = [
+        put(ColumnFamily::Records, b"a", b"old"),
+        put(ColumnFamily::Expiry, b"a", b""),
+        Change::Remove(ColumnFamily::Records, "b".into()),
+        meta(MetaKey::Decisions, b"ranges"),
+        meta(MetaKey::LastFlushed, &[0, 1]),
+        marker(7),
+        meta(MetaKey::LastFlushed, &[1, 0]),
+        marker(8),
+    ];
+    let kept = [
+        Change::Remove(ColumnFamily::Records, "a".into()),
+        put(ColumnFamily::Records, b"b", b"new"),
+        put(ColumnFamily::Headers, b"b", b"header"),
+        meta(MetaKey::Flushes, b"flushes"),
+    ];
+    let mut page = Vec::new();
+    encode_changes(&dropped, &mut page);
+    encode_changes(&kept, &mut page);
+    let (changes, findings) = segment::collapse(page.clone().into()).unwrap();
+    assert!(changes.len() == kept.len() && kept.iter().all(|it| changes.contains(it)));
+    assert_eq!(findings, Findings { markers: vec![7, 8], flushed: DatabaseSet::from_iter([0, 8]) });
+    page.pop();
+    assert_eq!(segment::collapse(page.into()), None);
+}
+
+#[test]
+fn a_segment_is_bound_to_its_size_its_name_and_its_key() {
+    let [cipher, other] =
+        [1, 2].map(|byte| Cipher::derive(&Key::parse(&[byte; 32]).unwrap(), Hex256([0; 32])));
+    let changes = Vec::from_iter((0..200).map(|n| put(ColumnFamily::Records, &[n], b"value")));
+    let (file, entry) = segment::encode(id(1), &changes, Some(&cipher), [0; NONCE_BYTES]).unwrap();
+    assert_eq!(entry.decode(file.to_vec(), Some(&cipher)), Ok(changes));
+    for (entry, cipher) in [
+        (Segment { raw_bytes: entry.raw_bytes / 2, ..entry }, Some(&cipher)),
+        (Segment { id: id(2), ..entry }, Some(&cipher)),
+        (entry, Some(&other)),
+        (entry, None),
+    ] {
+        assert!(entry.decode(file.to_vec(), cipher).is_err(), "{entry:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_manifest_is_validated() {
+    let (.., points) = six_days().await;
+    let defect = |edit: fn(&mut RestorePoint)| {
+        let mut point = points[5].clone();
+        edit(&mut point);
+        RestorePoint::decode(&seal(&point, None).unwrap()).unwrap_err()
+    };
+    assert_eq!(defect(|it| it.format += 1), Defect::NewerFormat(FORMAT + 1));
+    assert!(matches!(defect(|it| it.name.since_ms += 1), Defect::Corrupt(_)));
+    let too_large = defect(|it| it.shards[0].log[0].raw_bytes = MAX_SEGMENT_BYTES + 1);
+    assert!(matches!(too_large, Defect::Corrupt(_)));
+}
+
+#[tokio::test]
+async fn the_error_for_a_missing_or_damaged_file_names_the_nearest_good_points() {
+    let (dir, storage, points) = six_days().await;
+    let archive = source().archive();
+    let good = format!("--id {} and --id {}", id(DAY_MS), id(4 * DAY_MS));
+    for path in [archive.segment(id(2 * DAY_MS)), archive.point(&points[1].name)] {
+        let path = dir.path().join(path);
+        let intact = fs::read(&path).unwrap();
+        for content in [Some(vec![0; intact.len()]), Some(Vec::new()), None] {
+            content.map_or_else(|| fs::remove_file(&path), |it| fs::write(&path, it)).unwrap();
+            let error = verify_day(&storage, 3).await.unwrap_err();
+            assert!(error.to_string().ends_with(&good), "{error}");
+            verify_day(&storage, 1).await.unwrap();
+            verify_day(&storage, 4).await.unwrap();
+        }
+        fs::write(&path, intact).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn pruning_deletes_old_points_and_leftovers_but_no_foreign_file() {
+    let (dir, storage, _) = six_days().await;
+    let old = dir.path().join(source().archive().segment(id(DAY_MS)));
+    let [leftover, foreign] = ["zst.tmp", "txt"].map(|extension| old.with_extension(extension));
+    fs::write(&leftover, "").unwrap();
+    fs::write(&foreign, "").unwrap();
+    for (keep_days, is_dry_run, n_pruned) in
+        [(None, false, 0), (Some(1), true, 2), (Some(1), false, 2), (Some(1), false, 0)]
+    {
+        let retention = Retention { keep_days, ..Retention::default() };
+        // The newest point stays, however old it is.
+        let pruned = prune(&storage, None, retention, 100 * DAY_MS, is_dry_run).await;
+        assert_eq!(pruned.unwrap(), n_pruned);
+    }
+    assert_eq!([old, leftover, foreign].map(|path| path.exists()), [false, false, true]);
+    let left = Interval { first: id(4 * DAY_MS), last: id(6 * DAY_MS) };
+    assert_eq!(list(&storage).await.unwrap()[0].intervals, [left]);
+    for day in 4..=6 {
+        verify_day(&storage, day).await.unwrap();
+    }
+}

@@ -1,0 +1,98 @@
+//! Shell. Keeps a cluster's lineage in keys of its marker database.
+
+use bulk::{Cluster, Progress};
+use resp::Command;
+use router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shard_api::{ClusterSnapshot, LastBackup};
+
+use super::{Lineage, Owner, Record, Restoration};
+use crate::error::Error;
+use crate::layout::BackupId;
+
+/// Returns the lineage for a backup of `snapshot`, and starts one if the cluster owns none. The ID
+/// of a first lineage is `random`.
+pub(crate) async fn establish(
+    cluster: &Cluster,
+    snapshot: &ClusterSnapshot,
+    random: u64,
+    progress: &Progress,
+) -> Result<Lineage, Error> {
+    let owner = Owner {
+        cluster_id: snapshot.cluster_id.clone(),
+        name: snapshot.cluster_name.clone(),
+        instance: snapshot.instance.clone(),
+    };
+    let key = record_key();
+    let backed_up_ms = get::<LastBackup>(cluster, LastBackup::KEY).await?.map(|it| it.finished_ms);
+    let backed_up_ms = backed_up_ms.max(get(cluster, &archiving_key()).await?);
+    let found = get::<Record>(cluster, &key).await?;
+    let mut record = Record::next(found.clone(), owner, backed_up_ms, random);
+    if found.as_ref() != Some(&record) {
+        // Of two first backups, both use the record that was written first.
+        match set(cluster, &key, &record, found.is_none().then_some("NX")).await {
+            Ok(()) => {
+                let stored = get::<Record>(cluster, &key).await?;
+                record = stored.filter(|it| it.owner == record.owner).unwrap_or(record);
+            }
+            // A cluster with a full disk must still be backed up.
+            Err(Error::Cluster(bulk::Error::Refused(problem))) => progress.warn(format!(
+                "the cluster did not store its lineage, so later backups may not replace this \
+                 one: {problem}"
+            )),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(record.into_lineage(get(cluster, &restoration_key()).await?))
+}
+
+/// Records that the cluster now has the keys of `backup`.
+pub(crate) async fn record_restore(cluster: &Cluster, backup: BackupId) -> Result<(), Error> {
+    let at_ms = cluster.now_ms().await?.max(backup.unix_ms());
+    set(cluster, &restoration_key(), &Restoration { backup, at_ms }, None).await
+}
+
+/// The ID of the lineage in which the cluster's data was last backed up.
+pub(crate) async fn id(cluster: &Cluster) -> Result<Option<String>, Error> {
+    Ok(get::<Record>(cluster, &record_key()).await?.map(|record| record.id))
+}
+
+/// Records a Unix time up to which the lineage may have restore points of this data.
+pub(crate) async fn record_archiving(cluster: &Cluster, until_ms: u64) -> Result<(), Error> {
+    match set(cluster, &archiving_key(), &until_ms, None).await {
+        // A cluster with a full disk must still be archived.
+        Err(Error::Cluster(bulk::Error::Refused(_))) => Ok(()),
+        result => result,
+    }
+}
+
+fn archiving_key() -> String {
+    format!("{LINEAGE_PREFIX}archived")
+}
+
+fn record_key() -> String {
+    format!("{LINEAGE_PREFIX}record")
+}
+
+fn restoration_key() -> String {
+    format!("{LINEAGE_PREFIX}restored")
+}
+
+/// A value that cannot be parsed is evidence of nothing, and counts as missing.
+async fn get<T: DeserializeOwned>(cluster: &Cluster, key: &str) -> Result<Option<T>, Error> {
+    let reply = cluster.call(MARKER_DATABASE, Command::new(&["GET", key])).await?;
+    Ok(reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok()))
+}
+
+async fn set(
+    cluster: &Cluster,
+    key: &str,
+    value: &impl Serialize,
+    condition: Option<&str>,
+) -> Result<(), Error> {
+    let json = serde_json::to_string(value).map_err(|error| Error::Internal(error.to_string()))?;
+    let args: Vec<&str> = ["SET", key, &json].into_iter().chain(condition).collect();
+    cluster.call(MARKER_DATABASE, Command::new(&args)).await?;
+    Ok(())
+}
