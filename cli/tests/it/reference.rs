@@ -69,7 +69,7 @@ fn role(command: &CommandSpec) -> String {
     let restricted = list(command.restricted_subcommands());
     if command.is_script() && command.kind == Kind::Write {
         format!("{}; {} if the script writes", command.role, Role::Write)
-    } else if command.confinement() == Some(Confinement::Flush) {
+    } else if command.confinement == Confinement::Flush {
         format!("{}; {} if it names the database", command.role, Role::Write)
     } else if open.is_empty() {
         command.role.to_string()

@@ -223,10 +223,9 @@ impl Executor {
         }
         self.locks.note_served(session, keys);
         let growth = match database {
-            _ if !is_write => Growth::None,
             // A worker that starts must be able to load its scripts.
-            SCRIPT_DATABASE => Growth::of(spec.id, command).min(Growth::Incidental),
-            _ => Growth::of(spec.id, command),
+            SCRIPT_DATABASE => spec.growth(command).min(Growth::Incidental),
+            _ => spec.growth(command),
         };
         if growth == Growth::Data || is_write && spec.is_script() {
             check_room(&mut self.data, Some(database))?;

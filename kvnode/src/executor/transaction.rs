@@ -201,14 +201,14 @@ impl<'a> Transaction<'a> {
     ) -> Result<Reply, CommandError> {
         let Call { command, spec, keys } = call;
         self.counts_hits = spec.kind == Kind::Read && !keys.first().is_some_and(is_marker);
-        self.change = Change::of(spec.id, command);
+        self.change = spec.change(command);
         let result = call.run(self, resolve_key, limits);
         self.change = Change::Content;
         self.counts_hits = false;
         if matches!(spec.id, Id::RingkvInsert | Id::RingkvLoad | Id::Restore) {
             self.data.evictor.record_bulk_load(self.now_ms);
         }
-        let touches = if self.is_no_touch { spec.id == Id::Touch } else { !only_inspects(spec.id) };
+        let touches = if self.is_no_touch { spec.id == Id::Touch } else { spec.touches_keys() };
         // A command that is rehearsed or abandoned will run again.
         if self.on_cold != OnCold::Fail && self.cold_reads.is_empty() && touches {
             keys.iter().for_each(|key| self.data.evictor.touch(key, self.now_ms));
@@ -425,21 +425,6 @@ impl<'a> Transaction<'a> {
         writer.write(op);
         self.depends_on = batch;
     }
-}
-
-/// Whether a command does not count as an access to its keys, as in Redis.
-const fn only_inspects(id: Id) -> bool {
-    matches!(
-        id,
-        Id::Object
-            | Id::Memory
-            | Id::Type
-            | Id::Exists
-            | Id::Ttl
-            | Id::PTtl
-            | Id::ExpireTime
-            | Id::PExpireTime
-    )
 }
 
 /// Whether this is one of the cluster's own keys, which routers poll.

@@ -85,7 +85,7 @@ impl Records {
             max_reply_bytes: MAX_BYTES,
             work: Work::default(),
         };
-        commands::run(spec.id, &mut ctx)
+        commands::run(spec, &mut ctx)
     }
 }
 

@@ -9,8 +9,8 @@ mod chunk;
 pub mod collection;
 mod connection;
 mod counter;
+mod dispatch;
 mod dump;
-mod effects;
 mod error;
 mod events;
 mod expiry;
@@ -37,19 +37,18 @@ use resp::redis::{EventClasses, KeyEvent, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, p
 use ring::{ClusterVersion, PageRange};
 use store::{Kind, RecordHeader, RecordKey, StoreError};
 
-use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
-
 pub use available::count_available;
 pub use chunk::{Chunk, ChunkKind};
 pub use connection::Session;
+pub use dispatch::run;
 pub use dump::Elements;
-pub use effects::{Change, Growth};
 pub use error::CommandError;
 pub use events::{EventName, client_database, notify};
 pub use hash::hash_fields;
 pub use hash::ttl::{ExpiredFields, expire_fields};
 pub use keys::destination;
 pub use object::KeyAccess;
+pub use resp::commands::{Change, Growth};
 
 /// The remedy in every error about the size of a value.
 const RAISE_VALUE_LIMIT: &str = "raise --max-value-bytes";
@@ -313,131 +312,6 @@ impl<'a> Context<'a> {
 
     fn is_past(&self, expiry_ms: Option<u64>) -> bool {
         expiry_ms.is_some_and(|expiry| expiry <= self.keyspace.now_ms())
-    }
-}
-
-/// Runs a key command. The caller must have checked its arity and collected its keys.
-#[inline]
-pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, CommandError> {
-    if ctx.keyspace.notified_classes().is_active() {
-        events::run_observed(id, ctx, execute)
-    } else {
-        execute(id, ctx)
-    }
-}
-
-fn execute(id: Id, ctx: &mut Context<'_>) -> CommandResult {
-    match id {
-        Id::Get => string::get(ctx),
-        Id::Set => string::set(ctx),
-        Id::SetNx => string::set_nx(ctx),
-        Id::SetEx => string::set_ex(ctx, SECONDS),
-        Id::PSetEx => string::set_ex(ctx, MILLISECONDS),
-        Id::GetSet => string::get_set(ctx),
-        Id::GetDel => string::get_del(ctx),
-        Id::GetEx => string::get_ex(ctx),
-        Id::MGet => string::mget(ctx),
-        Id::MSet => string::mset(ctx),
-        Id::MSetNx => string::mset_nx(ctx),
-        Id::HDel => hash::delete(ctx),
-        Id::HExists => hash::exists(ctx),
-        Id::HGet => hash::get(ctx),
-        Id::HGetAll => hash::get_all(ctx),
-        Id::HIncrBy => hash::incr_by(ctx),
-        Id::HIncrByFloat => hash::incr_by_float(ctx),
-        Id::HKeys => hash::keys(ctx),
-        Id::HLen => hash::len(ctx),
-        Id::HMGet => hash::get_many(ctx),
-        Id::HMSet => hash::set(ctx).map(|_| Reply::Ok),
-        Id::HScan => hash::scan(ctx),
-        Id::HSet => hash::set(ctx),
-        Id::HSetNx => hash::set_nx(ctx),
-        Id::HStrLen => hash::strlen(ctx),
-        Id::HVals => hash::values(ctx),
-        Id::SetBit => bits::set_bit(ctx),
-        Id::GetBit => bits::get_bit(ctx),
-        Id::BitCount => bits::bit_count(ctx),
-        Id::BitPos => bits::bit_pos(ctx),
-        Id::BitOp => bits::bit_op(ctx),
-        Id::BitField | Id::BitFieldRo => bit_field::bit_field(ctx, id == Id::BitFieldRo),
-        Id::Lcs => lcs::lcs(ctx),
-        Id::Append => slice::append(ctx),
-        Id::StrLen => slice::strlen(ctx),
-        Id::GetRange | Id::SubStr => slice::get_range(ctx),
-        Id::SetRange => slice::set_range(ctx),
-        Id::Incr | Id::Decr => counter::add(ctx, if id == Id::Incr { 1 } else { -1 }),
-        Id::IncrBy => counter::incr_by(ctx),
-        Id::DecrBy => counter::decr_by(ctx),
-        Id::IncrByFloat => counter::incr_by_float(ctx),
-        Id::Del | Id::Unlink => keys::delete(ctx),
-        Id::Exists | Id::Touch => keys::exists(ctx),
-        Id::Type => keys::type_of(ctx),
-        Id::Rename | Id::RenameNx => keys::rename(ctx, id == Id::RenameNx),
-        Id::Copy => keys::copy(ctx),
-        Id::Move => keys::move_to(ctx),
-        Id::Dump => dump::dump(ctx),
-        Id::Restore => dump::restore(ctx),
-        Id::Object => object::object(ctx),
-        Id::Memory => object::memory(ctx),
-        Id::Expire => expiry::expire(ctx, SECONDS),
-        Id::PExpire => expiry::expire(ctx, MILLISECONDS),
-        Id::ExpireAt => expiry::expire(ctx, AT_SECONDS),
-        Id::PExpireAt => expiry::expire(ctx, AT_MILLISECONDS),
-        Id::Ttl => expiry::ttl(ctx, SECONDS),
-        Id::PTtl => expiry::ttl(ctx, MILLISECONDS),
-        Id::ExpireTime => expiry::ttl(ctx, AT_SECONDS),
-        Id::PExpireTime => expiry::ttl(ctx, AT_MILLISECONDS),
-        Id::Persist => expiry::persist(ctx),
-        Id::Watch => versioned::versions(ctx),
-        Id::RingkvGet => versioned::get(ctx),
-        Id::RingkvInsert => string::insert(ctx),
-        Id::RingkvPut => versioned::put(ctx),
-        Id::RingkvRemove => versioned::remove(ctx),
-        other => run_on_collection(other, ctx),
-    }
-}
-
-#[rustfmt::skip]
-fn run_on_collection(id: Id, ctx: &mut Context<'_>) -> CommandResult {
-    match id {
-        Id::BLMove | Id::BLMPop | Id::BLPop | Id::BRPop | Id::BRPopLPush | Id::LIndex | Id::LInsert
-        | Id::LLen | Id::LMove | Id::LMPop | Id::LPop | Id::LPos | Id::LPush | Id::LPushX
-        | Id::LRange | Id::LRem | Id::LSet | Id::LTrim | Id::RPop | Id::RPopLPush | Id::RPush
-        | Id::RPushX => list::run(id, ctx),
-        Id::SAdd | Id::SCard | Id::SDiff | Id::SDiffStore | Id::SInter | Id::SInterCard
-        | Id::SInterStore | Id::SIsMember | Id::SMembers | Id::SMIsMember | Id::SMove | Id::SPop
-        | Id::SRandMember | Id::SRem | Id::SScan | Id::SUnion | Id::SUnionStore
-        => set::run(id, ctx),
-        Id::BZMPop | Id::BZPopMax | Id::BZPopMin | Id::ZAdd | Id::ZCard | Id::ZCount | Id::ZDiff
-        | Id::ZDiffStore | Id::ZIncrBy | Id::ZInter | Id::ZInterCard | Id::ZInterStore
-        | Id::ZLexCount | Id::ZMPop | Id::ZMScore | Id::ZPopMax | Id::ZPopMin | Id::ZRandMember
-        | Id::ZRange | Id::ZRangeByLex | Id::ZRangeByScore | Id::ZRangeStore | Id::ZRank | Id::ZRem
-        | Id::ZRemRangeByLex | Id::ZRemRangeByRank | Id::ZRemRangeByScore | Id::ZRevRange
-        | Id::ZRevRangeByLex | Id::ZRevRangeByScore | Id::ZRevRank | Id::ZScan | Id::ZScore
-        | Id::ZUnion | Id::ZUnionStore => sorted_set::run(id, ctx),
-        Id::GeoAdd | Id::GeoDist | Id::GeoHash | Id::GeoPos | Id::GeoRadius | Id::GeoRadiusByMember
-        | Id::GeoRadiusByMemberRo | Id::GeoRadiusRo | Id::GeoSearch | Id::GeoSearchStore
-        => sorted_set::run(id, ctx),
-        Id::XAck | Id::XAdd | Id::XAutoClaim | Id::XClaim | Id::XDel | Id::XGroup | Id::XInfo
-        | Id::XLen | Id::XPending | Id::XRange | Id::XRead | Id::XReadGroup | Id::XRevRange
-        | Id::XSetId | Id::XTrim => stream::run(id, ctx),
-        Id::PfAdd | Id::PfCount | Id::PfMerge => hyperloglog::run(id, ctx),
-        Id::Sort | Id::SortRo => sort::run(id, ctx),
-        Id::HRandField => hash::random_fields(ctx),
-        Id::HExpire => hash::ttl::expire(ctx, SECONDS),
-        Id::HPExpire => hash::ttl::expire(ctx, MILLISECONDS),
-        Id::HExpireAt => hash::ttl::expire(ctx, AT_SECONDS),
-        Id::HPExpireAt => hash::ttl::expire(ctx, AT_MILLISECONDS),
-        Id::HTtl => hash::ttl::ttl(ctx, SECONDS),
-        Id::HPTtl => hash::ttl::ttl(ctx, MILLISECONDS),
-        Id::HExpireTime => hash::ttl::ttl(ctx, AT_SECONDS),
-        Id::HPExpireTime => hash::ttl::ttl(ctx, AT_MILLISECONDS),
-        Id::HPersist => hash::ttl::persist(ctx),
-        Id::HGetDel => hash::ttl::get_del(ctx),
-        Id::HGetEx => hash::ttl::get_ex(ctx),
-        Id::HSetEx => hash::ttl::set_ex(ctx),
-        Id::RingkvLoad => dump::load(ctx),
-        other => Err(not_a_command(other)),
     }
 }
 

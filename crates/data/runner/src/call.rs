@@ -3,7 +3,7 @@
 use commands::collection::Work;
 use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Keys, Kind, check_key_length};
+use resp::commands::{CommandSpec, Id, Keys, check_key_length};
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
@@ -45,7 +45,7 @@ impl<'a> Call<'a> {
             max_reply_bytes: limits.max_reply_bytes,
             work: Work::within(limits.max_element_bytes()),
         };
-        let result = commands::run(spec.id, &mut ctx);
+        let result = commands::run(spec, &mut ctx);
         match result {
             // The store cannot name the key for every kind of damage to a collection.
             Err(CommandError::Store(error)) if keys.len() == 1 => Err(key.name_in(error).into()),
@@ -57,10 +57,7 @@ impl<'a> Call<'a> {
     /// removing something, such as a job from its queue, may go on to record that.
     #[inline]
     pub fn growth(self, script_has_written: bool) -> Growth {
-        if self.spec.kind != Kind::Write {
-            return Growth::None;
-        }
-        let growth = Growth::of(self.spec.id, self.command);
+        let growth = self.spec.growth(self.command);
         if script_has_written { growth.min(Growth::Incidental) } else { growth }
     }
 }

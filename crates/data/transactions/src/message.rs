@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use commands::{Change, Entry, Growth, Value};
 use resp::Command;
+pub use resp::commands::Extent;
 use resp::redis::{EventClasses, ScanOptions};
 use ring::{Point, RingRange};
 use store::{RecordHeader, RecordKey};
@@ -38,17 +39,6 @@ pub enum LockMode {
     Shared,
     /// Everyone else.
     Exclusive,
-}
-
-/// How much of a record a router needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Extent {
-    /// Nothing: the key is only locked, for a write that does not read it.
-    Nothing,
-    /// The header. The shard may add a small value.
-    Header,
-    /// The header and the value.
-    Whole,
 }
 
 /// Locks keys, renews the attempt's ticket, and fetches what the commands need.

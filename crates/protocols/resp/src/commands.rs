@@ -1,8 +1,9 @@
-//! Pure. The command table: the arity, key positions, kind and role of every supported command.
+//! Pure. The command table: the arity, key positions and properties of every supported command.
 //! Shards and routers share this table.
 
 mod confinement;
 mod missing;
+mod properties;
 mod rights;
 mod role;
 mod table;
@@ -14,10 +15,13 @@ pub use confinement::{
     Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, mark_of, split_confined,
 };
 pub use missing::missing_feature;
+pub(crate) use properties::Caching;
+pub use properties::{Change, Extent, Family, Growth};
 pub use rights::Rights;
 pub use role::Role;
 pub use table::{COMMANDS, Id};
 
+use self::properties::Properties;
 use crate::Command;
 use crate::number::parse_integer;
 
@@ -39,6 +43,9 @@ pub struct CommandSpec {
     /// The role that a user needs, except for [`Self::open_subcommands`]. Any role may run a
     /// script, but that of a reader runs as with EVAL_RO.
     pub role: Role,
+    /// The rule for users who are confined to databases.
+    pub confinement: Confinement,
+    properties: Properties,
     /// The Redis version that introduced the command.
     pub since: &'static str,
     /// The one-line summary for `COMMAND DOCS`.
@@ -135,10 +142,7 @@ impl CommandSpec {
 
     /// Whether the command runs a script or a function.
     pub const fn is_script(&self) -> bool {
-        matches!(
-            self.id,
-            Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo | Id::FCall | Id::FCallRo
-        )
+        matches!(self.family(), Some(Family::Script))
     }
 
     /// Whether the command may write or publish, so that it must not run twice.

@@ -73,9 +73,7 @@ impl Executor {
                     guards.check(key, is_write && !spec.is_script())?;
                 }
             }
-            if is_write {
-                growth = growth.max(Growth::of(spec.id, command));
-            }
+            growth = growth.max(spec.growth(command));
             queued.push((command, spec, keys));
         }
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));

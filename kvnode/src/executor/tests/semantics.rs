@@ -28,6 +28,8 @@ mod stream;
 mod string;
 mod versioned;
 
+use resp::commands::{COMMANDS, CommandSpec};
+
 use super::{Fixture, Reply};
 
 /// Formats a reply as `OK`, `(nil)`, `3`, `"bytes"` or `[1, (nil)]`. Errors start with their code.
@@ -68,5 +70,15 @@ fn check_with(fixture: &mut Fixture, script: &str, call: fn(&mut Fixture, &str) 
         }
         let (sent, expected) = line.split_once(" -> ").expect("command -> reply");
         assert_eq!(call(fixture, sent), expected, "{sent}");
+    }
+}
+
+#[test]
+fn every_command_is_implemented_by_the_family_in_its_row() {
+    let is_implemented_here = |spec: &&CommandSpec| spec.family().is_some() && !spec.is_script();
+    for spec in COMMANDS.iter().filter(is_implemented_here) {
+        let line = spec.name.to_owned() + &" 1".repeat(spec.arity.unsigned_abs() as usize - 1);
+        let reply = Fixture::new().call(&line);
+        assert!(!reply.contains("is not a command on keys"), "{line}: {reply}");
     }
 }

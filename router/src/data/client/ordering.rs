@@ -88,9 +88,7 @@ impl PipelineEntry {
     #[cold]
     pub(crate) fn may_pass_message(&self) -> bool {
         self.len <= MAX_JOINING_BYTES
-            && self
-                .request()
-                .is_some_and(|request| request.commands().iter().all(returns_no_values))
+            && self.request().is_some_and(|request| request.commands().iter().all(has_short_reply))
     }
 
     /// Whether the command spans slots, is a cached script, or should queue for its key: because
@@ -192,25 +190,6 @@ impl PipelineEntry {
     }
 }
 
-/// Whether this is a common command on keys whose reply holds only a status or numbers.
-fn returns_no_values(command: &Command) -> bool {
-    #[rustfmt::skip]
-    const ALWAYS: &[Id] = &[
-        Id::Append, Id::Decr, Id::DecrBy, Id::Incr, Id::IncrBy, Id::IncrByFloat,
-        Id::MSet, Id::MSetNx, Id::PSetEx, Id::SetEx, Id::SetNx, Id::SetRange, Id::StrLen,
-        Id::BitCount, Id::BitOp, Id::GetBit, Id::SetBit, Id::PfAdd, Id::PfCount, Id::PfMerge,
-        Id::Copy, Id::Del, Id::Exists, Id::Rename, Id::RenameNx, Id::Restore, Id::Type, Id::Unlink,
-        Id::Expire, Id::ExpireAt, Id::PExpire, Id::PExpireAt, Id::Persist, Id::PTtl, Id::Ttl,
-        Id::HDel, Id::HIncrBy, Id::HIncrByFloat, Id::HMSet, Id::HSet, Id::HSetEx, Id::HSetNx,
-        Id::HExpire, Id::HExpireAt, Id::HPExpire, Id::HPExpireAt, Id::HPersist,
-        Id::HExists, Id::HLen, Id::LLen, Id::SCard, Id::SIsMember, Id::XLen, Id::ZCard, Id::ZScore,
-        Id::LInsert, Id::LPush, Id::LPushX, Id::LRem, Id::LSet, Id::LTrim, Id::RPush, Id::RPushX,
-        Id::SAdd, Id::SMove, Id::SRem, Id::XAck, Id::XAdd, Id::XDel, Id::XTrim,
-        Id::GeoAdd, Id::ZAdd, Id::ZIncrBy, Id::ZRem,
-        Id::ZRemRangeByLex, Id::ZRemRangeByRank, Id::ZRemRangeByScore,
-    ];
-    lookup(command.name()).is_some_and(|spec| match spec.id {
-        Id::Set => !(3..command.len()).any(|position| command.arg_is(position, "GET")),
-        id => ALWAYS.contains(&id),
-    })
+fn has_short_reply(command: &Command) -> bool {
+    lookup(command.name()).is_some_and(|spec| spec.has_short_reply(command))
 }

@@ -1,9 +1,9 @@
 //! Pure. Decides whether a MULTI stays in one slot, and how a request runs if it cannot be a
 //! transaction across shards.
 
-use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
+use resp::Command;
+use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{LISTING_NEEDS_COLOCATION, Transaction};
-use resp::{Command, is_keyword};
 use ring::{KeyHash, Point};
 
 use crate::commands::merge::Gather;
@@ -70,7 +70,7 @@ fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Result<Work, S
         return Err(LISTING_NEEDS_COLOCATION.to_owned());
     }
     let dependent = with_specs(transaction).find(|(spec, command)| {
-        !is_independent(spec, command) || uses_other_slots(spec.id, command, hash)
+        !spec.is_independent(command) || uses_other_slots(spec.id, command, hash)
     });
     let dependent = dependent.map(|(spec, _)| spec.name.to_ascii_uppercase());
     let dependent = dependent.or((!transaction.watched.is_empty()).then(|| "WATCH".to_owned()));
@@ -87,22 +87,6 @@ fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Result<Work, S
 
 fn with_specs(transaction: &Transaction) -> impl Iterator<Item = (&'static CommandSpec, &Command)> {
     transaction.commands.iter().filter_map(|command| Some((lookup(command.name())?, command)))
-}
-
-/// Whether a command may be part of a split transaction: its effect must not depend on prior
-/// values.
-fn is_independent(spec: &CommandSpec, command: &Command) -> bool {
-    match spec.id {
-        Id::Set => {
-            let conditions = ["NX", "XX", "GET"];
-            let mut options = command.args().skip(3);
-            !options.any(|option| conditions.iter().any(|name| is_keyword(option, name)))
-        }
-        Id::SetEx | Id::PSetEx | Id::MSet | Id::Del | Id::Unlink | Id::Persist => true,
-        Id::HSet | Id::HMSet | Id::HDel => true,
-        Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt => true,
-        _ => spec.kind != Kind::Write && spec.spread != Spread::Together,
-    }
 }
 
 #[cfg(test)]

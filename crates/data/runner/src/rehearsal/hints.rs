@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use btree::{PAGE_BYTES, PageNo};
-use resp::commands::{Id, Kind};
+use resp::commands::Kind;
 use ring::{PageRange, Point};
 use store::RecordKey;
 use transactions::{Extent, Write};
@@ -127,20 +127,9 @@ impl Hint {
 }
 
 /// How much a command is expected to read of the key with this index.
-#[rustfmt::skip]
 pub(super) fn extent_of(Call { command, spec, keys }: Call<'_>, index: usize) -> Extent {
-    let has_option = |option| (3..command.len()).any(|at| command.arg_is(at, option));
-    match spec.id {
-        Id::Set if has_option("GET") => Extent::Whole,
-        Id::Set if ["NX", "XX", "KEEPTTL"].into_iter().any(has_option) => Extent::Header,
-        Id::Set | Id::MSet | Id::SetEx | Id::PSetEx => Extent::Nothing,
-        Id::Del | Id::Unlink | Id::Exists | Id::Touch | Id::Type | Id::StrLen | Id::SetNx
-        | Id::MSetNx | Id::Restore | Id::RingkvInsert | Id::Expire | Id::PExpire | Id::ExpireAt
-        | Id::PExpireAt | Id::Persist | Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime
-        => Extent::Header,
-        Id::Rename | Id::RenameNx | Id::Copy | Id::Move if index > 0 => Extent::Header,
-        Id::BitOp if index == 0 => Extent::Header,
-        _ if spec.is_script() && keys.len() > MAX_SCRIPT_VALUES => Extent::Header,
-        _ => Extent::Whole,
+    if spec.is_script() && keys.len() > MAX_SCRIPT_VALUES {
+        return Extent::Header;
     }
+    spec.extent(command, index)
 }

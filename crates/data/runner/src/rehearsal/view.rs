@@ -294,7 +294,7 @@ impl Backend for View<'_> {
             self.use_clock_of(key);
         }
         let growth = call.growth(std::mem::take(&mut self.script_has_written));
-        self.command = CommandState::new(Change::of(call.spec.id, call.command), growth);
+        self.command = CommandState::new(call.spec.change(call.command), growth);
         let resolve_key = |name: &[u8]| {
             let key = RecordKey::of(request.hash(), name);
             request.check_slot(&key).map(|()| key)

@@ -2,7 +2,7 @@
 
 use ring::DatabaseSet;
 
-use super::{CommandSpec, Id, Kind, lookup};
+use super::{CommandSpec, Id, lookup};
 use crate::number::parse_integer;
 use crate::{Command, is_keyword};
 
@@ -15,7 +15,9 @@ const FOREIGN_CHANNEL: &str = "NOPERM this user has no permissions to access thi
 /// The rule for a confined user's command. It applies in addition to the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confinement {
-    /// The command concerns no database, so it also works before SELECT.
+    /// The command concerns no database, so it also works before SELECT. A confined user is never
+    /// an admin, and so has only the open subcommands. Messages that match a pattern of PSUBSCRIBE
+    /// are filtered at delivery.
     Open,
     /// The selected database must be the user's.
     Selected,
@@ -34,36 +36,6 @@ pub enum Confinement {
 }
 
 impl CommandSpec {
-    /// The rule for confined users. A command that has none is refused.
-    #[rustfmt::skip]
-    pub const fn confinement(&self) -> Option<Confinement> {
-        Some(match self.id {
-            Id::Asking | Id::Auth | Id::Cluster | Id::Command | Id::Discard | Id::Echo | Id::Exec
-            | Id::Hello | Id::Info | Id::Multi | Id::Ping | Id::PUnsubscribe | Id::Quit
-            | Id::ReadOnly | Id::ReadWrite | Id::Reset | Id::Role | Id::Sentinel | Id::SUnsubscribe
-            | Id::Time | Id::Unsubscribe | Id::Unwatch | Id::Wait | Id::WaitAof
-            // A confined user is never an admin, and so has only the open subcommands of these.
-            | Id::Acl | Id::Client | Id::Config | Id::Latency | Id::Module | Id::Script
-            | Id::SlowLog
-            // The messages that match a pattern are filtered at delivery.
-            | Id::PSubscribe => Confinement::Open,
-            Id::DbSize | Id::Keys | Id::RandomKey | Id::Scan => Confinement::Selected,
-            Id::FlushDb => Confinement::Flush,
-            Id::Select => Confinement::Select,
-            Id::Copy | Id::Move => Confinement::Destination,
-            Id::Publish | Id::PubSub | Id::SPublish | Id::SSubscribe | Id::Subscribe => {
-                Confinement::Channels
-            }
-            Id::Function => Confinement::Functions,
-            Id::FlushAll | Id::Monitor | Id::RingkvLoad => Confinement::Denied,
-            _ => match self.kind {
-                Kind::Read | Kind::Write => Confinement::Selected,
-                Kind::Internal => Confinement::Denied,
-                Kind::Connection | Kind::Server | Kind::Range | Kind::PubSub => return None,
-            },
-        })
-    }
-
     /// Checks that `command`, run in the database `selected`, stays inside the databases `own`.
     ///
     /// # Errors
@@ -79,7 +51,7 @@ impl CommandSpec {
             let named = command.arg(position).and_then(database_number);
             named.map_or(Ok(()), |database| check_database(own, database))
         };
-        match self.confinement().unwrap_or(Confinement::Denied) {
+        match self.confinement {
             Confinement::Open => Ok(()),
             Confinement::Selected | Confinement::Flush => check_database(own, selected),
             Confinement::Select => check_argument(1),
@@ -199,9 +171,9 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_a_rule_that_covers_the_databases_in_its_syntax() {
+    fn the_rule_of_each_command_covers_the_databases_in_its_syntax() {
         for spec in COMMANDS {
-            let rule = spec.confinement().expect(spec.name);
+            let rule = spec.confinement;
             let checks_argument = matches!(rule, Confinement::Select | Confinement::Destination);
             assert_eq!(spec.syntax.contains("database"), checks_argument, "{}", spec.name);
         }

@@ -45,9 +45,9 @@ impl Rights {
     #[inline]
     pub fn check(self, spec: &CommandSpec, command: &Command, selected: u8) -> Result<(), String> {
         let Some(own) = self.databases else { return spec.check_role(command, self.role) };
-        match spec.confinement() {
-            Some(Confinement::Flush) if self.role >= Role::Write => {}
-            Some(Confinement::Flush) => spec.check_subcommand(command, Role::Write.as_str())?,
+        match spec.confinement {
+            Confinement::Flush if self.role >= Role::Write => {}
+            Confinement::Flush => spec.check_subcommand(command, Role::Write.as_str())?,
             _ => spec.check_role(command, self.role)?,
         }
         spec.check_confinement(command, own, selected)

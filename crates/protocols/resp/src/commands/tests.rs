@@ -3,7 +3,10 @@ use std::collections::BTreeSet;
 use crate::Command;
 
 use super::missing::MISSING;
-use super::{COMMANDS, Id, Kind, Role, Spread, lookup, missing_feature, unknown_command_error};
+use super::{
+    COMMANDS, Change, Extent, Growth, Id, Kind, Role, Spread, lookup, missing_feature,
+    unknown_command_error,
+};
 
 #[test]
 fn the_table_is_sorted_and_lookup_ignores_case() {
@@ -119,4 +122,36 @@ fn every_command_of_redis_is_either_present_or_missing() {
     let all: Vec<&str> = present.chain(missing).collect();
     assert_eq!(all.len(), REDIS_COMMANDS);
     assert_eq!(BTreeSet::from_iter(all).len(), REDIS_COMMANDS, "a command is listed twice");
+}
+
+#[test]
+fn options_refine_the_properties_of_a_row() {
+    let parse = |line: &str| {
+        let command = Command::new(&line.split(' ').collect::<Vec<_>>());
+        (lookup(command.name()).expect(line), command)
+    };
+    for (line, extents, is_short, is_independent) in [
+        ("set get nx", [Extent::Nothing; 2], true, true),
+        ("set k v keepttl", [Extent::Header; 2], true, true),
+        ("set k v nx", [Extent::Header; 2], true, false),
+        ("set k v nx get", [Extent::Whole; 2], false, false),
+        ("rename a b", [Extent::Whole, Extent::Header], true, false),
+        ("bitop not a b", [Extent::Header, Extent::Whole], true, false),
+        ("mget a b", [Extent::Whole; 2], false, true),
+        ("sinter a b", [Extent::Whole; 2], false, false),
+    ] {
+        let (spec, command) = parse(line);
+        assert_eq!([0, 1].map(|index| spec.extent(&command, index)), extents, "{line}");
+        assert_eq!(spec.has_short_reply(&command), is_short, "{line}");
+        assert_eq!(spec.is_independent(&command), is_independent, "{line}");
+    }
+    for (line, growth, change) in [
+        ("xgroup create k g $", Growth::Incidental, Change::Groups),
+        ("xgroup create k g $ mkstream", Growth::Incidental, Change::Content),
+        ("xgroup destroy k g", Growth::None, Change::Groups),
+        ("xack k g 1", Growth::None, Change::Deliveries),
+    ] {
+        let (spec, command) = parse(line);
+        assert_eq!((spec.growth(&command), spec.change(&command)), (growth, change), "{line}");
+    }
 }

@@ -5,7 +5,7 @@
 mod key_specs;
 
 use crate::Command;
-use crate::commands::{COMMANDS, CommandSpec, Id, Kind, Role, lookup};
+use crate::commands::{COMMANDS, Caching, CommandSpec, Id, Kind, Role, lookup};
 
 use super::arguments::arguments;
 use super::subcommands::{subcommand_error, subcommands};
@@ -131,7 +131,7 @@ impl Entry {
             last,
             step,
             Reply::Set(self.categories().map(Reply::Simple).collect()),
-            Reply::Array(tip(self.spec.id).into_iter().map(Reply::text).collect()),
+            Reply::Array(tip(self.spec).into_iter().map(Reply::text).collect()),
             Reply::Array(key_specs.iter().map(|key_spec| key_spec.describe(self.spec)).collect()),
             Reply::Array(children),
         ])
@@ -156,7 +156,7 @@ impl Entry {
         ]))
     }
 
-    /// The ACL categories that follow from the command table, which does not know data types.
+    /// The ACL categories that follow from the command table, apart from the data types.
     fn categories(self) -> impl Iterator<Item = &'static str> {
         let spec = self.spec;
         let has_flag = |flag| self.flags().any(|found| found == flag);
@@ -186,16 +186,11 @@ const fn may_block(id: Id) -> bool {
 }
 
 /// Keeps a client from caching a read whose reply can change while its key does not.
-const fn tip(id: Id) -> Option<&'static str> {
-    let is_timed = matches!(id, Id::Ttl | Id::PTtl | Id::HTtl | Id::HPTtl | Id::Dump | Id::Object);
-    let is_random = matches!(id, Id::HRandField | Id::SRandMember | Id::ZRandMember);
-    let is_scan = matches!(id, Id::HScan | Id::SScan | Id::ZScan);
-    if is_timed || is_random || is_scan || matches!(id, Id::XInfo | Id::XPending) {
-        Some("nondeterministic_output")
-    } else if matches!(id, Id::Touch | Id::SortRo | Id::RingkvGet) {
-        Some("dont_cache")
-    } else {
-        None
+const fn tip(spec: &CommandSpec) -> Option<&'static str> {
+    match spec.caching() {
+        Caching::Cacheable => None,
+        Caching::Nondeterministic => Some("nondeterministic_output"),
+        Caching::Uncacheable => Some("dont_cache"),
     }
 }
 
