@@ -22,6 +22,7 @@ mod functions;
 mod hash_tags;
 mod import;
 mod key_counts;
+mod name_service;
 mod notifications;
 mod paused_router;
 mod pressure;

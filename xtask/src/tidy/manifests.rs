@@ -3,6 +3,8 @@
 
 use super::{File, PURE_CRATES, Violations};
 
+/// The only crate that may have lints of its own, which allow unsafe code.
+const MAY_BE_UNSAFE: &str = "crates/foundation/resolver/Cargo.toml";
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
 const PURE_DEPENDENCIES: [&str; 20] = [
     "bytes",
@@ -39,7 +41,7 @@ pub(super) fn check(file: &File, violations: &mut Violations) {
     if !file.path.ends_with("/Cargo.toml") || is_own_workspace {
         return;
     }
-    if !file.text.contains("[lints]\nworkspace = true") {
+    if !file.text.contains("[lints]\nworkspace = true") && file.path != MAY_BE_UNSAFE {
         violations.add(file, 0, "lacks `[lints]` with `workspace = true`");
     }
     let is_pure = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
