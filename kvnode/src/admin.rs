@@ -81,6 +81,7 @@ pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
     }
 }
 
+#[inline]
 fn routes(api: Api, extra_routes: Router, token: Option<Token>) -> Router {
     let change = post(change).layer(DefaultBodyLimit::max(MAX_CHANGE_BODY_BYTES));
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));

@@ -181,6 +181,7 @@ fn peer_channel(replica: Option<&ReplicaApi>) -> (watch::Sender<Peers>, watch::R
 }
 
 /// Returns the gauge that counts the open snapshots.
+#[inline]
 fn add_snapshot_routes(opened: &mut OpenedVolume, parts: &mut ControlParts) -> Gauge {
     let open = opened.replica.as_ref().map(|it| it.open_snapshots.clone()).unwrap_or_default();
     let snapshots = Snapshots::new(

@@ -37,6 +37,7 @@ use volume::{Entry, Volume};
 pub use volume::{Entry as HostEntry, create_host_file};
 
 /// Runs a host until the process receives a shutdown signal. Blocks this thread.
+#[inline]
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
@@ -54,6 +55,7 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// Fails if the host cannot start or one of its components fails.
+#[inline]
 pub fn run_on_pool(
     config: &Config,
     threads: &LocalPoolHandle,
@@ -84,6 +86,7 @@ pub async fn run_simulated(config: &Config, stop: impl Future) -> Result<(), Run
 /// Starts the data thread of an unreplicated shard.
 type StartData<'a> = &'a dyn Fn(DataServer) -> io::Result<DataServerExit>;
 
+#[inline]
 fn run_until(
     config: &Config,
     start: StartData<'_>,
@@ -106,6 +109,7 @@ fn run_until(
 }
 
 /// Serves the unreplicated shard until shutdown, or until a command switches to replicated mode.
+#[inline]
 fn run_unreplicated(
     config: &Config,
     volume: &Volume,

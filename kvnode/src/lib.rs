@@ -1,5 +1,8 @@
 //! Shell. The storage process. It executes a shard's commands, tracks which ranges the shard owns,
 //! hands ranges off to other shards, and replicates writes.
+//!
+//! The functions that lead to the control thread and its routes are generic or `#[inline]`, so that
+//! their code is generated in the binary's crate (ADR 59).
 
 mod admin;
 mod app;
@@ -63,6 +66,7 @@ pub use transfer::{HandoffLimits, ScanPauses};
 ///
 /// # Errors
 /// Fails if startup fails or a component stops unexpectedly.
+#[inline]
 pub fn run(config: &Config) -> Result<(), RunError> {
     // A replica inherits its host's options, but the metrics port is the host's.
     if let (Some(address), None) = (config.metrics_address, &config.replication) {

@@ -40,6 +40,7 @@ struct Relay {
 }
 
 /// Serves metrics at `address` on a new thread, until the process exits.
+#[inline]
 pub(crate) fn start(config: &Config, address: SocketAddr) -> Result<(), RunError> {
     let (listener, runtime) = (app::listen(address, "metrics", "--metrics")?, app::runtime()?);
     let listener = runtime.block_on(async { TcpListener::from_std(listener) });

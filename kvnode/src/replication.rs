@@ -29,13 +29,15 @@ use engine::fatal;
 use shell::exit;
 use shell::signal::Shutdown;
 use store::StoreError;
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::app;
 use crate::config::{Config, ReplicaConfig};
 use crate::run_error::RunError;
 #[cfg(feature = "simulation")]
 pub use lifecycle::Exit;
-use lifecycle::{Handle, Replica};
+use lifecycle::{Handle, Replica, Standby};
+use links::Event;
 pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
 pub(crate) use survey::{Condition, Survey};
@@ -43,9 +45,29 @@ pub(crate) use survey::{Condition, Survey};
 pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.
+#[inline]
 pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infallible, RunError> {
     let (handle, inbox) = Handle::new();
     stop_on_signal(config, handle.clone())?;
+    let standby = start_raft_loop(config, replication, &handle, inbox)?;
+
+    let runtime = app::runtime()?;
+    let (listeners, opened) = runtime.block_on(standby.elected(config))?.open(config)?;
+    let start = |data| handle.watch_drain(data).start();
+    app::serve(runtime, config, listeners, opened, start, handle.drain_requested())?;
+    loop {
+        std::thread::park();
+    }
+}
+
+/// Opens the replica, and runs it on a thread of its own. Every write passes through that loop, so
+/// this must be neither generic nor `#[inline]` (ADR 59).
+fn start_raft_loop(
+    config: &Config,
+    replication: &ReplicaConfig,
+    handle: &Handle,
+    inbox: UnboundedReceiver<Event>,
+) -> Result<Standby, RunError> {
     let runtime = app::runtime()?;
     let (mut replica, standby) = {
         let _context = runtime.enter();
@@ -57,14 +79,7 @@ pub(crate) fn run(config: &Config, replication: &ReplicaConfig) -> Result<Infall
             Err(error) => fatal(&error.downcast().unwrap_or_else(StoreError::Io)),
         }
     })?;
-
-    let runtime = app::runtime()?;
-    let (listeners, opened) = runtime.block_on(standby.elected(config))?.open(config)?;
-    let start = |data| handle.watch_drain(data).start();
-    app::serve(runtime, config, listeners, opened, start, handle.drain_requested())?;
-    loop {
-        std::thread::park();
-    }
+    Ok(standby)
 }
 
 /// Handles signals on a thread that never blocks on I/O, so the process exits even if the disk

@@ -114,6 +114,7 @@ struct IncomingConnection {
 }
 
 impl Drivers for Context {
+    #[inline]
     fn start(self: Arc<Self>, id: HandoffId, handoff: &Handoff, progress: Arc<Mutex<Progress>>) {
         let (terms, context) = (handoff.terms(), Arc::clone(&self));
         let (commands, command_rx) = mpsc::unbounded_channel();
@@ -145,6 +146,7 @@ impl Drivers for Context {
         }
     }
 
+    #[inline]
     fn trim(self: Arc<Self>, job: TrimJob) {
         self.tasks.spawn(shell::task::inherit(trim::run(Arc::clone(&self), job)));
     }

@@ -14,6 +14,7 @@ use crate::server::DataServer;
 use crate::volumes;
 
 /// Runs the shard until the process receives a shutdown signal. Blocks this thread.
+#[inline]
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (exit_with_stdin, listeners) = (config.exit_with_stdin, Listeners::open(config)?);
     serve(runtime()?, config, listeners, open(config)?, DataServer::start, async move {

@@ -1,4 +1,7 @@
 //! Shell. Assembles a router, starts its threads, and shuts it down gracefully.
+//!
+//! The functions that lead to the control thread are generic or `#[inline]`, so that its code is
+//! generated in the binary's crate. Those that start the workers must be neither (ADR 59).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -54,13 +57,13 @@ impl Router {
     ///
     /// # Errors
     /// Fails if a port cannot be bound or the coordinator URL is invalid.
+    #[inline]
     pub fn start(config: Config) -> anyhow::Result<Self> {
         // Busy polling only pays off on loopback; elsewhere network latency dwarfs a wakeup.
         let busy_polls = config.resp_address.ip().is_loopback()
             && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
         Self::start_with(config, |number, data| {
-            let data = DataThread { busy_polls, ..data };
-            spawn(format!("data-{number}"), || data.serve())
+            start_worker(number, DataThread { busy_polls, ..data })
         })
     }
 
@@ -222,6 +225,7 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.
+#[inline]
 pub fn run(config: Config, exit_with_stdin: bool) -> anyhow::Result<()> {
     let delay = config.drain_delay;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -253,17 +257,24 @@ pub fn run_on_pool(
 ) -> anyhow::Result<()> {
     anyhow::ensure!(config.threads == threads.num_threads(), "the thread pool has the wrong size");
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    let router = Router::start_with(config, |number, data| {
-        let (sender, exit) = oneshot::channel();
-        let serve = async move || {
-            // The receiver is only dropped if nobody needs the result.
-            let _ = sender.send(data.serve().await);
-        };
-        threads.spawn_pinned_by_idx(serve, number);
-        Ok(exit)
-    })?;
+    let router =
+        Router::start_with(config, |number, data| Ok(start_worker_on(threads, number, data)))?;
     runtime.block_on(stopped);
     router.stop()
+}
+
+fn start_worker(number: usize, data: DataThread) -> anyhow::Result<ThreadExit> {
+    spawn(format!("data-{number}"), || data.serve())
+}
+
+fn start_worker_on(threads: &LocalPoolHandle, number: usize, data: DataThread) -> ThreadExit {
+    let (sender, exit) = oneshot::channel();
+    let serve = async move || {
+        // The receiver is only dropped if nobody needs the result.
+        let _ = sender.send(data.serve().await);
+    };
+    threads.spawn_pinned_by_idx(serve, number);
+    exit
 }
 
 /// Runs `work` on a new thread with a single-threaded runtime.

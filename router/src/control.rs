@@ -209,6 +209,7 @@ impl Inputs {
     }
 
     /// Keeps one watcher running for each shard in the table whose incarnation is known.
+    #[inline]
     fn watch(&mut self, table: &Table, sender: &mpsc::Sender<Update>, config: &Arc<Config>) {
         self.watchers.retain(|(shard, _)| table.shards.contains(shard));
         for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {

@@ -80,6 +80,7 @@ impl Facts<'_> {
 }
 
 /// Lists the current problems, most severe first, regardless of their grace periods.
+#[inline]
 fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let mut problems = match facts.status {
         Some(status) => shards::problems(facts, status),

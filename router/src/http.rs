@@ -182,6 +182,7 @@ impl Api {
 }
 
 /// The routes that need a login.
+#[inline]
 fn guarded_routes() -> Routes {
     Routes::default()
         .confined_route(Method::GET, "/kv/{*key}", Role::Read, kv::get)
@@ -196,6 +197,7 @@ fn guarded_routes() -> Routes {
 }
 
 /// The method, path and role of every route that needs a login, for tests.
+#[inline]
 pub fn guarded_route_list() -> Vec<(Method, &'static str, Role)> {
     guarded_routes().list
 }

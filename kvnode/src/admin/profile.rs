@@ -37,6 +37,7 @@ pub(crate) struct Profiler {
     pub(crate) metrics: Arc<Metrics>,
 }
 
+#[inline]
 pub(crate) fn routes(profiler: Profiler) -> Router {
     Router::new().route("/admin/v1/profile", get(profile)).with_state(profiler)
 }

@@ -67,6 +67,7 @@ impl ReplicaApi {
     }
 
     /// Returns the routes that every replica serves.
+    #[inline]
     pub(crate) fn routes(&self) -> Router {
         Router::new().route("/admin/v1/copy", post(update_and_poll)).with_state(self.clone())
     }

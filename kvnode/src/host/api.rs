@@ -55,6 +55,7 @@ impl HostApi {
         (api.clone(), CommandQueue { api, receiver })
     }
 
+    #[inline]
     pub(super) fn routes(&self) -> Router {
         Router::new().route("/admin/v1/host", get(state).post(command)).with_state(self.clone())
     }

@@ -40,6 +40,7 @@ struct Monitor {
     registry: Registry,
 }
 
+#[inline]
 pub(super) fn routes(config: &Config, api: HostApi) -> Router {
     let (tls, registry) = (config.access.tls.clone(), encryption::registry(&config.access.tls));
     Router::new()

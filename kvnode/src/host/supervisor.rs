@@ -273,6 +273,7 @@ impl Supervisor<'_> {
         platform::initial_ports(self.config, shard)
     }
 
+    #[inline]
     fn routes(&self) -> Router {
         let (api, hosts) = (self.api.clone(), self.hosts.clone());
         let ready = async move || match &membership::waiting_shards(

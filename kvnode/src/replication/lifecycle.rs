@@ -170,6 +170,7 @@ impl Standby {
 
 impl ClosedShard {
     /// Binds the shard's ports and opens its store. Blocks until the first commits are complete.
+    #[inline]
     pub(super) fn open(self, config: &Config) -> Result<(Listeners, OpenedVolume), RunError> {
         let Self { api, engine, lock } = self;
         let listeners = Listeners::open(config)?;

@@ -12,6 +12,7 @@ use shard_api::{
 use super::{Snapshots, archive};
 use crate::admin::Body;
 
+#[inline]
 pub(crate) fn routes(snapshots: Snapshots) -> Router {
     Router::new()
         .route("/admin/v1/snapshots/{id}", delete(end))

@@ -17,6 +17,7 @@ use super::snapshots::{known_table, malformed, problem_of, take_cut};
 /// Enough for the names and indexes of thousands of shards.
 const MAX_BODY_BYTES: usize = 256 << 10;
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(Method::POST, "/archive/cuts", Role::Admin, cut)

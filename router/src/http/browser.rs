@@ -43,6 +43,7 @@ const SEARCH_KEYS: usize = 100;
 const MAX_SIZES_AT_ONCE: usize = 32;
 const VALID_CURSOR: &str = "the cursor of the previous page";
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .confined_route(Method::GET, "/keys", Role::Read, keys)

@@ -49,6 +49,7 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
+#[inline]
 pub(super) fn routes() -> Router<Api> {
     FILES.iter().fold(Router::new(), |routes, &(path, content_type, text)| {
         let file = move || async move { (HEADERS, [(header::CONTENT_TYPE, content_type)], text) };

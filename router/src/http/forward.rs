@@ -21,6 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the coordinator's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(Method::POST, "/add-shard", Role::Admin, forward)

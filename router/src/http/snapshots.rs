@@ -31,6 +31,7 @@ use crate::routing::table::{Owner, Table};
 const MAX_BODY_BYTES: usize = 1_024;
 
 /// A snapshot pauses all shards and holds disk space, so even reading one is administration.
+#[inline]
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route(Method::POST, "/snapshots", Role::Admin, create)
