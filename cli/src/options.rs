@@ -19,8 +19,9 @@ pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod databases;
 pub(crate) mod discovery;
+pub(crate) mod group;
 pub(crate) mod number;
-pub(crate) mod pipeline_order;
+pub(crate) mod server;
 pub(crate) mod size;
 pub(crate) mod tls;
 

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 
 use clap::{Arg, Command};
 
+use crate::options::server;
+
 const PREFIX: &str = "RINGKV_";
 const URL: &str = "RINGKV_URL";
 /// The options for connecting to a cluster.
@@ -21,6 +23,17 @@ const CLIENT_OPTIONS: [&str; 7] = [
     "client-cert-file",
     "client-key-file",
     "server-name",
+];
+/// The options in [`server`] that these commands have never read from a variable. A pod may set one
+/// without effect, so reading it now could change a running cluster.
+const WITHOUT_VARIABLE: [(&str, &str); 7] = [
+    ("node", "cache-bytes"),
+    ("node", "disk-reserve-bytes"),
+    ("node", "eviction-bytes"),
+    ("node", "lease-ms"),
+    ("node", "max-clients-bytes"),
+    ("node", "max-script-ms"),
+    ("router", "max-clients-bytes"),
 ];
 /// The variables that are read where they are needed, rather than turned into options.
 const OTHER_VARIABLES: [&str; 4] = [
@@ -164,13 +177,28 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
     let long = option.get_long().unwrap_or_default();
     match command.get_name() {
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
-        "router" if matches!(long, "max-script-ms" | "pipeline-order" | "split-multi-key") => true,
         "router" if matches!(long, "announce" | "discovery" | "sentinel-names" | "threads") => true,
-        "node" | "router" if long == "max-value-bytes" => true,
+        name @ ("node" | "router") if is_server_variable(name, option) => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")
         }
         _ => is_client(command) && CLIENT_OPTIONS.contains(&long),
+    }
+}
+
+fn is_server_variable(command: &str, option: &Arg) -> bool {
+    let long = option.get_long().unwrap_or_default();
+    server::contains(option) && !WITHOUT_VARIABLE.contains(&(command, long))
+}
+
+/// Returns a function that adds its variable to the help of each option in [`server`].
+pub(crate) fn named_in_help(command: &'static str) -> impl Fn(Arg) -> Arg {
+    move |option| match (option.get_help(), option.get_long()) {
+        (Some(help), Some(long)) if is_server_variable(command, &option) => {
+            let help = format!("{help} [env: {}]", variable_of(long));
+            option.help(help)
+        }
+        _ => option,
     }
 }
 

@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use net::Tls;
 use resp::redis::{Announcement, DiscoveryConfig};
+use serde::{Deserialize, Serialize};
 use shard_api::{UsersFile, value_limit};
 
 use crate::Access;
@@ -51,7 +53,8 @@ impl From<crd::api::ClusterName> for Source {
 }
 
 /// In what order the pipelined commands of a connection take effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum PipelineOrder {
     /// Commands on the same key keep their order. Those for different shards run in parallel.
     #[default]

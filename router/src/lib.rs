@@ -25,7 +25,7 @@ pub mod simulated;
 mod state;
 
 pub use app::{Router, run, run_on_pool};
-pub use config::{Config, PipelineOrder, Source};
+pub use config::*;
 pub use console::statistics::ContendedKey;
 #[cfg(feature = "testing")]
 pub use data::hot_paths;

@@ -41,7 +41,6 @@ use self::certificates::{Certificates, PublicTls};
 use self::cluster_file::{ClusterFile, check_hosts};
 use self::data_dir::DataDir;
 use self::in_process::SharedResources;
-use self::limits::Limits;
 use self::ports::PublicPort;
 pub(crate) use self::ports::free_ports;
 use self::secrets::{SecretPaths, Secrets};
@@ -53,6 +52,7 @@ use crate::cluster_client::block_on;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
 use crate::options::number::Unit;
+use crate::options::server::{HostOptions, RouterOptions, SharedOptions};
 use crate::options::{Durability, address, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
@@ -60,7 +60,7 @@ use crate::variables::CommandLine;
 
 /// Run a cluster on this machine
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_args(limits::as_saved))]
 pub(crate) struct LocalArgs {
     /// Number of shards in a new cluster [default: 3]
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
@@ -157,8 +157,15 @@ pub(crate) struct LocalArgs {
     /// finalizes an upgrade now; auto does so after seven days [default: auto; saved]
     #[arg(long, value_name = "VERSION")]
     cluster_version: Option<Pin>,
+    /// Maximum number of connected Redis clients [default: 10000; saved]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_clients: Option<u32>,
     #[command(flatten)]
-    limits: Limits,
+    shared: SharedOptions,
+    #[command(flatten)]
+    router: RouterOptions,
+    #[command(flatten)]
+    host: HostOptions,
     #[command(flatten)]
     pub(crate) log: LogOptions,
     /// Create the cluster without hash tags, to test compatibility with older clusters
@@ -251,7 +258,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let new_id = ClusterId(OsRng.next_u128());
     let Settings { mut cluster, is_new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
-    for note in notes.into_iter().chain(cluster.limits.notes()) {
+    for note in notes.into_iter().chain(cluster.notes_on_limits()) {
         terminal.eprintln(&format!("note: {note}"));
     }
     if !cluster.eviction.is_empty() {
@@ -288,7 +295,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
         true => ProcessMode::ChildProcesses { program: args.child_program.clone() },
         false => ProcessMode::InProcess(SharedResources::new(router_threads)),
     };
-    let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
+    let max_clients = cluster.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
         public: SocketAddr::new(args.bind, cluster.http_port),
         discovery: data.resolve_discovery(&args.discovery).map_err(Failure::storage)?,

@@ -15,13 +15,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
+use crate::options::server::{HostOptions, SharedOptions};
 use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, size};
 use crate::output::logging::{self, LogOptions};
+use crate::variables;
 
 /// Run a storage process, which serves a shard or hosts replicas
 #[derive(Debug, Args)]
 // A host starts each replica with the host's own arguments, followed by overrides.
 #[command(after_help = EXAMPLES, args_override_self = true)]
+#[command(mut_args(variables::named_in_help("node")))]
 pub(crate) struct NodeArgs {
     /// Name of the shard, such as kv-1
     #[arg(long)]
@@ -62,11 +65,6 @@ pub(crate) struct NodeArgs {
     /// Confirm leadership with a quorum for every command instead of using leases
     #[arg(long)]
     no_leases: bool,
-    /// Length of a leader's lease, 200 to 800; a leader that is silent for 1.25 times as long is
-    /// replaced [default: 400]
-    #[arg(long, value_name = "MS")]
-    #[arg(value_parser = clap::value_parser!(u64).range(LeaseDuration::MILLIS))]
-    lease_ms: Option<u64>,
     /// Run as a host of `ringkv local`, and write the replicas' logs to this directory
     #[arg(long, value_name = "DIR", requires = "coordinator", hide = true)]
     replica_logs: Option<PathBuf>,
@@ -80,38 +78,21 @@ pub(crate) struct NodeArgs {
     /// last second)
     #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
     durability: Durability,
-    /// Maximum size of a value [default: 16 to 64 MiB, as memory allows] [env:
-    /// RINGKV_MAX_VALUE_BYTES]
-    #[arg(long, value_name = "BYTES", value_parser = size::any::<usize>)]
-    max_value_bytes: Option<usize>,
-    /// CPU time after which a script or transaction is aborted [default: 5000]
-    #[arg(long, value_name = "MS")]
-    #[arg(value_parser = clap::value_parser!(u64).range(Config::SCRIPT_MS))]
-    max_script_ms: Option<u64>,
+    #[command(flatten)]
+    shared: SharedOptions,
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Limit on client buffers within the memory budget; above it, commands wait
-    #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = size::any::<usize>)]
-    max_clients_bytes: usize,
     /// Memory for this process and its replicas, from which the cache and the budget are sized
     /// [default: the limit of the container or cgroup]
     #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
     memory_bytes: Option<u64>,
-    /// Size of the read cache [default: up to a quarter of the shard's memory limit, or 32 MiB]
-    #[arg(long, value_name = "BYTES", value_parser = size::any::<u64>)]
-    cache_bytes: Option<u64>,
-    /// Disk space to reserve so that deletes still work when the disk is full
-    #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = size::any::<u64>)]
-    disk_reserve_bytes: u64,
+    #[command(flatten)]
+    options: HostOptions,
     /// Let database N evict keys, by a policy of Redis such as allkeys-lru or volatile-ttl; takes a
     /// list [default: no database evicts]
     #[arg(long, value_name = "N=POLICY", value_delimiter = ',')]
     eviction: Vec<DatabasePolicy>,
-    /// Size of a shard's data, in all databases, that eviction keeps it below, or 0 for about half
-    /// of the disk space that it can use
-    #[arg(long, value_name = "BYTES", default_value = "0", value_parser = size::eviction_limit)]
-    eviction_bytes: u64,
     /// How long to keep data on disk after it has moved to another shard
     #[arg(long, value_name = "SECONDS", default_value_t = DELETE_AFTER)]
     delete_after: u64,
@@ -126,6 +107,8 @@ pub(crate) struct NodeArgs {
 /// Stands in for `--metrics` in pods, because older images would reject the flag.
 const METRICS_VARIABLE: &str = "RINGKV_METRICS_ADDRESS";
 
+/// The default of `--max-clients-bytes`.
+const MAX_CLIENTS_BYTES: usize = 1 << 30;
 /// The default of `--delete-after`, in seconds.
 const DELETE_AFTER: u64 = HandoffLimits::DEFAULT.trim_delay.as_secs();
 
@@ -208,6 +191,8 @@ fn metrics_address(args: &NodeArgs) -> Result<Option<SocketAddr>, Failure> {
 }
 
 fn config(args: NodeArgs) -> Config {
+    let SharedOptions { max_value_bytes, max_clients_bytes, max_script_ms } = args.shared;
+    let HostOptions { cache_bytes, disk_reserve_bytes, eviction_bytes, lease_ms } = args.options;
     let addresses = Addresses {
         resp: args.resp,
         http: args.http,
@@ -228,22 +213,22 @@ fn config(args: NodeArgs) -> Config {
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
     let defaults = Config { replication, ..defaults }.with_memory(kvnode::MemoryOptions {
         host_bytes: args.memory_bytes.or_else(shell::memory::limit_bytes),
-        cache_bytes: args.cache_bytes,
-        max_clients_bytes: args.max_clients_bytes,
+        cache_bytes,
+        max_clients_bytes: max_clients_bytes.unwrap_or(MAX_CLIENTS_BYTES),
     });
-    let defaults = defaults.with_value_limit(args.max_value_bytes);
+    let defaults = defaults.with_value_limit(max_value_bytes);
     let policies = Policies::default().with(&args.eviction);
-    let defaults = defaults.with_eviction(policies, Some(args.eviction_bytes).filter(|it| *it > 0));
+    let defaults = defaults.with_eviction(policies, eviction_bytes.filter(|it| *it > 0));
     Config {
-        lease: args.lease_ms.map_or(defaults.lease, LeaseDuration::from_millis),
+        lease: lease_ms.map_or(defaults.lease, LeaseDuration::from_millis),
         replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {
             durability: args.durability.into(),
-            disk_reserve_bytes: args.disk_reserve_bytes,
+            disk_reserve_bytes: disk_reserve_bytes.unwrap_or(defaults.store.disk_reserve_bytes),
             ..defaults.store
         },
-        script_time_max: args.max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
+        script_time_max: max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
         clients_max: args.max_clients,
         handoff: HandoffLimits {
             trim_delay: Duration::from_secs(args.delete_after),

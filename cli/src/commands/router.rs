@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::BoolishValueParser;
 use net::{Scope, Tls};
 use router::{Access, Config, Source};
 use shard_api::UsersFile;
@@ -13,13 +12,14 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
-use crate::options::pipeline_order::PipelineOrder;
-use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, size};
+use crate::options::server::{RouterOptions, SharedOptions};
+use crate::options::{AccessOptions, ClusterName, ProcessOptions, address};
 use crate::output::logging::{self, LogOptions};
+use crate::variables;
 
 /// Run a router, which forwards client commands to the shards
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_args(variables::named_in_help("router")))]
 pub(crate) struct RouterArgs {
     /// Listen address for Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
@@ -46,29 +46,10 @@ pub(crate) struct RouterArgs {
     /// Maximum number of connected Redis clients
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory budget for requests and replies; work waits while it is in use [default: half of the
-    /// memory limit, up to 1 GiB]
-    #[arg(long, value_name = "BYTES", value_parser = size::any::<usize>)]
-    max_clients_bytes: Option<usize>,
-    /// Maximum size of a value; give the shards the same option [default: 16 to 64 MiB, as
-    /// memory allows] [env: RINGKV_MAX_VALUE_BYTES]
-    #[arg(long, value_name = "BYTES", value_parser = size::any::<usize>)]
-    max_value_bytes: Option<usize>,
-    /// CPU time after which a script or transaction across shards is aborted; use the shards' value
-    /// [default: 5000] [env: RINGKV_MAX_SCRIPT_MS]
-    #[arg(long, value_name = "MS")]
-    #[arg(value_parser = clap::value_parser!(u64).range(kvnode::Config::SCRIPT_MS))]
-    max_script_ms: Option<u64>,
-    /// Split MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards, which is faster but not
-    /// atomic [default: false] [env: RINGKV_SPLIT_MULTI_KEY]
-    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
-    #[arg(num_args = 0..=1, default_missing_value = "true")]
-    #[arg(value_parser = BoolishValueParser::new())]
-    split_multi_key: Option<bool>,
-    /// Which pipelined commands take effect in the order sent: strict (all) or per-key (those on
-    /// the same key, which is faster) [default: per-key] [env: RINGKV_PIPELINE_ORDER]
-    #[arg(long, value_name = "ORDER", value_enum, hide_possible_values = true)]
-    pipeline_order: Option<PipelineOrder>,
+    #[command(flatten)]
+    shared: SharedOptions,
+    #[command(flatten)]
+    router: RouterOptions,
     /// Timeout for connecting to a shard and for its replies
     #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]
     shard_timeout_ms: u64,
@@ -127,7 +108,8 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
     };
     let memory_bytes = shell::memory::limit_bytes().unwrap_or(u64::MAX);
     let defaults = Config::new(args.resp, args.http, source);
-    let value_bytes_max = args.max_value_bytes.unwrap_or(defaults.value_bytes_max);
+    let SharedOptions { max_value_bytes, max_clients_bytes, max_script_ms } = args.shared;
+    let value_bytes_max = max_value_bytes.unwrap_or(defaults.value_bytes_max);
     let defaults = Config { value_bytes_max, ..defaults }.fit_into(memory_bytes);
     let (token, password) = args.access.read()?;
     let config = Config {
@@ -139,15 +121,14 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         discovery: args.discovery.or(defaults.discovery),
         instance: args.instance,
         clients_max: args.max_clients,
-        clients_bytes_max: args.max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
-        script_time_max: args.max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
-        split_multi_key: args.split_multi_key.unwrap_or(defaults.split_multi_key),
-        pipeline_order: args.pipeline_order.map_or(defaults.pipeline_order, Into::into),
+        clients_bytes_max: max_clients_bytes.unwrap_or(defaults.clients_bytes_max),
+        script_time_max: max_script_ms.map_or(defaults.script_time_max, Duration::from_millis),
         shard_timeout: Duration::from_millis(args.shard_timeout_ms),
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults
     };
-    Ok(if args.max_value_bytes.is_some() { config } else { config.with_adaptive_value_limit() })
+    let config = args.router.apply(config);
+    Ok(if max_value_bytes.is_some() { config } else { config.with_adaptive_value_limit() })
 }
 
 /// Watches the TLS directory that the option or else the environment names.

@@ -7,6 +7,7 @@ use clap::builder::BoolishValueParser;
 use rebalance::AutoBalance;
 use serde::{Deserialize, Serialize};
 
+use crate::options::group::OptionGroup;
 use crate::options::number::Unit;
 
 /// An option is `None` if it has never been given.
@@ -29,16 +30,9 @@ pub(super) struct Balancing {
     balance_cooldown: Option<u32>,
 }
 
-impl Balancing {
-    /// Takes each option that was not given from `saved`.
-    pub(super) fn or(self, saved: Self) -> Self {
-        Self {
-            auto_balance: self.auto_balance.or(saved.auto_balance),
-            balance_threshold: self.balance_threshold.or(saved.balance_threshold),
-            balance_cooldown: self.balance_cooldown.or(saved.balance_cooldown),
-        }
-    }
+impl OptionGroup for Balancing {}
 
+impl Balancing {
     /// The coordinator's settings, or `None` if automatic balancing is off.
     pub(super) fn auto(self) -> Option<AutoBalance> {
         let threshold = self.balance_threshold.map(|percent| f64::from(percent) / 100.0);

@@ -8,11 +8,12 @@ use handoff::ClusterId;
 use kvnode::Policies;
 use ring::{DatabaseSet, Placement};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use shard_api::ReplicaPorts;
 
 use super::balancing::Balancing;
-use super::limits::Limits;
 use crate::options::Durability;
+use crate::options::server::{HostOptions, RouterOptions, SharedOptions};
 
 /// The format version of an unreplicated cluster without a password.
 pub(super) const CLUSTER_FORMAT: u32 = 1;
@@ -52,8 +53,15 @@ pub(super) struct ClusterFile {
     /// The highest ID of any replica group that may still exist. A new group needs a higher one.
     #[serde(rename = "last_group", default, skip_serializing_if = "Option::is_none")]
     pub(super) highest_group_id: Option<u64>,
+    /// The limit on the router's clients, or `None` for the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) max_clients: Option<u32>,
     #[serde(flatten)]
-    pub(super) limits: Limits,
+    pub(super) shared_settings: SharedOptions,
+    #[serde(flatten)]
+    pub(super) router_settings: RouterOptions,
+    #[serde(flatten)]
+    pub(super) host_settings: HostOptions,
     #[serde(flatten)]
     pub(super) balancing: Balancing,
     /// Saved so that a restart without the option does not disable authentication.
@@ -76,6 +84,10 @@ pub(super) struct ClusterFile {
     /// Every host that has a process and a directory.
     #[serde(rename = "servers")]
     pub(super) hosts: Vec<HostRecord>,
+    /// The fields of later releases, which must outlast a rollback. This has to be the last field,
+    /// or it would also get those of the other flattened ones.
+    #[serde(flatten)]
+    pub(super) unknown: Map<String, Value>,
 }
 
 const fn one() -> u16 {
@@ -102,6 +114,9 @@ pub(super) struct HostRecord {
     /// Whether the host's removal has begun. If it is interrupted, the next start finishes it.
     #[serde(default)]
     pub(super) removing: bool,
+    /// Like [`ClusterFile::unknown`].
+    #[serde(flatten)]
+    pub(super) unknown: Map<String, Value>,
 }
 
 /// The replica group of a shard, as formats 1 and 2 recorded it.
@@ -167,7 +182,9 @@ impl ClusterFile {
         if !(CLUSTER_FORMAT..=TLS_FORMAT).contains(&header.format) {
             return Err(ClusterFileError::UnknownFormat(header.format));
         }
-        let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
+        let mut file: Self = serde_json::from_slice(json).map_err(unreadable)?;
+        // Each write appends a new checksum.
+        file.unknown.remove("checksum");
         let names: BTreeSet<&str> = file.hosts.iter().map(|entry| entry.name.as_str()).collect();
         if file.desired.is_empty() || names.len() != file.hosts.len() {
             return Err(ClusterFileError::InvalidShardList);
@@ -329,6 +346,19 @@ mod tests {
             [false, true]
         );
         assert_eq!(serde_json::to_string_pretty(&cluster).expect("JSON"), FIXTURE.trim_end());
+    }
+
+    #[test]
+    fn the_fields_of_later_releases_are_kept() {
+        let mut later: Value = FIXTURE.parse().expect("JSON");
+        later["cache_bytes"] = 7.into();
+        later["new_option"] = serde_json::json!({ "limit": u64::MAX });
+        later["servers"][0]["zone"] = "a".into();
+        let json = ring::with_checksum(&format!("{later:#}"));
+        let mut cluster = ClusterFile::from_json(json.as_bytes()).expect("readable");
+        cluster.host_settings.cache_bytes = Some(8);
+        later["cache_bytes"] = 8.into();
+        assert_eq!(serde_json::json!(cluster), later);
     }
 
     #[test]

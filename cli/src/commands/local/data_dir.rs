@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, anyhow, ensure};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
+use serde_json::{Map, Value};
 use shell::file_lock::FileLock;
 use shell::{durable_file, private_dir};
 
@@ -181,6 +182,7 @@ impl DataDir {
         read().map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
     }
 
+    /// Overwrites the fields of `contents`, and keeps any that a later release has added.
     fn store_json<T>(&self, name: &str, contents: &T) -> anyhow::Result<()>
     where
         T: Default + DeserializeOwned + PartialEq + Serialize,
@@ -188,8 +190,10 @@ impl DataDir {
         if self.load_json::<T>(name).is_ok_and(|stored| stored == *contents) {
             return Ok(());
         }
+        let mut fields: Map<String, Value> = self.load_json(name).unwrap_or_default();
+        fields.extend(Map::deserialize(serde_json::to_value(contents)?)?);
         let path = self.root.join(name);
-        durable_file::replace(&path, &serde_json::to_vec_pretty(contents)?)
+        durable_file::replace(&path, &serde_json::to_vec_pretty(&fields)?)
             .with_context(|| format!("cannot replace {}", path.display()))
     }
 
@@ -283,6 +287,18 @@ mod tests {
         fs::write(data.cluster_file(), b"{").expect("writable");
         let error = data.load().expect_err("damaged").to_string();
         assert!(error.contains("cluster.json"), "{error}");
+    }
+
+    #[test]
+    fn saving_a_setting_keeps_the_fields_of_later_releases() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let data = DataDir::open(directory.path()).expect("free");
+        let pinned = r#"{ "cluster_version": "0.3", "new": [1] }"#;
+        fs::write(data.root.join(UPGRADE_FILE), pinned).expect("writable");
+        data.store_upgrade(&UpgradeFile::default()).expect("stored");
+        let stored: Value = data.load_json(UPGRADE_FILE).expect("readable");
+        let expected = serde_json::json!({ "cluster_version": "auto", "window": null, "new": [1] });
+        assert_eq!(stored, expected);
     }
 
     #[test]

@@ -190,7 +190,7 @@ impl Fleet {
         let memory = memory_option(limit_bytes(), physical_bytes(), n_hosts);
         let eviction = cluster.eviction.iter().map(|policy| format!("--eviction={policy}"));
         let limits =
-            cluster.limits.host_options().chain(memory).chain(eviction).map(OsString::from);
+            cluster.host_options().into_iter().chain(memory).chain(eviction).map(OsString::from);
         let Connectivity { secrets, certificates, .. } = &self.connectivity;
         let access = secrets.host_options().chain(certificates.host_options());
         Ok(args.chain(paths).chain(limits).chain(access).collect())

@@ -6,6 +6,7 @@ use ring::DatabaseSet;
 
 use super::LocalArgs;
 use super::cluster_file::{CLUSTER_FORMAT, ClusterFile, initial_names};
+use crate::options::group::OptionGroup as _;
 
 pub(super) const DEFAULT_SHARDS: u16 = 3;
 pub(super) const DEFAULT_RESP_PORT: u16 = 6379;
@@ -49,7 +50,10 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         replication_factor: args.replication_factor.unwrap_or(1),
         no_leases: args.leases == Some(false),
         highest_group_id: None,
-        limits: args.limits,
+        max_clients: args.max_clients,
+        shared_settings: args.shared.clone(),
+        router_settings: args.router.clone(),
+        host_settings: args.host.clone(),
         balancing: args.balancing,
         password_file: None,
         users_file: args.users_file.clone(),
@@ -58,6 +62,7 @@ fn new_cluster(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         replace_after: args.replace_after,
         desired: initial_names(args.nodes.unwrap_or(DEFAULT_SHARDS)),
         hosts: Vec::new(),
+        unknown: serde_json::Map::new(),
     }
     .with_password_file(args.password_file.clone())
 }
@@ -104,7 +109,10 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         eviction: stored.eviction.with(&args.eviction),
         replication_factor: args.replication_factor.unwrap_or(stored.replication_factor),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
-        limits: args.limits.or(stored.limits),
+        max_clients: args.max_clients.or(stored.max_clients),
+        shared_settings: args.shared.clone().or(stored.shared_settings),
+        router_settings: args.router.clone().or(stored.router_settings),
+        host_settings: args.host.clone().or(stored.host_settings),
         balancing: args.balancing.or(stored.balancing),
         users_file: users_file.filter(|_| !args.no_users),
         tls_dir: args.tls_dir.clone().or(stored.tls_dir).filter(|_| !args.no_tls),
@@ -183,10 +191,28 @@ mod tests {
         let stored = check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
         let json = serde_json::to_vec(&stored).expect("JSON");
         let restarted = check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
-        assert!(restarted.limits.host_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
-        assert!(restarted.limits.router_options().eq(["--max-value-bytes=9"]));
+        assert_eq!(restarted.host_options(), ["--max-value-bytes=9", "--cache-bytes=7"]);
+        assert_eq!(restarted.router_options(), ["--max-value-bytes=9"]);
         assert!(restarted.password_file.as_ref().is_some_and(|path| path.is_absolute()));
         assert_eq!(check("--no-password", Some(restarted)).cluster.password_file, None);
+    }
+
+    #[test]
+    fn a_saved_option_reaches_only_the_components_that_take_it() {
+        let line = "--max-script-ms 900 --lease-ms 600 --split-multi-key --pipeline-order per-key";
+        let cluster = check("", Some(check(line, None).cluster)).cluster;
+        assert_eq!(cluster.host_options(), ["--max-script-ms=900", "--lease-ms=600"]);
+        assert_eq!(
+            cluster.router_options(),
+            ["--max-script-ms=900", "--pipeline-order=per-key", "--split-multi-key=true"]
+        );
+    }
+
+    #[test]
+    fn a_size_with_which_nothing_would_work_is_refused() {
+        for option in ["--max-value-bytes=0", "--max-value-bytes=256m", "--max-clients-bytes=0"] {
+            assert!(Line::try_parse_from(["local", option]).is_err(), "{option}");
+        }
     }
 
     #[test]
@@ -225,7 +251,7 @@ mod tests {
         assert!(matches!(&notes[..], [note] if note.ends_with("--eviction 2=noeviction")));
         assert_eq!(check("", Some(cluster.clone())).notes, [""; 0]);
         assert_eq!(Vec::from(cluster.eviction), ["2=volatile-ttl", "3=allkeys-lfu"]);
-        assert!(cluster.limits.host_options().eq(["--eviction-bytes=1048576"]));
+        assert_eq!(cluster.host_options(), ["--eviction-bytes=1048576"]);
         assert!(Line::try_parse_from(["local", "--eviction-bytes", "512"]).is_err());
     }
 

@@ -21,7 +21,6 @@ use super::component::Component;
 use super::controller::Controller;
 use super::data_dir::DataDir;
 use super::fleet::{Connectivity, Fleet};
-use super::limits::Limits;
 use super::log_file::Logs;
 use super::secrets::Secrets;
 use super::supervised::{ProcessMode, Supervised};
@@ -102,7 +101,7 @@ pub(super) async fn run(
     let tls = config.tls.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
-    let mut arguments = router_arguments(resp, public, &connectivity, max_clients, cluster.limits);
+    let mut arguments = router_arguments(resp, public, &connectivity, max_clients, &cluster);
     arguments.push(format!("--threads={}", options.router_threads).into());
     arguments.push(format!("--instance={}", data.fingerprint()?).into());
     arguments.extend(options.discovery.router_options().map(OsString::from));
@@ -181,7 +180,7 @@ fn router_arguments(
     http: SocketAddr,
     connectivity: &Connectivity,
     max_clients: usize,
-    limits: Limits,
+    cluster: &ClusterFile,
 ) -> Vec<OsString> {
     let Connectivity { coordinator_url, secrets, certificates, .. } = connectivity;
     let (resp, http) = (resp.to_string(), http.to_string());
@@ -192,7 +191,7 @@ fn router_arguments(
     let extra_args = extra_args.into_iter().chain(logging::child_option());
     let args = address_args.into_iter().chain(extra_args).map(OsString::from);
     let access = secrets.router_options().chain(certificates.router_options());
-    args.chain(limits.router_options().map(OsString::from)).chain(access).collect()
+    args.chain(cluster.router_options().into_iter().map(OsString::from)).chain(access).collect()
 }
 
 /// Health checks also answer in plaintext, so a probe needs no matching name or client certificate.

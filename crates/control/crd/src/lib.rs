@@ -29,7 +29,7 @@ pub use cluster::{
 pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
 pub use network::{ExternalTrafficPolicy, NetworkPolicySettings, ServiceSettings, ServiceType};
-pub use pods::{Discovery, PipelineOrder, PodSettings, RouterSettings, StoragePodSettings};
+pub use pods::*;
 pub use status::{
     BalanceStatus, ColocatedDatabase, ConditionType, KvClusterStatus, RebalanceStatus,
     ShardSummary, VersionStatus, VolumeReplacement, condition_reasons,
