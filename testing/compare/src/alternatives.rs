@@ -85,7 +85,7 @@ pub(crate) enum Comparison {
     /// that JSON takes
     Cached(cached::CachedBenchmark),
     /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
-    /// limit; requires root and cgroup v1
+    /// limit; requires root
     Disk(larger_than_memory::DiskBenchmark),
     /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
     /// many keys

@@ -22,7 +22,7 @@ const N_WRITERS: u32 = 8;
 const N_SLOW_READERS: u32 = 24;
 const INTERVALS_BETWEEN_RESCALINGS: u32 = 20;
 
-/// Loads a cluster under memory limits, or under CPU quotas. Requires root and cgroup v1.
+/// Loads a cluster under memory limits, or under CPU quotas. Requires root.
 #[derive(Clone, Copy, Debug, Parser)]
 pub struct Options {
     /// Minimum duration of the load
@@ -50,7 +50,7 @@ pub struct Options {
 pub async fn run(options: Options) -> anyhow::Result<()> {
     println!("{options:?}");
     if let Err(error) = Cgroup::create("probe", 1) {
-        stages::skips::record(format!("resource limits require root and cgroup v1: {error:#}"));
+        stages::skips::record(format!("resource limits require root: {error:#}"));
         return Ok(());
     }
     if let Some(percent) = options.cpu_percent {

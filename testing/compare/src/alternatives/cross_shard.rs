@@ -57,7 +57,7 @@ enum Case {
     Order,
     /// Throughput through 1 to 8 routers
     Routers,
-    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root and cgroup v1
+    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root
     Shards,
     /// Without delays: transfers against etcd
     Etcd,

@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
             && options.only.is_empty()
             && let Err(error) = Cgroup::with_cpu_quota("probe", 1)
         {
-            println!("\nskipping {part}, which requires root and cgroup v1: {error:#}");
+            println!("\nskipping {part}, which requires root: {error:#}");
             continue;
         }
         println!("\n==> {part}");

@@ -12,6 +12,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use serde::Deserialize;
 use stages::packages;
+use testkit::cgroup::Cgroup;
 
 use super::programs::{kvrocks, kvrocks_environment};
 use super::{Report, Setup};
@@ -21,7 +22,7 @@ use crate::processes::{command, disk_bytes, memory_of, output_of, wait_until_idl
 use crate::redis_client::Connection;
 use crate::rounds::Rounds;
 use crate::table::number;
-use limits::{MemoryLimit, SLOW_DISK_PROGRAMS, SlowDisk};
+use limits::{SLOW_DISK_PROGRAMS, SlowDisk, wrap};
 
 const MIN_RATIO: f64 = 1.2;
 const MAX_RESTART_SECONDS: f64 = 2.0;
@@ -113,13 +114,14 @@ impl DiskBenchmark {
         value_bytes: u64,
         report: &mut Report,
     ) -> anyhow::Result<()> {
-        let limit = |name| MemoryLimit::new(name, self.memory_mib << 20);
+        let limit =
+            |name| Cgroup::create(name, self.memory_mib).context("a memory limit needs root");
         let (ours, theirs) = (limit("ringkv")?, limit("kvrocks")?);
-        let limited = ours.wrap(program, directory)?;
+        let limited = wrap(&ours, program, directory)?;
         let start =
             || LocalCluster::start(&limited, directory, "ringkv", 1, "--durability everysec");
         let ringkv = start()?;
-        let peer = theirs.wrap(&kvrocks_environment().program("kvrocks"), directory)?;
+        let peer = wrap(&theirs, &kvrocks_environment().program("kvrocks"), directory)?;
         let settings =
             format!("{KVROCKS_SETTINGS} --rocksdb.block_cache_size {}", self.memory_mib / 4);
         let peer = (!self.alone).then(|| kvrocks(&peer, directory, &settings)).transpose()?;

@@ -40,7 +40,7 @@ impl ThrottledCluster {
         let mut throttled = Self { routers, cluster, cgroups: Vec::new(), keys };
         for shard in throttled.cluster.shards() {
             let cgroup = Cgroup::with_cpu_quota(&shard.to_string(), cpu_percent)
-                .context("CPU quotas require root and cgroup v1")?;
+                .context("CPU quotas require root")?;
             cgroup.adopt(shard)?;
             throttled.cgroups.push(cgroup);
         }

@@ -70,7 +70,7 @@ pub(super) enum Part {
     Scaling,
     /// CPU time for each request with 1 to 30 shards
     Shards,
-    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root and cgroup v1
+    /// Throughput of 1 to 8 shards with equal CPU quotas; requires root
     ByShards,
     /// Throughput through 1 to 8 routers in the production profile
     ByRouters,

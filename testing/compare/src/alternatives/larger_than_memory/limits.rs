@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use testkit::cgroup::Cgroup;
 
 use crate::processes::{Process, command, output_of};
 
@@ -18,39 +19,15 @@ pub(super) const SLOW_DISK_PROGRAMS: [(&str, &str); 4] = [
 ];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cgroup below that of this process, which limits memory including the page cache.
-pub(super) struct MemoryLimit(PathBuf);
-
-impl MemoryLimit {
-    pub(super) fn new(name: &str, n_bytes: u64) -> anyhow::Result<Self> {
-        let memberships = fs::read_to_string("/proc/self/cgroup")?;
-        let parent = memberships.lines().find_map(|line| line.split_once(":memory:"));
-        let (_, parent) = parent.context("a memory limit needs cgroup v1")?;
-        let path = format!("/sys/fs/cgroup/memory{parent}/bench-{name}-{}", std::process::id());
-        fs::create_dir(&path).with_context(|| format!("cannot create {path}; this needs root"))?;
-        let limit = Self(path.into());
-        fs::write(limit.0.join("memory.limit_in_bytes"), n_bytes.to_string())?;
-        Ok(limit)
-    }
-
-    /// Writes a script into `directory` that runs `program` under the limit, and returns its path.
-    pub(super) fn wrap(&self, program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
-        let path = directory.join(self.0.file_name().context("the cgroup has no name")?);
-        let (cgroup, program) = (self.0.display(), program.display());
-        let script =
-            format!("#!/bin/sh -e\necho $$ > '{cgroup}/cgroup.procs'\nexec '{program}' \"$@\"\n");
-        fs::write(&path, script)?;
-        fs::set_permissions(&path, Permissions::from_mode(0o755))?;
-        Ok(path)
-    }
-}
-
-impl Drop for MemoryLimit {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir(&self.0) {
-            println!("cannot remove {}: {error}", self.0.display());
-        }
-    }
+/// Writes a script into `directory` that runs `program` in `cgroup`, and returns its path.
+pub(super) fn wrap(cgroup: &Cgroup, program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
+    let path = directory.join(cgroup.path().file_name().context("the cgroup has no name")?);
+    let (cgroup, program) = (cgroup.path().display(), program.display());
+    let script =
+        format!("#!/bin/sh -e\necho $$ > '{cgroup}/cgroup.procs'\nexec '{program}' \"$@\"\n");
+    fs::write(&path, script)?;
+    fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+    Ok(path)
 }
 
 /// An ext4 file system on a loop device whose reads are delayed, but may overlap.
