@@ -8,13 +8,18 @@ use anyhow::Context as _;
 use stages::processes::output_of;
 use stages::{Options, Report, cargo, root};
 
-/// The release to which an upgrade can be rolled back.
-pub(crate) const PREVIOUS: Commit = Commit { hash: "9aa9fb5e", variable: "RINGKV_PREVIOUS_BIN" };
+/// The latest release.
+pub(crate) const PREVIOUS: Commit = Commit { hash: "99bafd25", variable: "RINGKV_PREVIOUS_BIN" };
+/// The oldest release to which a pinned cluster can return.
+pub(crate) const BASELINE: Commit = Commit { hash: "9aa9fb5e", variable: "RINGKV_BASELINE_BIN" };
 
-/// Rolls local clusters back to the previous release, using the existing build.
+/// Rolls local clusters back to both of those releases, using the existing build.
 pub(crate) fn rollback_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = options.build.tests(options, &["--test", "rollback"]);
-    report.run("rollbacks", tests.env(PREVIOUS.variable, PREVIOUS.extract_and_build()?))
+    for release in [PREVIOUS, BASELINE] {
+        tests.env(release.variable, release.extract_and_build()?);
+    }
+    report.run("rollbacks", &mut tests)
 }
 
 /// The commit of an earlier release.

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use stages::{Build, Options, Report, packages};
 
-use crate::releases::Commit;
+use crate::releases::{Commit, PREVIOUS};
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
 const CASES: [&str; 14] = [
@@ -24,8 +24,8 @@ const CASES: [&str; 14] = [
     "--nemesis slow-disk --copies 3 --in-memory --faults 6 --rounds 2",
     "--nemesis kill,pause,partition --production",
 ];
-/// The indexes of the cases that CI runs. Partitions of three replicas need the complete build: an
-/// unoptimized harness cannot relay the traffic of eighteen processes in time.
+/// The indexes of the cases of a short run. Partitions of three replicas need the complete build:
+/// an unoptimized harness cannot relay the traffic of eighteen processes in time.
 const SHORT_CASES: [usize; 3] = [5, 7, 11];
 /// The minimum duration of a case's round.
 const ROUND_SECONDS: &str = "8";
@@ -68,11 +68,17 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
     }))
 }
 
-/// Upgrades a cluster host by host under faults, using the existing build.
+/// Upgrades clusters of earlier releases host by host under faults, using the existing build.
 pub(crate) fn upgrade_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let mut command = torture(options.build);
-    command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(LONG_LEASES.extract_and_build()?);
-    report.run("rolling upgrade", &mut command)
+    let upgrade_from = |release: Commit| {
+        let mut command = torture(options.build);
+        command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(release.extract_and_build()?);
+        anyhow::Ok(command)
+    };
+    report.run_all([
+        ("rolling upgrade from the previous release", upgrade_from(PREVIOUS)?),
+        ("rolling upgrade from longer leases", upgrade_from(LONG_LEASES)?),
+    ])
 }
 
 fn torture(build: Build) -> Command {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::scenario;
 use e2e::wait::until;
@@ -69,6 +70,30 @@ fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()
         cluster.change("/scale", json!({ "servers": 1 })).await?;
         cluster.wait_settled(1).await?;
         require_contents_of_0_3_0(&cluster).await?;
+        cluster.wait_version("0.4", "Finalized").await?;
+        cluster.stop().await
+    })
+}
+
+/// This fixture is `release-0.3.0-replicated` after 0.4.0 has finalized it, saved the options
+/// below, and committed a transaction across shards in database 7.
+#[test]
+fn the_replicas_and_saved_options_of_0_4_0_open_whole() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = open("release-0.4.0-replicated", 3).await?;
+        require_contents_of_0_3_0(&cluster).await?;
+        let mut client = cluster.client().await?;
+        for (command, expected) in [
+            ("SELECT 7", "OK"),
+            ("MGET a b c d", "[1 2 3 4]"),
+            ("CONFIG GET maxclients", "[maxclients 999]"),
+        ] {
+            client.require(command, expected).await?;
+        }
+        let info = client.words("INFO cluster").await?;
+        ensure!(info.contains("cluster_enabled:1"), "--discovery cluster was lost: {info}");
+        let saved = fs::read_to_string(cluster.data.join("cluster.json"))?;
+        ensure!(saved.contains(r#""pipeline_order": "strict""#), "{saved}");
         cluster.wait_version("0.4", "Finalized").await?;
         cluster.stop().await
     })

@@ -1,11 +1,11 @@
-//! Shell. A local cluster goes from the previous release to this one, back, and forward again, with
+//! Shell. A local cluster goes from an earlier release to this one, back, and forward again, with
 //! transfers running throughout, and an archiver from the upgrade on.
-//! `cargo xtask test --only rollback` provides both binaries.
+//! `cargo xtask test --only rollback` provides the binaries.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
 use anyhow::{Context as _, ensure};
 use e2e::archiver::{Archiver, Point};
@@ -14,6 +14,7 @@ use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT};
 use e2e::contents::every_type::Written;
 use e2e::contents::{self, Contents, Record};
 use e2e::random::Random;
+use e2e::releases::{NEWEST_VERSION, Release};
 use e2e::transfers::Transfers;
 use e2e::{scenario, wait};
 use serde_json::{Value, json};
@@ -23,39 +24,70 @@ const THROTTLED_BYTES_PER_SECOND: u64 = 300_000;
 
 #[test]
 fn an_unreplicated_cluster_is_rolled_back_with_every_write() -> anyhow::Result<()> {
-    scenario(roll_back(Options::shards(3)))
+    scenario(roll_back(Options::shards(3), Release::PREVIOUS))
 }
 
 #[test]
 fn a_replicated_cluster_is_rolled_back_with_every_write() -> anyhow::Result<()> {
-    scenario(roll_back(Options::replicated(3)))
+    scenario(roll_back(Options::replicated(3), Release::PREVIOUS))
 }
 
 #[test]
-fn the_previous_release_runs_a_new_pinned_cluster_and_keeps_the_pin() -> anyhow::Result<()> {
+fn an_unreplicated_cluster_returns_to_the_baseline_with_every_write() -> anyhow::Result<()> {
+    scenario(roll_back(Options::shards(3), Release::BASELINE))
+}
+
+#[test]
+fn a_replicated_cluster_returns_to_the_baseline_with_every_write() -> anyhow::Result<()> {
+    scenario(roll_back(Options::replicated(3), Release::BASELINE))
+}
+
+#[test]
+fn both_releases_run_a_new_pinned_cluster_and_keep_the_pin() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::prepare(Options::shards(2))?;
+        let mut cluster = LocalCluster::prepare(Options::shards(3))?;
         cluster.start_with(&["--cluster-version=0.3"]).await?;
         let mut written = Written::default();
         written.add(&cluster.resp, "pinned").await?;
         cluster.stop().await?;
-        start_previous(&mut cluster).await?;
-        written.verify(&cluster.resp).await?;
-        // This makes it rewrite cluster.json.
-        scale(&mut cluster, 1).await?;
-        cluster.wait_settled(1).await?;
-        cluster.stop().await?;
-        cluster.start_with(&[]).await?;
-        cluster.wait_version("0.3", "Pinned").await?;
-        cluster.stop().await
+        for (release, shards) in [(Release::BASELINE, 2), (Release::PREVIOUS, 1)] {
+            start(&mut cluster, release).await?;
+            written.verify(&cluster.resp).await?;
+            // This makes it rewrite cluster.json.
+            scale(&mut cluster, shards).await?;
+            cluster.wait_settled(shards.into()).await?;
+            cluster.stop().await?;
+            cluster.start_with(&[]).await?;
+            cluster.wait_version("0.3", "Pinned").await?;
+            cluster.stop().await?;
+        }
+        Ok(())
     })
 }
 
-async fn roll_back(options: Options) -> anyhow::Result<()> {
+#[test]
+fn the_previous_release_reads_and_keeps_the_saved_options() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::prepare(Options::shards(2))?;
+        let options = ["--pipeline-order=strict", "--max-clients=99", "--max-value-bytes=1MiB"];
+        cluster.start_with(&options).await?;
+        cluster.stop().await?;
+        start(&mut cluster, Release::PREVIOUS).await?;
+        scale(&mut cluster, 1).await?;
+        cluster.wait_settled(1).await?;
+        cluster.stop().await?;
+        let saved: Value = fs::read_to_string(cluster.data.join("cluster.json"))?.parse()?;
+        let values = ["pipeline_order", "max_clients", "max_value_bytes"].map(|name| &saved[name]);
+        ensure!(json!(values) == json!(["strict", 99, 1 << 20]), "{saved}");
+        Ok(())
+    })
+}
+
+async fn roll_back(options: Options, release: Release) -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
     let mut cluster = LocalCluster::prepare(options)?;
     let mut written = Written::default();
-    start_previous(&mut cluster).await?;
+    start(&mut cluster, release).await?;
     let transfers = Transfers::start(&cluster.resp);
     written.add(&cluster.resp, "before").await?;
     transfers.wait_progress().await?;
@@ -72,19 +104,19 @@ async fn roll_back(options: Options) -> anyhow::Result<()> {
     let backup = Ringkv::new(["backup"]).arg(backups.path()).url(&cluster);
     let archiver = Archiver::start(backup.clone())?;
     archiver.next_point(&cluster).await?;
-    // This also leaves retained WAL files, which the previous release must tolerate.
+    // This also leaves retained WAL files, which the earlier release must tolerate.
     compact(&cluster).await?;
     written.read(&cluster.resp).await?;
     rebuild_a_replica(&mut cluster).await?;
     let saved = backup.json().await?;
     let point = archiver.next_point(&cluster).await?;
-    cluster.wait_version("0.3", "Open").await?;
-    // The previous release must also replay this release's write-ahead logs.
+    cluster.wait_version(release.version, release.stage_after_upgrade()).await?;
+    // The earlier release must also replay this release's write-ahead logs.
     cluster.kill_all().await?;
 
-    restore_with_previous(backups.path(), &saved, &written).await?;
+    restore_with(release, backups.path(), &saved, &written).await?;
     restore_point(backups.path(), &point, &written).await?;
-    start_previous(&mut cluster).await?;
+    start(&mut cluster, release).await?;
     written.add(&cluster.resp, "withdrawn").await?;
     transfers.wait_progress().await?;
     scale(&mut cluster, 3).await?;
@@ -92,32 +124,31 @@ async fn roll_back(options: Options) -> anyhow::Result<()> {
     cluster.stop().await?;
 
     cluster.start_with(&[]).await?;
-    cluster.wait_version("0.3", "Open").await?;
-    // The archive must not miss what the previous release has written.
+    cluster.wait_version(release.version, release.stage_after_upgrade()).await?;
+    // The archive must not miss what the earlier release has written.
     let point = archiver.next_point(&cluster).await?;
     archiver.stop().await?;
     cluster.stop().await?;
     restore_point(backups.path(), &point, &written).await?;
-    cluster.start_with(&["--cluster-version=0.4"]).await?;
-    cluster.wait_version("0.4", "Finalized").await?;
+    cluster.start_with(&[&format!("--cluster-version={NEWEST_VERSION}")]).await?;
+    cluster.wait_version(NEWEST_VERSION, "Finalized").await?;
     written.add(&cluster.resp, "finalized").await?;
     transfers.wait_progress().await?;
     cluster.stop().await?;
 
-    let refusal = start_previous(&mut cluster).await.err().context("it opened finalized data")?;
-    ensure!(format!("{refusal:#}").contains("has format 15"), "{refusal:#}");
+    if release.needs_finalization() {
+        let refusal =
+            start(&mut cluster, release).await.err().context("it opened finalized data")?;
+        ensure!(format!("{refusal:#}").contains("has format 15"), "{refusal:#}");
+    }
     cluster.start_with(&[]).await?;
     written.verify(&cluster.resp).await?;
     transfers.stop().await?;
     cluster.stop().await
 }
 
-fn previous() -> anyhow::Result<PathBuf> {
-    env::var_os("RINGKV_PREVIOUS_BIN").map(PathBuf::from).context("RINGKV_PREVIOUS_BIN is not set")
-}
-
-async fn start_previous(cluster: &mut LocalCluster) -> anyhow::Result<()> {
-    cluster.launch_with(Command::new(previous()?))?;
+async fn start(cluster: &mut LocalCluster, release: Release) -> anyhow::Result<()> {
+    cluster.launch_with(Command::new(release.program()?))?;
     cluster.wait_ready().await.map(drop)
 }
 
@@ -147,7 +178,7 @@ async fn compact(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 /// Damages the replica on kv-0's own host, if the shard has others. That replica is rebuilt from a
-/// snapshot, and then leads again, so that the previous release serves from it.
+/// snapshot, and then leads again, so that the earlier release serves from it.
 async fn rebuild_a_replica(cluster: &mut LocalCluster) -> anyhow::Result<()> {
     if cluster.status().await?.shards.iter().all(|shard| shard.replication.is_none()) {
         return Ok(());
@@ -169,20 +200,25 @@ async fn restore_point(backups: &Path, point: &Point, written: &Written) -> anyh
     cluster.stop().await
 }
 
-/// The previous release must see only the `saved` backup, and not the newer archive beside it.
-async fn restore_with_previous(
+/// The release must list and restore the `saved` backup. The baseline has no archives, so it must
+/// choose that backup by itself, although a newer archive is beside it.
+async fn restore_with(
+    release: Release,
     backups: &Path,
     saved: &Value,
     written: &Written,
 ) -> anyhow::Result<()> {
-    let listed = Ringkv::new(["backup", "list"]).arg(backups).program(previous()?).json().await?;
+    let listed =
+        Ringkv::new(["backup", "list"]).arg(backups).program(release.program()?).json().await?;
     ensure!(
         listed["backups"][0]["id"] == saved["id"] && listed["backups"][1].is_null(),
         "{listed}"
     );
     let mut cluster = LocalCluster::prepare(Options::shards(2))?;
-    start_previous(&mut cluster).await?;
-    let restore = Ringkv::new(["restore"]).arg(backups).url(&cluster).program(previous()?);
+    start(&mut cluster, release).await?;
+    let restore = Ringkv::new(["restore"]).arg(backups).url(&cluster).program(release.program()?);
+    let id = saved["id"].as_str().context("the backup has no ID")?;
+    let restore = restore.args((release != Release::BASELINE).then(|| format!("--id={id}")));
     ensure!(restore.json().await?["id"] == saved["id"]);
     written.verify(&cluster.resp).await?;
     cluster.stop().await

@@ -23,6 +23,7 @@ pub mod load;
 pub mod outage;
 pub mod process;
 pub mod redis_server;
+pub mod releases;
 pub mod resp;
 pub mod sequence;
 pub mod shard;

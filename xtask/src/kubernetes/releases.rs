@@ -6,9 +6,9 @@ use std::process::Command;
 use cluster::Image;
 
 use super::images::USER;
-use crate::releases::{Commit, PREVIOUS};
+use crate::releases::{BASELINE, Commit, PREVIOUS};
 
-pub(super) const RELEASES: [Release; 3] = [
+pub(super) const RELEASES: [Release; 4] = [
     Release {
         name: "first",
         commit: Commit { hash: "dfd6aa0", variable: "RINGKV_FIRST_BIN" },
@@ -20,6 +20,12 @@ pub(super) const RELEASES: [Release; 3] = [
         commit: Commit { hash: "6987668", variable: "RINGKV_SECOND_BIN" },
         scenario: "replication::maintenance::the_second_release_is_upgraded_with_three_replicas",
         needs_long: true,
+    },
+    Release {
+        name: "baseline",
+        commit: BASELINE,
+        scenario: "replication::rollback::a_pinned_cluster_returns_to_the_baseline_release",
+        needs_long: false,
     },
     Release {
         name: "previous",

@@ -15,6 +15,7 @@ use crate::wait;
 
 /// The router is upgraded after this many hosts, so that both of its releases meet mixed groups.
 const HOSTS_BEFORE_ROUTER: usize = 2;
+const ACROSS_SHARDS: &str = "SINTERCARD 4 a b c d";
 /// Runs the link beside it, without the option that earlier routers do not know.
 const LAUNCHER: &str = r#"#!/bin/sh
 for word; do
@@ -29,6 +30,8 @@ pub(super) struct Upgrade {
     link: PathBuf,
     /// The hosts that run the new release.
     pub(super) hosts: Vec<String>,
+    /// Whether the earlier release already runs commands across shards.
+    had_transactions: bool,
 }
 
 impl Upgrade {
@@ -42,6 +45,7 @@ impl Upgrade {
         let earlier = earlier.canonicalize().context("cannot find the file of --upgrade-from")?;
         cluster.launch_with(Command::new(&earlier))?;
         cluster.wait_ready().await?;
+        let had_transactions = cluster.client().await?.words(ACROSS_SHARDS).await? == "0";
         cluster.stop().await?;
         let link = home.join("ringkv");
         symlink(earlier, &link)?;
@@ -49,11 +53,11 @@ impl Upgrade {
         fs::write(&launcher, LAUNCHER)?;
         fs::set_permissions(&launcher, Permissions::from_mode(0o755))?;
         cluster.options.extra_args.push(format!("--child-program={}", launcher.display()));
-        Ok(Self { link, hosts: Vec::new() })
+        Ok(Self { link, hosts: Vec::new(), had_transactions })
     }
 
     /// Upgrades the next host, if there is one, and waits until all replicas are in sync. After the
-    /// last host, restarts the cluster, which must turn on transactions across shards.
+    /// last host, restarts the cluster, which must then have transactions across shards.
     pub(super) async fn advance(
         &mut self,
         cluster: &mut LocalCluster,
@@ -66,7 +70,8 @@ impl Upgrade {
         if self.hosts.len() == HOSTS_BEFORE_ROUTER {
             self.restart(cluster, &Party::Router).await?;
         }
-        wait_for_reply_across_shards(cluster, "-CROSSSLOT").await?;
+        let unchanged = if self.had_transactions { "0" } else { "-CROSSSLOT" };
+        wait_for_reply_across_shards(cluster, unchanged).await?;
         if self.hosts.len() < names.len() {
             return Ok(());
         }
@@ -99,7 +104,7 @@ impl Upgrade {
 
 async fn wait_for_reply_across_shards(cluster: &LocalCluster, start: &str) -> anyhow::Result<()> {
     wait::until(&format!("a command across shards gets {start}"), SETTLE_TIMEOUT, async || {
-        let reply = cluster.client().await?.words("SINTERCARD 4 a b c d").await?;
+        let reply = cluster.client().await?.words(ACROSS_SHARDS).await?;
         ensure!(reply.starts_with(start), "{reply}");
         Ok(())
     })

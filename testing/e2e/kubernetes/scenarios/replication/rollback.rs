@@ -1,7 +1,6 @@
-//! Shell. `helm upgrade` from the previous release, `helm rollback`, another upgrade, and
+//! Shell. `helm upgrade` from an earlier release, `helm rollback`, another upgrade, and
 //! finalization, while transfers and a job queue run beside the usual clients.
 
-use std::env;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use e2e::cli::Ringkv;
 use e2e::contents::every_type::Written;
+use e2e::releases::{NEWEST_VERSION, Release};
 use e2e::transfers::Transfers;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::{Sender, channel};
@@ -18,7 +18,7 @@ use super::maintenance::{LEADERSHIP_TRANSFER_GOAL, install_release};
 use super::{Fixture, LOW_RATE, spec};
 use crate::harness::applications::Applications;
 use crate::harness::cluster::{SETTLE_TIMEOUT, condition, has_reason};
-use crate::harness::namespace::exclusive_scenario;
+use crate::harness::namespace::{Namespace, exclusive_scenario};
 use crate::harness::{nodes, operator};
 use crate::scenarios::image_roll::wait_image;
 
@@ -28,67 +28,100 @@ const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 #[test]
 fn the_previous_release_is_upgraded_and_rolled_back() -> anyhow::Result<()> {
     exclusive_scenario("copies-previous", |namespace| {
-        let settings = namespace.settings;
-        let Some((previous, chart)) = &settings.previous_release else {
-            stages::skips::record("the image and chart of the previous release are not set");
-            return Ok(());
-        };
-        let _restore = install_release(settings, previous, chart)?;
-        let mut fixture = Fixture::with_rate(namespace, &spec(namespace), LOW_RATE)?;
-        let cluster = fixture.cluster.clone();
-        let mut jobs = Applications::start_job_queue(settings, fixture.address.parse()?)?;
-        let (progress_requests, transfers) = start_transfers(fixture.address.clone());
-        let mut written = Written::default();
-        let mut arrive = |fixture: &mut Fixture, image: &str, round: &'static str| {
-            wait_image(&cluster, image)?;
-            cluster.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
-            fixture.settle_spread()?;
-            fixture.require_no_errors(round, LEADERSHIP_TRANSFER_GOAL)?;
-            jobs.lap()?;
-            let (progressed, progress) = oneshot::channel();
-            progress_requests.blocking_send(progressed)?;
-            progress.blocking_recv().context("the transfers have stopped")?;
-            e2e::scenario(written.add(&fixture.address, round))
-        };
-        arrive(&mut fixture, previous, "installed")?;
+        upgrade_and_roll_back(
+            namespace,
+            Release::PREVIOUS,
+            namespace.settings.previous_release.as_ref(),
+        )
+    })
+}
 
-        let pvcs = cluster.pvcs()?;
-        operator::upgrade(settings, "charts/ringkv", &settings.image)?;
-        arrive(&mut fixture, &settings.image, "upgraded")?;
-        ensure!(cluster.pvcs()? == pvcs, "a PVC was replaced");
-        let backups = tempfile::tempdir()?;
-        use_the_window(&mut fixture, backups.path())?;
-        cluster.patch_spec(&json!({ "clusterVersion": "0.3" }))?;
-        wait_version(&fixture, "0.3", "Pinned")?;
+#[test]
+fn a_pinned_cluster_returns_to_the_baseline_release() -> anyhow::Result<()> {
+    exclusive_scenario("copies-baseline", |namespace| {
+        upgrade_and_roll_back(
+            namespace,
+            Release::BASELINE,
+            namespace.settings.baseline_release.as_ref(),
+        )
+    })
+}
 
-        operator::roll_back(settings)?;
-        arrive(&mut fixture, previous, "withdrawn")?;
-        let verify = Ringkv::new(["backup", "verify"]).arg(backups.path());
-        e2e::scenario(verify.program(env::var("RINGKV_PREVIOUS_BIN")?.into()).json())?;
-        // A new generation must not hide what the earlier CRD has erased.
-        fixture.rescale()?;
-        fixture.settle()?;
+fn upgrade_and_roll_back(
+    namespace: &Namespace,
+    release: Release,
+    image_and_chart: Option<&(String, String)>,
+) -> anyhow::Result<()> {
+    let settings = namespace.settings;
+    let Some((previous, chart)) = image_and_chart else {
+        stages::skips::record(format!("RINGKV_{}_IMAGE and its chart are not set", release.name));
+        return Ok(());
+    };
+    let _restore = install_release(settings, previous, chart)?;
+    let mut fixture = Fixture::with_rate(namespace, &spec(namespace), LOW_RATE)?;
+    let cluster = fixture.cluster.clone();
+    let mut jobs = Applications::start_job_queue(settings, fixture.address.parse()?)?;
+    let (progress_requests, transfers) = start_transfers(fixture.address.clone());
+    let mut written = Written::default();
+    let mut arrive = |fixture: &mut Fixture, image: &str, round: &'static str| {
+        wait_image(&cluster, image)?;
+        cluster.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
+        fixture.settle_spread()?;
+        fixture.require_no_errors(round, LEADERSHIP_TRANSFER_GOAL)?;
+        jobs.lap()?;
+        let (progressed, progress) = oneshot::channel();
+        progress_requests.blocking_send(progressed)?;
+        progress.blocking_recv().context("the transfers have stopped")?;
+        e2e::scenario(written.add(&fixture.address, round))
+    };
+    arrive(&mut fixture, previous, "installed")?;
 
-        operator::upgrade(settings, "charts/ringkv", &settings.image)?;
-        arrive(&mut fixture, &settings.image, "retried")?;
+    let pvcs = cluster.pvcs()?;
+    operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    arrive(&mut fixture, &settings.image, "upgraded")?;
+    ensure!(cluster.pvcs()? == pvcs, "a PVC was replaced");
+    let backups = tempfile::tempdir()?;
+    use_the_window(&mut fixture, release, backups.path())?;
+    if release.needs_finalization() {
+        cluster.patch_spec(&json!({ "clusterVersion": release.version }))?;
+        wait_version(&fixture, release.version, "Pinned")?;
+    }
+
+    operator::roll_back(settings)?;
+    arrive(&mut fixture, previous, "withdrawn")?;
+    let verify = Ringkv::new(["backup", "verify"]).arg(backups.path());
+    e2e::scenario(verify.program(release.program()?).json())?;
+    // A new generation must not hide what the earlier CRD has erased.
+    fixture.rescale()?;
+    fixture.settle()?;
+
+    operator::upgrade(settings, "charts/ringkv", &settings.image)?;
+    arrive(&mut fixture, &settings.image, "retried")?;
+    if release.needs_finalization() {
         finalize_after_erasure(&fixture)?;
-
-        // It is too late now, so the previous operator must leave the pods alone.
-        operator::roll_back(settings)?;
-        cluster.wait("the previous operator refuses the ring", SETTLE_TIMEOUT, |resource| {
-            has_reason(resource, "Degraded", "ReconcileFailed")
-        })?;
-        let set = cluster.kubectl.get(&["statefulset", "demo"])?;
-        ensure!(set["spec"]["template"]["spec"]["containers"][0]["image"] == settings.image);
+        require_refused_rollback(&fixture)?;
         operator::upgrade(settings, "charts/ringkv", &settings.image)?;
         arrive(&mut fixture, &settings.image, "finalized")?;
-        wait_version(&fixture, "0.4", "Finalized")?;
+    }
+    wait_version(&fixture, NEWEST_VERSION, "Finalized")?;
 
-        drop(progress_requests);
-        transfers.join().map_err(|_| anyhow!("the transfers panicked"))??;
-        jobs.finish()?;
-        fixture.finish()
-    })
+    drop(progress_requests);
+    transfers.join().map_err(|_| anyhow!("the transfers panicked"))??;
+    jobs.finish()?;
+    fixture.finish()
+}
+
+/// After finalization, the earlier operator must leave the pods alone.
+fn require_refused_rollback(fixture: &Fixture) -> anyhow::Result<()> {
+    let cluster = &fixture.cluster;
+    let settings = cluster.settings;
+    operator::roll_back(settings)?;
+    cluster.wait("the previous operator refuses the ring", SETTLE_TIMEOUT, |resource| {
+        has_reason(resource, "Degraded", "ReconcileFailed")
+    })?;
+    let set = cluster.kubectl.get(&["statefulset", "demo"])?;
+    ensure!(set["spec"]["template"]["spec"]["containers"][0]["image"] == settings.image);
+    Ok(())
 }
 
 /// Runs transfers, and waits for more of them to succeed whenever the sender asks. Once that is
@@ -109,7 +142,7 @@ fn start_transfers(
 }
 
 /// Kills the operator during a rescale, rebuilds the replicas of a pod, and makes a backup.
-fn use_the_window(fixture: &mut Fixture, backups: &Path) -> anyhow::Result<()> {
+fn use_the_window(fixture: &mut Fixture, release: Release, backups: &Path) -> anyhow::Result<()> {
     let cluster = fixture.cluster.clone();
     cluster.patch_spec(&json!({ "rebalance": { "maxBytesPerSecond": 100_000 } }))?;
     fixture.rescale()?;
@@ -128,10 +161,14 @@ fn use_the_window(fixture: &mut Fixture, backups: &Path) -> anyhow::Result<()> {
     let url =
         format!("--url=http://{}", nodes::node_port(cluster.settings, &fixture.client_node, port)?);
     e2e::scenario(Ringkv::new(["backup", &url]).arg(backups).json())?;
-    let reported = &wait_version(fixture, "0.3", "Open")?["status"]["version"];
+    let reported = &wait_version(fixture, release.version, release.stage_after_upgrade())?["status"]
+        ["version"];
     let routed = &cluster.wait_status(fixture.shards, 3)?["version"];
-    ensure!(routed["stage"] == reported["stage"] && routed["seconds_left"].is_u64(), "{routed}");
-    fixture.require_event("RollbackWindowOpen")?;
+    ensure!(routed["stage"] == reported["stage"], "{routed}");
+    if release.needs_finalization() {
+        ensure!(routed["seconds_left"].is_u64(), "{routed}");
+        fixture.require_event("RollbackWindowOpen")?;
+    }
     fixture.require_no_errors("the rollback window", Duration::MAX)
 }
 
