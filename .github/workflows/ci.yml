@@ -21,10 +21,10 @@ jobs:
       matrix:
         # The stages of `cargo xtask test`. The Kubernetes scenarios run on kind, in e2e.yml.
         include:
-          - stages: format,clippy,minimal,lints
-          # These stages share their builds, which take longer than any of them.
-          - stages: unit,end-to-end,load,console,crash,torture,compatibility,operator-faults
-          - stages: simulation
+          # What `.ci/run` runs without arguments. Clippy checks the code as the tests are built.
+          - stages: format,lints,unit,end-to-end,clippy,crash
+          - stages: load,console,torture,compatibility,operator-faults
+          - stages: minimal,simulation
     steps:
       - uses: actions/checkout@v4
       - name: Install the Rust toolchain
@@ -49,3 +49,30 @@ jobs:
         with:
           name: logs-${{ strategy.job-index }}
           path: target/stages
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the Rust toolchain
+        run: rustup show active-toolchain || rustup toolchain install
+      - run: cargo build -p ringkv --profile quick --no-default-features --locked
+      - name: Start a cluster, and read a key after a restart
+        run: |
+          # AirPlay may have the default port.
+          url=http://127.0.0.1:7500
+          start() {
+            target/quick/ringkv local --http-port 7500 &
+            curl --fail --silent --show-error --retry 60 --retry-delay 1 --retry-all-errors "$url/readyz"
+          }
+          stop() {
+            kill "$!"
+            wait "$!"
+          }
+          start
+          curl --fail-with-body --request PUT --data hello "$url/kv/greeting"
+          stop
+          start
+          test "$(curl --fail-with-body "$url/kv/greeting")" = hello
+          stop

@@ -1,4 +1,4 @@
-# Runs every stage except soak at full size, and checks the dependencies for new advisories.
+# Runs every stage at full size, and checks the dependencies for new advisories.
 name: nightly
 on:
   schedule:
@@ -26,6 +26,7 @@ jobs:
           - stages: format,clippy,minimal,lints
           - stages: unit,end-to-end,unoptimized,load,console,crash
           - stages: torture,upgrade,rollback
+          - stages: soak
           - stages: compatibility
           - stages: operator-faults
           - stages: simulation

@@ -52,7 +52,7 @@ jobs:
           - platform: linux/arm64
             runner: ubuntu-24.04-arm
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 120
     permissions:
       contents: read
       packages: write
@@ -64,7 +64,12 @@ jobs:
         with:
           version: ${{ env.HELM_VERSION }}
       - run: cargo xtask release
-      - run: cargo xtask release --check binary
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # Runs as root so that the tests can install their dependencies and mount disks.
+      - name: Run the end-to-end tests on the binary in the archive
+        run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask release --check binary --install
       - uses: actions/upload-artifact@v4
         with:
           name: files-${{ strategy.job-index }}

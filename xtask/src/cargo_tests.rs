@@ -2,12 +2,15 @@
 //! installed, which gives each test a process and a timeout; see `.config/nextest.toml`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
-use std::{env, thread};
+use std::{env, fs, thread};
 
+use anyhow::ensure;
 use serde::Deserialize;
 use stages::processes::output_of;
-use stages::{Build, Options, Report, cargo, conda, packages, root};
+use stages::{Build, Options, Report, cargo, conda, packages, root, skips};
+use tempfile::NamedTempFile;
 
 use crate::mutations;
 
@@ -97,6 +100,24 @@ pub(crate) fn end_to_end(report: &mut Report, options: Options) -> anyhow::Resul
     report.run_all([("end-to-end tests", tests), ("tests of optional features", feature_tests)])
 }
 
+/// Runs the end-to-end tests on `program`, which must have all features. With `--install`, no
+/// test may be skipped.
+pub(crate) fn end_to_end_on(
+    program: &Path,
+    report: &mut Report,
+    options: Options,
+) -> anyhow::Result<()> {
+    prepare(options)?;
+    let skipped = NamedTempFile::new()?;
+    let mut tests = end_to_end_tests(Build::Test, options);
+    tests.args(["--skip", LOAD_TESTS]).env("RINGKV_BIN", program);
+    report.run("end-to-end tests", tests.env(skips::LOG_VARIABLE, skipped.path()))?;
+    let skipped = fs::read_to_string(skipped)?;
+    ensure!(!options.install || skipped.is_empty(), "some tests were skipped:\n{skipped}");
+    print!("{skipped}");
+    Ok(())
+}
+
 /// Repeats the end-to-end tests on the test build, which checks for integer overflow.
 pub(crate) fn unoptimized(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut tests = end_to_end_tests(Build::Test, options);
@@ -111,11 +132,11 @@ pub(crate) fn load(report: &mut Report, options: Options) -> anyhow::Result<()> 
     report.run("load tests", tests.arg(LOAD_TESTS))
 }
 
-/// Many tests mostly wait for timeouts, so two at once leave two cores idle. CI and full runs give
-/// that time to the background lane instead.
+/// Many tests mostly wait for timeouts, so two at once leave two cores idle. A full run gives that
+/// time to the background lane instead.
 fn overlap_waits(tests: &mut Command, options: Options) {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    if options.ci || options.full || !(2..MIN_THREADS).contains(&cores) {
+    if options.full || !(2..MIN_THREADS).contains(&cores) {
         return;
     }
     for variable in ["RUST_TEST_THREADS", "NEXTEST_TEST_THREADS"] {

@@ -20,8 +20,7 @@ use kind::Kind;
 use scenarios::Scenarios;
 
 /// The programs that the scenarios run, each with its Debian package.
-const TOOLS: [(&str, &str); 3] =
-    [("curl", "curl"), ("promtool", "prometheus"), ("redis-cli", "redis-tools")];
+const TOOLS: [(&str, &str); 2] = [("curl", "curl"), ("redis-cli", "redis-tools")];
 
 /// Run all Kubernetes scenarios: on the test cluster, or else on kind
 #[derive(Debug, Args)]
@@ -105,6 +104,10 @@ impl Target {
             require_client("kubectl", "https://kubernetes.io/docs/tasks/tools/")?;
             require_client("helm", "https://helm.sh/docs/intro/install/")?;
         }
+        if scenarios.is_only_readme() {
+            return Ok(());
+        }
+        packages::ensure_installed(&[("promtool", "prometheus")], options.install)?;
         prepare_applications(options)
     }
 

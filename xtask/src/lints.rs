@@ -1,8 +1,12 @@
 //! Shell. The stages that check source files without running them.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
-use stages::{Options, Report, cargo, conda, packages, release, root};
+use anyhow::ensure;
+use serde_json::Value;
+use stages::processes::output_of;
+use stages::{Build, Options, Report, cargo, conda, packages, release, root};
 
 use crate::{book, compatibility, tidy};
 
@@ -23,11 +27,37 @@ pub(crate) fn format(report: &mut Report, options: Options) -> anyhow::Result<()
 /// Lints all Rust code. `--all-targets` omits the suites that `cargo test` does not select by
 /// default, and makes Cargo ignore `--test`, so they need a command of their own.
 pub(crate) fn clippy(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    if options.lints_while_building() {
+        return report.call("warnings of the test builds", || require_no_warnings(options));
+    }
     report.run_all(["--all-targets", "--test=*"].map(|targets| {
         let mut clippy = cargo_clippy(options);
         clippy.args(["--workspace", "--keep-going", targets]).args(DENY_WARNINGS);
         (targets, clippy)
     }))
+}
+
+/// Reads the warnings that Cargo has saved from the builds of the tests. Denying warnings in those
+/// builds instead would keep every test from running.
+fn require_no_warnings(options: Options) -> anyhow::Result<()> {
+    let mut warnings = BTreeSet::new();
+    for targets in ["--tests", "--test=*"] {
+        let mut build = Build::Test.tests(options, &["--no-run", "--message-format=json", targets]);
+        warnings.extend(output_of(build.current_dir(root()))?.lines().filter_map(diagnostic));
+    }
+    warnings.iter().for_each(|warning| println!("{warning}"));
+    ensure!(
+        warnings.is_empty(),
+        "{} warnings; see `cargo xtask test --only clippy`",
+        warnings.len()
+    );
+    Ok(())
+}
+
+/// Returns the text of a compiler's message, given a line of Cargo's JSON output.
+fn diagnostic(line: &str) -> Option<String> {
+    let event: Value = line.parse().ok()?;
+    event["message"]["rendered"].as_str().map(str::to_owned)
 }
 
 /// Lints the build of the README's first command. CI tests a build with `kubernetes` instead.
@@ -36,7 +66,8 @@ pub(crate) fn minimal_build(report: &mut Report, options: Options) -> anyhow::Re
     report.run("Clippy", cargo_clippy(options).args(minimal).args(DENY_WARNINGS))
 }
 
-/// Clippy has its own target directory, so that it holds no lock that a test is waiting for.
+/// Clippy has its own target directory, so that in the background it holds no lock that a test is
+/// waiting for.
 fn cargo_clippy(options: Options) -> Command {
     let mut clippy = cargo(options, "clippy");
     clippy.arg("--target-dir").arg(release::target_directory().join("clippy"));

@@ -11,7 +11,7 @@ const FAULTS_STEP: &str = "operator under faults";
 const DRILLS_STEP: &str = "drills under writes";
 /// The variable that names the program under test.
 const PROGRAM_VARIABLE: &str = "RINGKV_BIN";
-/// The cases that CI runs.
+/// The cases that a short run has.
 const SHORT_RUN: [&str; 6] = [
     "create/crash-before.5",
     "3-to-5/conflict.10",
@@ -20,7 +20,7 @@ const SHORT_RUN: [&str; 6] = [
     "claim-deleted/crash-after.2",
     "--restarts=5",
 ];
-/// The drills that CI runs.
+/// The drills that a short run has.
 const SHORT_DRILLS: [&str; 2] = [
     "--drill=replicated/delete-and-restart/secrets/demo-internal",
     "--drill=unreplicated/delete-and-restart/secrets/own-password",

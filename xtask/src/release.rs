@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: Arguments, options: Options) -> anyhow::Result<()> 
     }
     let mut report = Report::default();
     for installation in check {
-        check::run(&mut report, installation, &dir, &install_options)?;
+        check::run(&mut report, installation, &dir, &install_options, options)?;
     }
     report.finish();
     Ok(())

@@ -36,7 +36,7 @@ const REPLICATED_WORKLOADS: [&str; 7] =
     ["transactions", "types", "queues", "transactions", "strings", "types", "cache"];
 /// This many replicated seeds must reach every situation that the simulation counts.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 300;
-/// The situations that even the seeds of CI must reach.
+/// The situations that even a short campaign must reach.
 const COMMON_SITUATIONS: [&str; 17] = [
     "FailoverDuringHandoff",
     "FieldExpired",
@@ -56,7 +56,7 @@ const COMMON_SITUATIONS: [&str; 17] = [
     "WatchHeld",
     "WriterSharedKey",
 ];
-/// The campaign that CI runs.
+/// The campaign of a short run.
 const SHORT: Campaign = Campaign { seeds: 4, replicated: 7, ..FULL };
 const FULL: Campaign =
     Campaign { from: 1, seeds: 300, replicated: 1_000, replay_every: REPLAY_EVERY };

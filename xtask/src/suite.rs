@@ -30,7 +30,7 @@ use table::STAGES;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const EXAMPLES: &str = "Examples:
-  cargo xtask test --all --install        what CI runs, as far as this machine can
+  cargo xtask test --all --install        what a pull request must pass, as far as possible here
   cargo xtask test --only unit,crash      two stages, and the builds that they need
   cargo xtask test --full --changed main  the stages that your branch can affect
   cargo xtask test --full --from torture  resume a long run";
@@ -67,7 +67,7 @@ pub(crate) struct Arguments {
 
 #[derive(Clone, Copy, Debug, Args)]
 struct Mode {
-    /// Like --all --install, but fail if any test cannot run
+    /// Run the essential stages, install what they need, and fail if any test cannot run
     #[arg(long)]
     ci: bool,
     /// Run every stage at full size
@@ -109,8 +109,10 @@ impl Arguments {
     fn selection<'a>(&'a self, changed: Option<&'a [String]>) -> Selection<'a> {
         let level = if self.mode.full {
             Level::Full
-        } else if self.mode.ci || self.all {
+        } else if self.all {
             Level::All
+        } else if self.mode.ci {
+            Level::Ci
         } else if self.quick {
             Level::Quick
         } else {

@@ -65,7 +65,7 @@ impl Build {
     #[must_use]
     pub fn tests(self, options: Options, which: &[&str]) -> Command {
         let mut command = cargo(options, "test");
-        command.arg("--workspace").args(which).env("RINGKV_BIN", self.program("ringkv"));
+        self.select_tests(&mut command, options).args(which);
         command
     }
 
@@ -79,8 +79,14 @@ impl Build {
             return self.tests(options, &["--no-fail-fast"]);
         }
         let mut command = cargo_with(nextest, options, &["nextest", "run"]);
-        command.arg("--workspace").env("RINGKV_BIN", self.program("ringkv"));
-        command.args(options.full.then_some("--profile=full"));
+        self.select_tests(&mut command, options).args(options.full.then_some("--profile=full"));
         command
+    }
+
+    fn select_tests(self, command: &mut Command, options: Options) -> &mut Command {
+        if options.lints_while_building() {
+            command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        }
+        command.arg("--workspace").env("RINGKV_BIN", self.program("ringkv"))
     }
 }

@@ -40,6 +40,13 @@ impl Options {
     pub fn full() -> Self {
         Self { full: true, build: Build::Complete, ..Self::default() }
     }
+
+    /// Whether Clippy compiles the tests. That saves CI a separate check of every crate, but Cargo
+    /// shares no such build with a plain `cargo test`.
+    #[must_use]
+    pub const fn lints_while_building(self) -> bool {
+        self.ci && !self.full
+    }
 }
 
 /// Returns the root of the repository.

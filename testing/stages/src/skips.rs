@@ -34,9 +34,11 @@ pub fn record(reason: impl Display) {
     }
 }
 
-/// Runs a command, and lists the skips that it records. Within a stage, the suite lists them.
+/// Runs a command, and lists the skips that it records. If a log is set already, as in a stage,
+/// its owner lists them.
 pub(crate) fn run_and_list(command: &mut Command) -> io::Result<ExitStatus> {
-    if env::var_os(LOG_VARIABLE).is_some() {
+    let has_own_log = command.get_envs().any(|(name, _)| name == LOG_VARIABLE);
+    if has_own_log || env::var_os(LOG_VARIABLE).is_some() {
         return command.status();
     }
     let mut log = NamedTempFile::new()?;

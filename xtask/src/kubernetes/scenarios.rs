@@ -12,9 +12,11 @@ use crate::filters;
 
 /// The cargo arguments that select the test program.
 const SUITE: [&str; 2] = ["--test", "kubernetes"];
-/// Substrings of the names of the scenarios that CI runs.
+/// The only scenario that `--ci` runs: the steps of the README and of the guide that continues it.
+const README_SCENARIO: &str = "the_readme_is_true";
+/// Substrings of the names of the scenarios that a pull request must pass.
 const MAIN_SCENARIOS: [&str; 6] = [
-    "the_readme_is_true",
+    README_SCENARIO,
     "three_five_two_four",
     "charts_are_clean",
     "monitoring::definitions",
@@ -38,10 +40,12 @@ pub(super) struct Scenarios {
 }
 
 impl Scenarios {
-    /// Selects the main scenarios, unless there are filters or this is a full run.
+    /// Unless there are filters or this is a full run, selects the main scenarios, or in CI only
+    /// that of the README.
     pub(super) fn or_main(mut self, options: Options) -> Self {
         if self.filters.is_empty() && !options.full {
-            self.filters = MAIN_SCENARIOS.map(str::to_owned).into();
+            let names: &[&str] = if options.ci { &[README_SCENARIO] } else { &MAIN_SCENARIOS };
+            self.filters = names.iter().copied().map(str::to_owned).collect();
         }
         self
     }
@@ -51,6 +55,10 @@ impl Scenarios {
         RELEASES
             .into_iter()
             .filter(|it| (self.long || !it.needs_long) && self.contains(it.scenario))
+    }
+
+    pub(super) fn is_only_readme(&self) -> bool {
+        self.filters == [README_SCENARIO]
     }
 
     pub(super) fn need_prometheus(&self) -> bool {
@@ -105,9 +113,12 @@ mod tests {
             let scenarios = Scenarios { filters, long, program: None }.or_main(options);
             scenarios.releases().map(|release| release.name).collect::<Vec<_>>()
         };
-        assert_eq!(needed("", false, Options::full()), ["previous"]);
+        assert_eq!(needed("", false, Options::full()), ["baseline", "previous"]);
         assert_eq!(needed("drain upgraded", false, Options::default()), ["previous"]);
-        assert_eq!(needed("replication::", true, Options::full()), ["first", "second", "previous"]);
+        assert_eq!(
+            needed("replication::", true, Options::full()),
+            ["first", "second", "baseline", "previous"]
+        );
         assert!(needed("", false, Options::default()).is_empty());
     }
 }

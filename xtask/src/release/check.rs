@@ -1,7 +1,7 @@
 //! Shell. Installs ringkv in a temporary directory as a user would, and runs a cluster with it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -14,11 +14,12 @@ use super::{
     CHARTS, CHECKSUMS, PLUGIN_LINKS, VERSION, binary_archive, binary_directory, chart_archive,
     image_archive,
 };
+use crate::cargo_tests;
 
 /// A way to install ringkv.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Installation {
-    /// The archive with the binary
+    /// The archive with the binary, which must also pass the end-to-end tests
     Binary,
     /// The packaged charts and the image, on the test cluster, which must have no operator yet
     Charts,
@@ -32,21 +33,15 @@ pub(super) fn run(
     installation: Installation,
     files: &Path,
     install_options: &[String],
+    options: Options,
 ) -> anyhow::Result<()> {
     let temporary = tempfile::tempdir()?;
     let dir = temporary.path();
     match installation {
-        Installation::Binary => report.call("the binary", || {
-            download(files, dir)?;
-            let mut tar = Command::new("tar");
-            output_of(tar.args(["--extract", "--file", &binary_archive()]).current_dir(dir))?;
-            let contents = dir.join(binary_directory());
-            let [plugin, completer] = PLUGIN_LINKS.map(|link| contents.join(link));
-            output_of(Command::new(plugin).args(["cli", "--help"]))?;
-            let commands = output_of(Command::new(completer).arg("st"))?;
-            ensure!(commands.starts_with("status"), "unexpected completions: {commands}");
-            run_local(&contents.join("ringkv"), dir)
-        }),
+        Installation::Binary => {
+            let program = report.call("the binary", || check_archive(files, dir))?;
+            cargo_tests::end_to_end_on(&program, report, options)
+        }
         Installation::Charts => report.call("the charts and the image", || {
             download(files, dir)?;
             cluster::with_running(&[dir.join(image_archive())], || run_charts(dir))
@@ -59,6 +54,20 @@ pub(super) fn run(
             run_local(&dir.join("bin/ringkv"), dir)
         }),
     }
+}
+
+/// Unpacks the archive into `dir`, tries what it contains, and returns the path of the binary.
+fn check_archive(files: &Path, dir: &Path) -> anyhow::Result<PathBuf> {
+    download(files, dir)?;
+    let mut tar = Command::new("tar");
+    output_of(tar.args(["--extract", "--file", &binary_archive()]).current_dir(dir))?;
+    let contents = dir.join(binary_directory());
+    let [plugin, completer] = PLUGIN_LINKS.map(|link| contents.join(link));
+    output_of(Command::new(plugin).args(["cli", "--help"]))?;
+    let commands = output_of(Command::new(completer).arg("st"))?;
+    ensure!(commands.starts_with("status"), "unexpected completions: {commands}");
+    let program = contents.join("ringkv");
+    run_local(&program, dir).map(|()| program)
 }
 
 /// Copies the release files, and verifies their checksums.

@@ -52,6 +52,7 @@ impl StageProcess {
     /// Returns the outcome if the stage has exited or exceeded its timeout.
     pub(super) fn poll(&mut self) -> io::Result<Option<Outcome>> {
         let took = self.started.elapsed();
+        let cpu_before = reaped_cpu_time();
         let failure = match self.child.try_wait()? {
             Some(status) if status.success() => None,
             Some(status) => {
@@ -63,9 +64,10 @@ impl StageProcess {
             }
             None => return Ok(None),
         };
+        let cpu = reaped_cpu_time().saturating_sub(cpu_before);
         let skips: BTreeSet<String> =
             fs::read_to_string(&self.skips)?.lines().map(str::to_owned).collect();
-        Ok(Some(Outcome::Ran { took, failure, skips: skips.into_iter().collect() }))
+        Ok(Some(Outcome::Ran { took, cpu, failure, skips: skips.into_iter().collect() }))
     }
 }
 
@@ -76,6 +78,11 @@ impl Drop for StageProcess {
             let _ = self.child.wait();
         }
     }
+}
+
+/// The CPU time of all children that this process has waited for. It is zero without /proc.
+fn reaped_cpu_time() -> Duration {
+    Duration::from_secs_f64(Stat::of("self").map_or(0.0, |own| own.children_cpu_seconds))
 }
 
 /// Kills a process and its descendants. A process group would not do: the stage has to stay in the

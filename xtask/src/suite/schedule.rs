@@ -44,7 +44,8 @@ impl Selection<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The stage ran. `failure` says why it failed, if it did, and `skips` lists skipped tests.
-    Ran { took: Duration, failure: Option<String>, skips: Vec<String> },
+    /// `cpu` is the CPU time of its processes, apart from daemons.
+    Ran { took: Duration, cpu: Duration, failure: Option<String>, skips: Vec<String> },
     /// This machine lacks a prerequisite.
     Skipped(String),
     /// The stage needs the named one, which did not pass.
@@ -74,9 +75,9 @@ impl Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ran { took, failure, skips } => {
+            Self::Ran { took, cpu, failure, skips } => {
                 let verdict = if failure.is_some() { "FAILED" } else { "passed" };
-                write!(f, "{verdict} in {} s", took.as_secs())?;
+                write!(f, "{verdict} in {} s (CPU {} s)", took.as_secs(), cpu.as_secs())?;
                 if skips.is_empty() { Ok(()) } else { write!(f, ", {} skipped", skips.len()) }
             }
             Self::Skipped(reason) => write!(f, "skipped: {reason}"),

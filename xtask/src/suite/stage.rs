@@ -16,6 +16,7 @@ const FULL_TIMEOUT: Duration = Duration::from_hours(4);
 pub(super) enum Level {
     Quick,
     Default,
+    Ci,
     All,
     Full,
 }

@@ -10,7 +10,9 @@ use crate::{
 };
 
 const WHEN_NEEDED: &[Level] = &[];
-const ALWAYS: &[Level] = &[Level::Quick, Level::Default, Level::All, Level::Full];
+const ALWAYS: &[Level] = &[Level::Quick, Level::Default, Level::Ci, Level::All, Level::Full];
+const DEFAULT: &[Level] = &[Level::Default, Level::Ci, Level::All, Level::Full];
+const CI: &[Level] = &[Level::Ci, Level::All, Level::Full];
 const ALL: &[Level] = &[Level::All, Level::Full];
 const FULL: &[Level] = &[Level::Full];
 
@@ -23,13 +25,10 @@ pub(super) const STAGES: &[Stage] = &[
     Stage::new(OPTIMIZED, WHEN_NEEDED, cargo_tests::build_optimized)
         .about("the ringkv that clusters run; see --build")
         .in_background(),
-    Stage::new("clippy", &[Level::Quick, Level::All, Level::Full], lints::clippy)
-        .about("Clippy on all code")
-        .in_background(),
     Stage::new("minimal", ALL, lints::minimal_build)
         .about("Clippy without default features")
         .in_background(),
-    Stage::new("lints", ALL, lints::others)
+    Stage::new("lints", CI, lints::others)
         .about("cargo-deny, actionlint, the linters of the test applications, and the book")
         .prepare(lints::prepare_others),
     Stage::new(TESTS, WHEN_NEEDED, cargo_tests::build)
@@ -38,7 +37,7 @@ pub(super) const STAGES: &[Stage] = &[
     Stage::new("unit", ALWAYS, cargo_tests::unit)
         .about("unit, property and integration tests")
         .needs(&[TESTS]),
-    Stage::new("end-to-end", &[Level::Default, Level::All, Level::Full], cargo_tests::end_to_end)
+    Stage::new("end-to-end", DEFAULT, cargo_tests::end_to_end)
         .about("local clusters of real processes")
         .covers(&[DataPath, Manual])
         .needs(&[TESTS, OPTIMIZED]),
@@ -49,6 +48,8 @@ pub(super) const STAGES: &[Stage] = &[
     Stage::new(SUITES, WHEN_NEEDED, cargo_tests::build_suites)
         .about("the fault, compatibility and Kubernetes suites")
         .needs(&[TESTS]),
+    Stage::new("clippy", &[Level::Quick, Level::Ci, Level::All, Level::Full], lints::clippy)
+        .about("Clippy on all code; with --ci, its warnings from the builds of the tests"),
     Stage::new("load", ALL, cargo_tests::load)
         .about("rescaling, crashes and backups under load")
         .covers(&[DataPath])
@@ -58,7 +59,7 @@ pub(super) const STAGES: &[Stage] = &[
         .covers(&[Console, DataPath])
         .prepare(console::prepare)
         .needs(&[OPTIMIZED]),
-    Stage::new("crash", ALL, crash::stage)
+    Stage::new("crash", CI, crash::stage)
         .about("kills, power losses, damaged files and failing system calls")
         .covers(&[DataPath])
         .prepare(crash::prepare)
@@ -73,7 +74,7 @@ pub(super) const STAGES: &[Stage] = &[
         .covers(&[DataPath])
         .needs(&[OPTIMIZED]),
     Stage::new("rollback", FULL, releases::rollback_stage)
-        .about("the previous release reads everything that this one stores before finalization")
+        .about("earlier releases read everything that this one stores before finalization")
         .covers(&[DataPath])
         .needs(&[SUITES, OPTIMIZED]),
     Stage::new("soak", FULL, soak::stage)
@@ -91,8 +92,8 @@ pub(super) const STAGES: &[Stage] = &[
         .build(Build::Kubernetes)
         .prepare(operator_faults::prepare)
         .needs(&[SUITES, OPTIMIZED]),
-    Stage::new("kubernetes", ALL, kubernetes::stage)
-        .about("the main scenarios on Kubernetes; with --full, all of them")
+    Stage::new("kubernetes", CI, kubernetes::stage)
+        .about("the main scenarios on Kubernetes; with --ci only the README, and with --full all")
         .covers(&[Deployment])
         .build(Build::Kubernetes)
         .prepare(kubernetes::prepare)

@@ -24,7 +24,8 @@ fn names(flags: &str) -> String {
 
 fn ran(failure: Option<&str>, skips: &[&str]) -> Outcome {
     let skips = skips.iter().map(ToString::to_string).collect();
-    Outcome::Ran { took: Duration::from_secs(2), failure: failure.map(str::to_owned), skips }
+    let failure = failure.map(str::to_owned);
+    Outcome::Ran { took: Duration::from_secs(2), cpu: Duration::from_secs(3), failure, skips }
 }
 
 fn start_all(schedule: &mut Schedule<'_>) -> Vec<&'static str> {
@@ -40,11 +41,12 @@ fn shell(script: &str, directory: &Path, timeout: Duration) -> StageProcess {
 #[test]
 fn flags_select_stages_together_with_their_builds() {
     assert_eq!(names(""), "format build-optimized build-tests unit end-to-end");
-    assert_eq!(names("--quick"), "format clippy build-tests unit");
+    assert_eq!(names("--quick"), "format build-tests unit clippy");
     assert_eq!(names("--skip unit,end-to-end"), "format");
     assert_eq!(names("--only crash"), "build-optimized build-tests build-suites crash");
     assert_eq!(names("--full --from model"), "build-tests model mutations sim-mutations");
-    assert_eq!(names("--ci"), names("--all"));
+    assert_eq!(names("--ci"), names("--only format,lints,unit,end-to-end,clippy,crash,kubernetes"));
+    assert_eq!(names("--ci --all"), names("--all"));
     assert_eq!(select("--full").len(), STAGES.len());
 }
 
@@ -121,15 +123,14 @@ fn every_stage_follows_its_builds_and_is_documented() {
 #[test]
 fn the_workflows_run_every_stage() {
     let workflows = [
-        ("--ci", include_str!("../../../.github/workflows/ci.yml")),
+        ("--all", include_str!("../../../.github/workflows/ci.yml")),
         ("--full", include_str!("../../../.github/workflows/nightly.yml")),
     ];
     for (level, workflow) in workflows {
         let jobs = workflow.lines().filter_map(|line| line.trim().strip_prefix("- stages: "));
         let only = jobs.collect::<Vec<_>>().join(",");
-        // The Kubernetes scenarios have a workflow of their own, and the runners lack cgroup v1.
-        let expected = names(&format!("{level} --skip soak"));
-        assert_eq!(names(&format!("--only {only},kubernetes")), expected);
+        // The Kubernetes scenarios have a workflow of their own.
+        assert_eq!(names(&format!("--only {only},kubernetes")), names(level));
     }
 }
 
@@ -188,7 +189,7 @@ fn the_summary_lists_every_failure_and_skip() {
     for part in [
         "unit failed:\n  a failed\n  b failed\n",
         "load skipped:\n  c: no root\n",
-        "passed in 2 s, 1 skipped\n",
+        "passed in 2 s (CPU 3 s), 1 skipped\n",
         "skipped: no browser\n",
         "not selected: model\nstages: 1 passed, 1 failed, 1 skipped\n",
     ] {
