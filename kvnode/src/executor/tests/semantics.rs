@@ -78,7 +78,7 @@ fn every_command_is_implemented_by_the_family_in_its_row() {
     let is_implemented_here = |spec: &&CommandSpec| spec.family().is_some() && !spec.is_script();
     for spec in COMMANDS.iter().filter(is_implemented_here) {
         let line = spec.name.to_owned() + &" 1".repeat(spec.arity.unsigned_abs() as usize - 1);
-        let reply = Fixture::new().call(&line);
+        let reply = format!("{:?}", Fixture::new().reply(&line));
         assert!(!reply.contains("is not a command on keys"), "{line}: {reply}");
     }
 }
