@@ -22,7 +22,7 @@ use ring::{PAGE_DATABASE, Point};
 use shard_api::EvictionUsage;
 use shard_api::view::EvictionSettings;
 use shell::rng::SplitMix64;
-use store::{RecordHeader, RecordKey, unix_ms_of};
+use store::{Op, RecordHeader, RecordKey, unix_ms_of};
 
 use accesses::{AccessTable, SampledAccesses};
 pub(crate) use limit::{RecentRooms, limit_bytes};
@@ -250,8 +250,20 @@ impl Evictor {
         self.admit(0);
     }
 
+    /// Counts what an operation may add to the data.
+    pub(crate) fn record_op(&mut self, op: &Op) {
+        let has_ttl = |record| RecordHeader::decode(record).is_ok_and(|it| it.expiry_ms.is_some());
+        match op {
+            Op::Put(key, record) => self.record_write(key, record.len(), has_ttl(record)),
+            Op::PutHeader(key, _, None) | Op::PutHeaderOnly(key, _, None) => {
+                self.record_first_ttl(key);
+            }
+            Op::PutHeader(..) | Op::PutHeaderOnly(..) | Op::Remove(_) => {}
+        }
+    }
+
     /// Counts a record that has been written, which may or may not have replaced another.
-    pub(crate) fn record_write(&mut self, key: &RecordKey, value_bytes: usize, has_ttl: bool) {
+    fn record_write(&mut self, key: &RecordKey, value_bytes: usize, has_ttl: bool) {
         self.n_unassigned_bytes += record_bytes(key, value_bytes, has_ttl);
         let database = key.database();
         if database != Some(PAGE_DATABASE) {
@@ -265,6 +277,13 @@ impl Evictor {
         if point.slot().contains(key.point()) {
             self.written.add(Sizes::of(evicts, std::mem::take(&mut self.n_unassigned_bytes)));
         }
+    }
+
+    /// Counts the index entry of a key that has got its first TTL without being written again.
+    fn record_first_ttl(&mut self, key: &RecordKey) {
+        let order = key.database().and_then(|database| self.policies.order(database, true));
+        let n_bytes = record_bytes(key, 0, true) - record_bytes(key, 0, false);
+        self.written.add(Sizes::of(order.is_some(), n_bytes));
     }
 
     /// Records that keys have come or gone without writes, as with a change of ownership.

@@ -297,3 +297,14 @@ fn a_hot_key_outranks_keys_whose_versions_are_ahead_of_the_clock() {
         assert!(shard.get(&key(CACHE, "hot")), "{number}");
     }
 }
+
+#[test]
+fn a_ttl_that_follows_its_key_counts_for_its_index_entry() {
+    let mut shard = Shard::new("volatile-ttl");
+    let key = key(CACHE, "k".repeat(800));
+    shard.evictor.record_write(&key, 1, false);
+    for previous_ms in [None, Some(1)] {
+        shard.evictor.record_op(&Op::PutHeader(key.clone(), "record".into(), previous_ms));
+        assert_eq!(shard.evictor.written.evictable, record_bytes(&key, 1, true));
+    }
+}

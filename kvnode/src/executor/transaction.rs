@@ -32,8 +32,7 @@ use shard_api::view::Lookups;
 use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{
-    BatchNo, BlockingLimit, HybridClock, Op, Record, RecordHeader, RecordKey,
-    TRANSACTION_EXPIRY_MS, Writer,
+    BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
 use super::messaging::broker::Broker;
@@ -404,12 +403,8 @@ impl<'a> Transaction<'a> {
             }
         }
         self.data.missing.written(key.point());
-        if self.data.evictor.is_enabled()
-            && let Op::Put(key, record) = &op
-        {
-            let has_ttl =
-                RecordHeader::decode(record).is_ok_and(|header| header.expiry_ms.is_some());
-            self.data.evictor.record_write(key, record.len(), has_ttl);
+        if self.data.evictor.is_enabled() {
+            self.data.evictor.record_op(&op);
         }
         if let Some(written) = &mut self.data.written_points {
             written.push(key.point());
