@@ -324,17 +324,18 @@ spec:
                     !self.location.matches('^(s3|gs|az)://')
               clusterVersion:
                 description: |-
-                  Pins the cluster version, which decides the stored formats. With "0.3", you can roll back to
-                  release 0.3.0; "0.4" finalizes an upgrade once it is rolled out. If unset, an upgrade is
-                  finalized after seven days of healthy running. The version never decreases.
+                  Pins the cluster version, which decides the stored formats. With "0.3" or "0.4", you can
+                  roll back to release 0.3.0 or 0.4.0; "0.5" finalizes an upgrade once it is rolled out. If
+                  unset, an upgrade is finalized after seven days of healthy running. The version never
+                  decreases.
                 maxLength: 16
                 nullable: true
                 type: string
                 x-kubernetes-validations:
                 - message: >-
-                    clusterVersion must be "0.3" or "0.4"; omit it to finalize an upgrade after
-                    seven days
-                  rule: self in ['0.3', '0.4']
+                    clusterVersion must be "0.3", "0.4" or "0.5"; omit it to finalize an upgrade
+                    after seven days
+                  rule: self in ['0.3', '0.4', '0.5']
               colocatedDatabases:
                 description: |-
                   Numbers of the databases whose keys all stay on one shard, which speeds up commands and

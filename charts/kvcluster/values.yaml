@@ -51,8 +51,8 @@ autoscaling:
 virtualNodes: null
 placement: null
 
-# "0.3" keeps the formats of release 0.3.0, so that you can roll back, and "0.4" finalizes an upgrade
-# at once. With null, an upgrade is finalized after seven days of healthy running.
+# "0.3" or "0.4" keeps the formats of that release, so that you can roll back, and "0.5" finalizes an
+# upgrade at once. With null, an upgrade is finalized after seven days of healthy running.
 clusterVersion: null
 
 # Enables hash tags on a cluster that was created before ringkv supported them. This cannot be

@@ -153,8 +153,8 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     #[arg(value_parser = BoolishValueParser::new())]
     leases: Option<bool>,
-    /// Cluster version: 0.3 keeps the formats of release 0.3.0, so that you can roll back; 0.4
-    /// finalizes an upgrade now; auto does so after seven days [default: auto; saved]
+    /// Cluster version: 0.3 or 0.4 keeps the formats of that release, so that you can roll back;
+    /// 0.5 finalizes an upgrade now; auto does so after seven days [default: auto; saved]
     #[arg(long, value_name = "VERSION")]
     cluster_version: Option<Pin>,
     /// Maximum number of connected Redis clients [default: 10000; saved]

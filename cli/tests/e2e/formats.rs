@@ -70,7 +70,7 @@ fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()
         cluster.change("/scale", json!({ "servers": 1 })).await?;
         cluster.wait_settled(1).await?;
         require_contents_of_0_3_0(&cluster).await?;
-        cluster.wait_version("0.4", "Finalized").await?;
+        cluster.wait_version("0.4", "Pinned").await?;
         cluster.stop().await
     })
 }
@@ -94,7 +94,7 @@ fn the_replicas_and_saved_options_of_0_4_0_open_whole() -> anyhow::Result<()> {
         ensure!(info.contains("cluster_enabled:1"), "--discovery cluster was lost: {info}");
         let saved = fs::read_to_string(cluster.data.join("cluster.json"))?;
         ensure!(saved.contains(r#""pipeline_order": "strict""#), "{saved}");
-        cluster.wait_version("0.4", "Finalized").await?;
+        cluster.wait_version("0.4", "Pinned").await?;
         cluster.stop().await
     })
 }

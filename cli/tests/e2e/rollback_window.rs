@@ -36,10 +36,10 @@ fn a_cluster_keeps_its_version_until_it_has_been_healthy_for_a_week() -> anyhow:
         ensure!(cluster.output().contains(&format!("warning: {line}")), "{}", cluster.output());
 
         restart_after(&mut cluster, 7 * DAY).await?;
-        cluster.wait_version("0.4", "Finalized").await?;
+        cluster.wait_version("0.5", "Finalized").await?;
         cluster.stop().await?;
         cluster.start_with(&["--cluster-version=0.3"]).await?;
-        cluster.wait_version("0.4", "PinIgnored").await?;
+        cluster.wait_version("0.5", "PinIgnored").await?;
         cluster.stop().await
     })
 }

@@ -75,8 +75,8 @@ fn load_test_large_values_are_read_moved_and_restored_with_less_memory() -> anyh
 
 /// This takes a run of its own, because a cluster keeps its version under `--child-program`.
 async fn finalize(cluster: &mut LocalCluster) -> anyhow::Result<()> {
-    cluster.start_with(&["--cluster-version=0.4"]).await?;
-    cluster.wait_version("0.4", "Finalized").await?;
+    cluster.start_with(&["--cluster-version=0.5"]).await?;
+    cluster.wait_version("0.5", "Finalized").await?;
     cluster.stop().await
 }
 

@@ -17,7 +17,7 @@ fn upgraded() -> Case {
     case.observed.images.extend(case.cluster.spec.image.clone());
     case.document.as_mut().unwrap().format = ClusterVersion::V0_3.number();
     case.ring.shard_versions =
-        Some(ShardVersions { recorded: ClusterVersion::V0_3, supported: ClusterVersion::V0_4 });
+        Some(ShardVersions { recorded: ClusterVersion::V0_3, supported: ClusterVersion::V0_5 });
     case
 }
 
@@ -42,7 +42,7 @@ fn only_a_healthy_cluster_on_the_same_image_is_finalized() {
         reconcile(&mut case, &after(WEEK));
         let upgrade = case.observed.upgrade.unwrap();
         assert!(upgrade.max_version(&WindowRecord::default()) <= ClusterVersion::BASELINE);
-        upgrade.max_version(&upgrade.record) == ClusterVersion::V0_4
+        upgrade.max_version(&upgrade.record) == ClusterVersion::V0_5
     };
     assert!(finalizes(|_| ()));
     assert!(!finalizes(|case| case.cluster.spec.image = Some("earlier".to_owned())));

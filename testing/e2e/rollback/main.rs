@@ -70,7 +70,8 @@ fn the_previous_release_reads_and_keeps_the_saved_options() -> anyhow::Result<()
     scenario(async {
         let mut cluster = LocalCluster::prepare(Options::shards(2))?;
         let options = ["--pipeline-order=strict", "--max-clients=99", "--max-value-bytes=1MiB"];
-        cluster.start_with(&options).await?;
+        let pin = format!("--cluster-version={}", Release::PREVIOUS.version);
+        cluster.start_with(&[&options[..], &[&pin]].concat()).await?;
         cluster.stop().await?;
         start(&mut cluster, Release::PREVIOUS).await?;
         scale(&mut cluster, 1).await?;
@@ -139,7 +140,7 @@ async fn roll_back(options: Options, release: Release) -> anyhow::Result<()> {
     if release.needs_finalization() {
         let refusal =
             start(&mut cluster, release).await.err().context("it opened finalized data")?;
-        ensure!(format!("{refusal:#}").contains("has format 15"), "{refusal:#}");
+        ensure!(format!("{refusal:#}").contains("has format 16"), "{refusal:#}");
     }
     cluster.start_with(&[]).await?;
     written.verify(&cluster.resp).await?;

@@ -15,7 +15,7 @@ pub struct Release {
 }
 
 /// The cluster version after an upgrade to this release is finalized.
-pub const NEWEST_VERSION: &str = "0.4";
+pub const NEWEST_VERSION: &str = "0.5";
 
 impl Release {
     /// The latest release, 0.4.0.

@@ -155,9 +155,10 @@ pub struct KvClusterSpec {
     #[schemars(length(max = 512))]
     #[x_kube(validation = rules::IMAGE)]
     pub image: Option<String>,
-    /// Pins the cluster version, which decides the stored formats. With "0.3", you can roll back to
-    /// release 0.3.0; "0.4" finalizes an upgrade once it is rolled out. If unset, an upgrade is
-    /// finalized after seven days of healthy running. The version never decreases.
+    /// Pins the cluster version, which decides the stored formats. With "0.3" or "0.4", you can
+    /// roll back to release 0.3.0 or 0.4.0; "0.5" finalizes an upgrade once it is rolled out. If
+    /// unset, an upgrade is finalized after seven days of healthy running. The version never
+    /// decreases.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = rules::CLUSTER_VERSION)]

@@ -168,8 +168,9 @@ pub(crate) const RESTRICTIONS_NEED_FINALIZATION: Rule = (
 
 /// A lower version than before is accepted, so that `helm rollback` does not fail.
 pub(crate) const CLUSTER_VERSION: Rule = (
-    "self in ['0.3', '0.4']",
-    "clusterVersion must be \"0.3\" or \"0.4\"; omit it to finalize an upgrade after seven days",
+    "self in ['0.3', '0.4', '0.5']",
+    "clusterVersion must be \"0.3\", \"0.4\" or \"0.5\"; omit it to finalize an upgrade after \
+     seven days",
 );
 
 /// Rejects exponents and the milli suffix, which Kubernetes allows in other quantities.

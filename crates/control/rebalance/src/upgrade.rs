@@ -123,8 +123,11 @@ impl RollbackWindow {
         // Only in a healthy cluster has every shard told its version.
         let is_uncertain = self.record.is_finalizing && !input.is_healthy;
         self.record.is_finalizing = !input.cannot_finalize() && (is_due || is_uncertain);
-        let in_use =
-            if self.record.is_finalizing { ClusterVersion::NEWEST } else { input.recorded() };
+        let in_use = match self.record.is_finalizing {
+            true if is_uncertain => ClusterVersion::NEWEST,
+            true => input.recorded().max(due_version),
+            false => input.recorded(),
+        };
         let stage = self.stage(input);
         let is_counting_down = matches!(stage, UpgradeStage::Open | UpgradeStage::Closing);
         let status = VersionStatus {

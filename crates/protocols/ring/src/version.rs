@@ -27,6 +27,8 @@ pub enum Feature {
     SharedLocks,
     /// Roles that name databases, and invalidations that do.
     ConfinedRoles,
+    /// Key counts that are stored with a shard.
+    StoredCounts,
 }
 
 impl Feature {
@@ -40,12 +42,13 @@ impl Feature {
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
             Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
+            Self::StoredCounts => ClusterVersion::V0_5,
         }
     }
 }
 
 /// Every version with its name, oldest first. An upgrade passes through each of them.
-const VERSIONS: [(ClusterVersion, &str); 7] = [
+const VERSIONS: [(ClusterVersion, &str); 8] = [
     (ClusterVersion::V0_1, "0.1"),
     (ClusterVersion::V0_2, "0.2"),
     (Feature::Summaries.version(), "0.3-pre1"),
@@ -53,6 +56,7 @@ const VERSIONS: [(ClusterVersion, &str); 7] = [
     (Feature::Redis74.version(), "0.3-pre3"),
     (ClusterVersion::V0_3, "0.3"),
     (ClusterVersion::V0_4, "0.4"),
+    (ClusterVersion::V0_5, "0.5"),
 ];
 
 impl ClusterVersion {
@@ -64,8 +68,10 @@ impl ClusterVersion {
     pub const V0_3: Self = Self(13);
     /// The version of release 0.4.0.
     pub const V0_4: Self = Self(15);
+    /// The version of release 0.5.0.
+    pub const V0_5: Self = Self(16);
     /// The newest version that this release supports.
-    pub const NEWEST: Self = Self::V0_4;
+    pub const NEWEST: Self = Self::V0_5;
     /// The oldest version that can be pinned. An upgrade reaches it without a rollback window.
     pub const BASELINE: Self = Self::V0_3;
 
@@ -188,15 +194,18 @@ mod tests {
     fn only_the_versions_since_the_baseline_can_be_pinned() {
         assert_eq!("0.3".parse().map(ClusterVersion::number), Ok(13));
         assert_eq!("0.4".parse().map(ClusterVersion::number), Ok(15));
-        for text in ["0.2", "0.3-pre1", "0.3.0", "13", "0.5", ""] {
-            assert_eq!(text.parse::<ClusterVersion>().unwrap_err().to_string(), "use 0.3 or 0.4");
+        for text in ["0.2", "0.3-pre1", "0.3.0", "13", "0.6", ""] {
+            assert_eq!(
+                text.parse::<ClusterVersion>().unwrap_err().to_string(),
+                "use 0.3 or 0.4 or 0.5"
+            );
         }
     }
 
     #[test]
     fn each_version_names_the_oldest_release_that_reads_it() {
         let releases: Vec<_> = ClusterVersion::all().map(ClusterVersion::oldest_release).collect();
-        assert_eq!(releases.join(" "), "0.1.0 0.2.0 0.3.0 0.3.0 0.3.0 0.3.0 0.4.0");
+        assert_eq!(releases.join(" "), "0.1.0 0.2.0 0.3.0 0.3.0 0.3.0 0.3.0 0.4.0 0.5.0");
         assert!(ClusterVersion::all().is_sorted());
         assert_eq!(ClusterVersion::all().next_back(), Some(ClusterVersion::NEWEST));
     }

@@ -79,7 +79,7 @@ fn the_status_names_the_owner_of_the_slot() {
 fn a_new_ring_has_the_newest_format_that_all_shards_read() {
     let mut world = World::new(3, 5);
     for (readable, restoring, expected) in [
-        (99, false, 15),
+        (99, false, 16),
         (15, true, 15),
         (14, false, 13),
         (14, true, 14),

@@ -9,7 +9,7 @@ use crate::change::{first_document, propose};
 use crate::tests::world::{CLUSTER, Fault, World};
 
 const OLD: ClusterVersion = ClusterVersion::V0_3;
-const NEW: ClusterVersion = ClusterVersion::V0_4;
+const NEW: ClusterVersion = ClusterVersion::V0_5;
 const INSTRUCTIONS: PinInstructions = PinInstructions { pin: "pin", unpin: "unpin" };
 
 /// The real planner and shards, with a window that is driven as the operator drives it.
@@ -78,7 +78,7 @@ fn an_upgrade_is_finalized_after_seven_days_with_a_day_of_warning() {
     assert_eq!(
         status.to_string(),
         "cluster version 0.3: you can roll back to 0.3.0 for another 6 d 23 h of healthy running; \
-         pin 0.3 to keep that option, or 0.4 to give it up now"
+         pin 0.3 to keep that option, or 0.5 to give it up now"
     );
     assert_eq!(cluster.run(142).stage, UpgradeStage::Open);
     assert_eq!(cluster.run(1).stage, UpgradeStage::Closing);
@@ -86,7 +86,7 @@ fn an_upgrade_is_finalized_after_seven_days_with_a_day_of_warning() {
     assert_eq!(cluster.settle().seconds_left, Some(HOUR_SECONDS));
     assert_eq!(cluster.run(1).stage, UpgradeStage::Finalizing);
     let status = cluster.settle();
-    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalized, "0.4.0"));
+    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalized, "0.5.0"));
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn no_rollback_is_offered_while_an_unreachable_shard_may_have_finalized() {
     cluster.apply(Event::RestartCoordinator);
     cluster.apply(Event::Pin(true));
     let status = cluster.run(1);
-    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalizing, "0.4.0"));
+    assert_eq!((status.stage, &*status.oldest_release), (UpgradeStage::Finalizing, "0.5.0"));
     cluster.world.heal();
     assert_eq!(cluster.settle().stage, UpgradeStage::Pinned);
 }

@@ -4,7 +4,7 @@ use crate::MIGRATION_PARTS;
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
 /// One frozen document per format version. Every later release must be able to read them.
-const FIXTURES: [(u32, &str); 15] = [
+const FIXTURES: [(u32, &str); 16] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
     (3, include_str!("../../fixtures/ring-document-3.json")),
@@ -20,6 +20,7 @@ const FIXTURES: [(u32, &str); 15] = [
     (13, include_str!("../../fixtures/ring-document-13.json")),
     (14, include_str!("../../fixtures/ring-document-14.json")),
     (15, include_str!("../../fixtures/ring-document-15.json")),
+    (16, include_str!("../../fixtures/ring-document-16.json")),
 ];
 
 fn incarnation(number: usize) -> String {
@@ -52,7 +53,7 @@ fn fixtures_round_trip_unchanged() {
             expected.colocated_databases = DatabaseSet::from_iter([2, 15]);
             expected.closed_databases = DatabaseSet::from_iter([3]);
         }
-        expected.restoring = format == 15;
+        expected.restoring = format >= 15;
         if format == 13 {
             expected.members[0].salts.clear();
             expected.members[0].tokens = vec![0x2a, 0xab_cdef];
@@ -89,7 +90,7 @@ fn every_format_maps_to_a_version_and_a_mode_and_back() {
         assert_eq!(encoded, document);
         document.version().number()
     });
-    assert_eq!(versions, [2, 2, 2, 2, 5, 5, 7, 7, 9, 9, 11, 11, 13, 13, 15]);
+    assert_eq!(versions, [2, 2, 2, 2, 5, 5, 7, 7, 9, 9, 11, 11, 13, 13, 15, 16]);
 }
 
 #[test]
@@ -191,15 +192,15 @@ fn invalid_chosen_tokens_are_rejected() {
 
 #[test]
 fn a_newer_format_is_reported_as_unknown() {
-    let error = RingDocument::from_json(br#"{"format": 16, "all": "different"}"#).unwrap_err();
-    assert_eq!(error, DocumentError::UnknownFormat(16));
+    let error = RingDocument::from_json(br#"{"format": 17, "all": "different"}"#).unwrap_err();
+    assert_eq!(error, DocumentError::UnknownFormat(17));
     let error = RingDocument::from_json(b"{").unwrap_err();
     assert!(matches!(error, DocumentError::Unreadable(_)));
 }
 
 #[test]
 fn invalid_documents_are_rejected() {
-    check_invalid(|document| document.format = 16, "format 16");
+    check_invalid(|document| document.format = 17, "format 17");
     // Release 0.3.0 would ignore the field, and serve a partly restored cluster.
     check_invalid(|ring| (ring.format, ring.restoring) = (13, true), "the field `restoring`");
     let two = DatabaseSet::from_iter([2]);
@@ -207,7 +208,7 @@ fn invalid_documents_are_rejected() {
     check_invalid(|it| (it.format, it.closed_databases) = (4, two), "cannot have colocated");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
-    check_invalid(|document| document.tag_migration = migration, "format 15 cannot have");
+    check_invalid(|document| document.tag_migration = migration, "format 16 cannot have");
     let beyond = Some(TagMigration { done: MIGRATION_PARTS, moving: true });
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");

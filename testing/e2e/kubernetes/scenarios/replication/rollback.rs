@@ -177,8 +177,8 @@ fn finalize_after_erasure(fixture: &Fixture) -> anyhow::Result<()> {
     let erased = condition(&resource, "SettingsErased").context("nothing is reported as erased")?;
     let message = erased["message"].as_str().unwrap_or_default();
     ensure!(message.contains(r#"installed: spec.clusterVersion: "0.3". Set"#), "{message}");
-    fixture.cluster.patch_spec(&json!({ "clusterVersion": "0.4" }))?;
-    let resource = wait_version(fixture, "0.4", "Finalized")?;
+    fixture.cluster.patch_spec(&json!({ "clusterVersion": "0.5" }))?;
+    let resource = wait_version(fixture, "0.5", "Finalized")?;
     ensure!(condition(&resource, "SettingsErased").is_none(), "{}", resource["status"]);
     Ok(())
 }
