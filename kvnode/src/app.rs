@@ -135,7 +135,8 @@ pub(crate) fn assemble(
         "Reads of stored data that failed",
         opened.store.read_failures().count(),
     );
-    let usage = UsageMeter::new(opened.store.clone(), config.data_dir.clone());
+    let usage =
+        UsageMeter::new(opened.store.clone(), config.data_dir.clone(), Arc::clone(&metrics));
     registry.register_collector(Box::new(usage));
     registry.register_collector(Box::new(config.memory.clone()));
     opened.store.charge_memtables_to(&config.memory.shared);

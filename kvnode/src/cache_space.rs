@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use capacity::Volumes;
 use shell::drain::DrainToken;
-use store::{Store, Sweeper};
+use store::{Pruner, Store};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
@@ -91,7 +91,7 @@ impl CacheSpace {
                     && self.is_prune_due(n_writes - n_pruned)
             {
                 n_pruned = n_writes;
-                prune(Sweeper::new(self.store.clone()), 0, &drain).await;
+                prune(Pruner::new(self.store.clone()), 0, &drain).await;
                 rested_at = Instant::now() + started.elapsed();
             }
         }

@@ -141,7 +141,7 @@ pub(crate) async fn run(
         ownership: ownership.clone(),
         store: store.clone(),
         store_dir: replica.is_none().then(|| config.data_dir.join(STORE_DIR)),
-        usage: UsageMeter::new(store.clone(), config.data_dir.clone()),
+        usage: UsageMeter::new(store.clone(), config.data_dir.clone(), Arc::clone(&client_metrics)),
         volumes: parts.volumes.subscribe(),
         client_metrics,
         clock: clock.clone(),

@@ -2,9 +2,12 @@
 //!
 //! A write does not read the record that it replaces, so it cannot maintain a count. The store
 //! instead counts the writes to each slice of the ring, and this task rescans the slices that have
-//! changed. While it lacks the CPU budget to keep up, it estimates the rest.
+//! changed. In a large shard, the writes pay for those scans, and the counts are stored. While it
+//! lacks the budget to keep up, it estimates the rest.
 
 mod budget;
+mod contents;
+mod persistence;
 mod slices;
 mod slots;
 mod tally;
@@ -29,7 +32,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::executor::{ControlRequest, ControlSender};
 use crate::metrics::Metrics;
-use budget::{Budget, Pace};
+use budget::{Budget, Credit, Pace};
+use persistence::Persistence;
 use slices::{Recount, Slices, Step};
 
 /// Pause between rounds.
@@ -43,8 +47,9 @@ const MAX_ROUND_TIME: Duration = Duration::from_millis(400);
 /// A step ends after this many records, or after this many bytes of records.
 const MAX_STEP_RECORDS: usize = 1_024;
 const MAX_STEP_BYTES: usize = 1 << 20;
-/// Longer values are stored apart from their headers, so a count does not read them.
-const MAX_READ_VALUE_BYTES: usize = 4 << 10;
+/// A first count is finite, and the statistics are wrong without it. It may therefore read this
+/// many times as fast as other housekeeping.
+const FIRST_COUNT_SPEED: u64 = 4;
 /// About what an entry of a table takes besides its key and value, including its filter bits.
 const ENTRY_OVERHEAD_BYTES: usize = 6;
 
@@ -106,6 +111,7 @@ impl Counting {
                 self.publish(report, &mut published);
             } else {
                 counter.budget.refill(elapsed);
+                counter.credit.refill(elapsed);
             }
             counter.answer(&mut waiting, previous_round);
             let pause = if waiting.is_empty() { ROUND_PAUSE } else { HURRIED_ROUND_PAUSE };
@@ -161,6 +167,8 @@ struct Counter {
     store: Store,
     slices: Slices,
     budget: Budget,
+    credit: Credit,
+    persistence: Persistence,
     /// The flushes as of the last round.
     flushes: Flushes,
     /// When the store's budget for background reads allows the next step.
@@ -180,6 +188,8 @@ impl Counter {
             store,
             slices,
             budget,
+            credit: Credit::default(),
+            persistence: Persistence::default(),
             flushes: Flushes::default(),
             paused_until: Instant::now(),
             n_writes: 0,
@@ -195,6 +205,7 @@ impl Counter {
         let is_due = |(request, since): &mut Waiting| {
             !request.is_fresh
                 || !self.slices.has_due_slices()
+                || !self.may_scan()
                 || is_busy && *since <= previous_round
                 || since.elapsed() >= MAX_PROFILE_WAIT
         };
@@ -209,13 +220,24 @@ impl Counter {
         }
     }
 
+    /// Whether another step is paid for. A small shard keeps exact counts whatever that costs.
+    fn may_scan(&self) -> bool {
+        self.credit.is_positive() || !self.slices.is_complete() || self.slices.size().is_small()
+    }
+
     fn has_work(&self) -> bool {
-        !self.is_settled || self.store.write_counts().total() != self.n_writes
+        !self.is_settled
+            || self.persistence.is_outdated()
+            || self.store.write_counts().total() != self.n_writes
     }
 
     /// Counts outdated slices for as long as the budget allows, or until `should_stop` is true.
-    fn count(&mut self, round: &Round, mut should_stop: impl FnMut() -> bool) -> Report {
+    fn count(&mut self, round: &Round, should_stop: impl FnMut() -> bool) -> Report {
+        let mut n_restored_writes = 0;
         if let Some(owned) = &round.owned {
+            if !owned.is_empty() {
+                n_restored_writes = self.persistence.restore(&self.store, &mut self.slices);
+            }
             self.slices.set_owned(owned);
         }
         let flushes = self.store.flushes().unwrap_or_default();
@@ -231,24 +253,40 @@ impl Counter {
             Pace::of(round.elapsed, round.n_commands.max(n_writes), self.slices.is_complete());
         self.pace = pace;
         self.budget.refill(round.elapsed);
+        self.credit.refill(round.elapsed);
+        self.credit.earn(n_owned_writes + n_restored_writes, self.slices.size());
+        self.scan_slices(round.now_ms, should_stop);
 
-        // The first count is not charged: it is finite, and the statistics are wrong without it.
+        let (stored, large_keys) = self.slices.end_round();
+        let is_moving = n_owned_writes < n_writes;
+        self.is_settled = self.slices.is_exact() && !is_moving;
+        self.credit.limit_to(self.slices.n_uncounted_writes(), self.slices.size());
+        self.persistence.save(&self.store, &mut self.slices, round.elapsed, n_owned_writes);
+        Report { stored, large_keys, is_partial: is_moving || !self.slices.is_complete() }
+    }
+
+    fn scan_slices(&mut self, now_ms: u64, mut should_stop: impl FnMut() -> bool) {
         let is_first_count = !self.slices.is_complete();
-        let available = self.budget.available(pace);
-        let (started, cpu_before) = (Instant::now(), thread_time());
+        let is_free = is_first_count || self.slices.size().is_small();
+        let available = self.budget.available(self.pace);
+        let started = Instant::now();
+        let cpu_before = thread_time();
         let spent = || thread_time().saturating_sub(cpu_before);
         while spent() < available
+            && (is_free || self.credit.is_positive())
             && started.elapsed() < MAX_ROUND_TIME
             && Instant::now() >= self.paused_until
             && !should_stop()
             && let Some(mut recount) = self.slices.next_recount()
         {
-            let mut n_bytes = 0;
-            let step = scan(&self.store, &mut recount, round.now_ms, &mut n_bytes);
-            if !is_first_count {
-                self.paused_until =
-                    Instant::now() + self.store.charge_background_read(n_bytes as u64);
+            let before = recount.contents.size;
+            let step = scan(&self.store, &mut recount, now_ms);
+            let n_bytes = recount.contents.size.n_bytes - before.n_bytes;
+            if !is_free {
+                self.credit.spend(n_bytes);
             }
+            let charged_bytes = if is_first_count { n_bytes / FIRST_COUNT_SPEED } else { n_bytes };
+            self.paused_until = Instant::now() + self.store.charge_background_read(charged_bytes);
             let step = step.unwrap_or_else(|error| {
                 // The store has already reported the error.
                 let error = error.or_fatal();
@@ -257,23 +295,12 @@ impl Counter {
             });
             self.slices.end_step(recount, step);
         }
-        self.budget.spend(pace, spent());
-
-        let (stored, large_keys) = self.slices.end_round();
-        let is_moving = n_owned_writes < n_writes;
-        self.is_settled = self.slices.is_exact() && !is_moving;
-        Report { stored, large_keys, is_partial: is_moving || !self.slices.is_complete() }
+        self.budget.spend(self.pace, spent());
     }
 }
 
 /// Runs one step of a count. A record that expires later is counted again when it is swept.
-/// Adds the bytes that it has read to `n_read_bytes`.
-fn scan(
-    store: &Store,
-    recount: &mut Recount,
-    now_ms: u64,
-    n_read_bytes: &mut usize,
-) -> Result<Step, StoreError> {
+fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, StoreError> {
     let after = recount.after.take();
     let mut n_bytes = 0;
     let describe = |key: &RecordKey, pages: PageRange| describe_collection(store, key, pages);
@@ -284,7 +311,7 @@ fn scan(
         let header = record.header();
         let value_bytes = header.as_ref().map_or(0, |header| header.value_bytes);
         n_bytes += key.key().len() + value_bytes;
-        *n_read_bytes += key.key().len() + value_bytes.min(MAX_READ_VALUE_BYTES);
+        recount.contents.size.add_record(key.as_bytes().len() + record.scanned_bytes());
         match header {
             Ok(header) if header.is_live(now_ms) => {
                 let stored_bytes = match flushes.hides(&key, header.version) {

@@ -39,7 +39,8 @@ use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
-pub(crate) use control::garbage::{Bookmark, Collected, live_head};
+pub(crate) use control::expiry::Expired;
+pub(crate) use control::garbage::{Bookmark, Collected, live_head, preview_collection};
 pub(crate) use control::requests::{
     BarrierRequest, BegunHold, ControlRequest, ControlSender, DatabaseRequest, EvictionRequest,
     OpenedCapture, ReplicaSample,
@@ -48,6 +49,7 @@ pub(crate) use eviction::{ScanResult, ScanStep};
 pub(crate) use handlers::range::ChunkResult;
 pub(crate) use handlers::rehearsal::ReadPlan;
 pub(crate) use handlers::rename::INTENTS_EXPIRY_MS;
+pub(crate) use handlers::scanned::ScanJob;
 pub(crate) use handlers::transact::Prefetch;
 pub(crate) use limits::ExecutorLimits;
 pub(crate) use locks::LockWaiter;
@@ -63,6 +65,7 @@ use crate::metrics::Metrics;
 use context::TaskContext;
 use control::barrier::Barrier;
 use eviction::EvictionDriver;
+use handlers::scanned::ScannedChunk;
 use locks::Locks;
 use messaging::broker::Broker;
 use messaging::trackers::Trackers;
@@ -120,6 +123,10 @@ pub(crate) struct Executor {
     /// The keys of the current command. A field, so that its allocation is reused.
     keys: Vec<RecordKey>,
     upcoming: UpcomingGets,
+    /// The size of the store's SSTs at the last sample.
+    table_bytes: u64,
+    /// The chunks that other threads have run. Those of abandoned commands go with the next sample.
+    scanned: Vec<ScannedChunk>,
 }
 
 impl Executor {
@@ -180,6 +187,8 @@ impl Executor {
             may_have_been_slow: false,
             keys: Vec::new(),
             upcoming: UpcomingGets::default(),
+            table_bytes: 0,
+            scanned: Vec::new(),
         }
     }
 

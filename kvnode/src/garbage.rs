@@ -16,7 +16,7 @@ use store::{NOMINATION, Store, StoreError};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::executor::{Collected, ControlRequest, ControlSender, live_head};
+use crate::executor::{Collected, ControlRequest, ControlSender, live_head, preview_collection};
 
 /// Number of garbage lists or collections checked in one step.
 const STEP_ENTRIES: usize = 128;
@@ -26,6 +26,11 @@ const PAUSE_FACTOR: u32 = 100;
 const MAX_STEP_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
+/// The pass over all collections waits for one write for this many of them, beyond the first
+/// [`FEW_COLLECTIONS`]. It waits no longer than [`MAX_PASS_DELAY`], and not on a full disk.
+const COLLECTIONS_PER_WRITE: u64 = 4;
+const FEW_COLLECTIONS: u64 = 4_096;
+const MAX_PASS_DELAY: Duration = Duration::from_secs(24 * 3_600);
 /// Pause after a full batch of deletions, so that clients are served in between.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
@@ -56,22 +61,47 @@ struct Step {
     last: Option<List>,
 }
 
+/// A pass that has found no garbage.
+#[derive(Clone, Copy)]
+struct CleanPass {
+    /// The store's total writes at its start.
+    n_writes: u64,
+    n_entries: u64,
+    at: Instant,
+}
+
+impl CleanPass {
+    fn is_outdated(self, n_writes: u64, is_disk_full: bool) -> bool {
+        let n_new_writes = n_writes - self.n_writes;
+        let is_paid_for = self.n_entries <= FEW_COLLECTIONS + n_new_writes * COLLECTIONS_PER_WRITE;
+        n_new_writes > 0 && (is_paid_for || is_disk_full || self.at.elapsed() >= MAX_PASS_DELAY)
+    }
+}
+
 impl Collector {
     /// Runs until the drain signal. While nothing changes, it reads nothing.
     pub(crate) async fn run(mut self) -> Option<()> {
-        let mut clean_at = None;
+        let mut clean: Option<CleanPass> = None;
         loop {
             self.pause(PASS_PAUSE).await?;
             let n_writes = self.store.write_counts().total();
-            let has_changed = clean_at != Some(n_writes) || self.owned.has_changed().ok()?;
-            if has_changed && !planted::is(Bug::KeepGarbagePages) {
-                clean_at = self.pass().await?.then_some(n_writes);
+            let is_due = self.owned.has_changed().ok()?
+                || clean.is_none_or(|it| it.is_outdated(n_writes, self.store.is_disk_full()));
+            if is_due && !planted::is(Bug::KeepGarbagePages) {
+                let n_entries = self.pass().await?;
+                clean = n_entries.map(|n_entries| CleanPass {
+                    n_writes,
+                    n_entries,
+                    at: Instant::now(),
+                });
             }
         }
     }
 
-    /// Checks every entry once. Returns whether there was no garbage, or `None` at shutdown.
-    async fn pass(&mut self) -> Option<bool> {
+    /// Checks every entry once. If there was no garbage, returns about how many there are. Returns
+    /// `None` at shutdown.
+    async fn pass(&mut self) -> Option<Option<u64>> {
+        let mut n_entries = 0;
         let (owned, mut after, mut is_clean) = (self.owned.borrow_and_update().clone(), None, true);
         let source = self.source;
         loop {
@@ -79,7 +109,7 @@ impl Collector {
             let step =
                 shell::blocking::run(move || check(source, store, &owned, after)).await.ok()?;
             let Ok(Step { garbage, live, last }) = step.map_err(log_or_exit) else {
-                return Some(false);
+                return Some(None);
             };
             let pause =
                 step_pause(source, started.elapsed(), garbage.len(), self.store.is_disk_full());
@@ -93,14 +123,21 @@ impl Collector {
             self.pause(pause).await?;
             after = last;
             if after.is_none() {
-                return Some(is_clean);
+                return Some(is_clean.then_some(n_entries));
             }
+            n_entries += STEP_ENTRIES as u64;
         }
     }
 
     async fn collect(&self, (range, list): List) -> Option<()> {
         let mut from = None;
         loop {
+            let store = self.store.clone();
+            let preview = move || {
+                preview_collection(store, range, list, from.as_ref());
+                from
+            };
+            from = shell::blocking::run(preview).await.ok()?;
             let (done, reply) = oneshot::channel();
             let _ = self.requests.send(ControlRequest::Collect { range, list, from, done });
             from = match reply.await.ok()?.map_err(log_or_exit) {
@@ -166,6 +203,16 @@ fn log_or_exit(error: impl Into<CommandError>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_writes_between_two_passes_grow_with_the_number_of_collections() {
+        let pass = |n_entries| CleanPass { n_writes: 0, n_entries, at: Instant::now() };
+        assert!(pass(FEW_COLLECTIONS).is_outdated(1, false) && !pass(0).is_outdated(0, true));
+        assert!(
+            pass(100_000).is_outdated(25_000, false) && !pass(1_000_000).is_outdated(25_000, false)
+        );
+        assert!(pass(1_000_000).is_outdated(1, true));
+    }
 
     #[test]
     fn only_the_pass_over_all_collections_is_slow_and_not_on_a_full_disk() {

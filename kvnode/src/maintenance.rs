@@ -1,13 +1,15 @@
 //! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
 //! collecting garbage, reserving versions and reclaiming disk space.
 
+mod expiry;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use ring::RangeSet;
 use shard_api::view::Replication;
 use shell::drain::{Drain, DrainToken};
-use store::{ExpiredKeys, HybridClock, Store, StoreError, Sweeper};
+use store::{HybridClock, Pruner, Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -17,15 +19,10 @@ use crate::databases::Upkeep;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS, ReplicaSample};
 use crate::garbage::{Collector, Source};
 use crate::metrics::Metrics;
+use expiry::Expiry;
 
-/// Maximum number of records per sweep. The data thread removes them all between two commands.
-const SWEEP_RECORDS: usize = 256;
-/// Delay between sweeps when no more records have expired.
-const SWEEP_IDLE_DELAY: Duration = Duration::from_millis(500);
-/// Delay between sweeps when there is a backlog, so that clients are served in between.
-const SWEEP_BUSY_DELAY: Duration = Duration::from_millis(2);
-/// For how long sweeps stay busy after one has left expired fields behind.
-const BACKLOG_TIME: Duration = Duration::from_millis(50);
+/// The number of index entries that one step of pruning checks.
+const PRUNED_ENTRIES: usize = 256;
 const ABANDONED_INTERVAL: Duration = Duration::from_millis(500);
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks of the version reservation.
@@ -34,6 +31,9 @@ const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_STALE_CHECK_PAUSE: Duration = Duration::from_secs(30);
 /// Ratio of the pause after such a check to the check's duration.
 const STALE_CHECK_PAUSE_FACTOR: u32 = 500;
+/// A check waits for one write for this many keys with a TTL, beyond the first [`FEW_KEYS`].
+const KEYS_PER_WRITE: u64 = 8;
+const FEW_KEYS: u64 = 100_000;
 /// Pruning blocks commits, so each chunk is followed by a pause this many times as long.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
 /// Interval between samples of the statistics. Each changed sample is sent to every router.
@@ -77,7 +77,14 @@ pub(crate) fn start(
         || Upkeep { store: store.clone(), requests: requests.clone(), drain: drain.token() };
     shell::task::spawn(upkeep().purge_flushed());
     shell::task::spawn(upkeep().maintain_indexes());
-    shell::task::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
+    let expiry = Expiry {
+        store: store.clone(),
+        clock: clock.clone(),
+        requests,
+        metrics: Arc::clone(metrics),
+        drain: drain.token(),
+    };
+    shell::task::spawn(expiry.run());
     shell::task::spawn(manage_space(store.clone(), drain.token()));
     shell::task::spawn(reserve_versions(clock.clone(), drain.token()));
     sizes
@@ -148,37 +155,6 @@ async fn manage_space(store: Store, drain: DrainToken) {
     }
 }
 
-/// Removes expired records.
-async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain: DrainToken) {
-    let mut sweeper = Sweeper::new(store);
-    // When expired fields were last left over. Their hash may take a few sweeps to come up again.
-    let mut backlog_at = None;
-    loop {
-        let now_ms = clock.expiry_now();
-        let batch = shell::blocking::run(move || {
-            let expired = sweeper.next(now_ms, SWEEP_RECORDS);
-            (sweeper, expired)
-        });
-        let Ok((returned_sweeper, expired)) = batch.await else { return };
-        sweeper = returned_sweeper;
-        let expired = expired.unwrap_or_else(|error| {
-            log_or_exit(error, "cannot scan for expired records");
-            ExpiredKeys::default()
-        });
-        if !expired.keys.is_empty() {
-            let (removed, reply) = oneshot::channel();
-            let _ = requests.send(ControlRequest::Expire { keys: expired.keys, removed });
-            let Ok(has_backlog) = reply.await else { return };
-            backlog_at = has_backlog.then(Instant::now).or(backlog_at);
-        }
-        let is_busy = expired.has_more || backlog_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME);
-        let delay = if is_busy { SWEEP_BUSY_DELAY } else { SWEEP_IDLE_DELAY };
-        if !sleep_unless_draining(&drain, delay).await {
-            return;
-        }
-    }
-}
-
 /// Triggers reports of abandoned renames and transactions to routers, and prunes the index entries
 /// of finished renames.
 async fn report_abandoned(store: Store, requests: ControlSender, drain: DrainToken) {
@@ -200,21 +176,28 @@ async fn report_abandoned(store: Store, requests: ControlSender, drain: DrainTok
 }
 
 /// Drops the index entries of deleted and overwritten records if they are the majority. They would
-/// otherwise take up space until their TTLs elapse. Checks only if there have been writes.
+/// otherwise take up space until their TTLs elapse. The checks cost in proportion to the writes.
 async fn prune_when_stale(
     store: Store,
     mut counted: watch::Receiver<Option<u64>>,
     drain: DrainToken,
 ) {
+    let mut n_checked_writes = 0;
     // The sender is dropped at shutdown.
     while counted.changed().await.is_ok() {
         let Some(n_expiring) = *counted.borrow_and_update() else { continue };
-        let (sweeper, started) = (Sweeper::new(store.clone()), Instant::now());
-        let check = shell::blocking::run(move || (sweeper.is_mostly_stale(n_expiring), sweeper));
-        let Ok((is_stale, sweeper)) = check.await else { return };
+        let n_writes = store.write_counts().total();
+        if n_expiring > FEW_KEYS + (n_writes - n_checked_writes) * KEYS_PER_WRITE {
+            continue;
+        }
+        n_checked_writes = n_writes;
+        let pruner = Pruner::new(store.clone());
+        let started = Instant::now();
+        let check = shell::blocking::run(move || (pruner.is_mostly_stale(n_expiring), pruner));
+        let Ok((is_stale, pruner)) = check.await else { return };
         let pause = MIN_STALE_CHECK_PAUSE.max(started.elapsed() * STALE_CHECK_PAUSE_FACTOR);
         if is_stale {
-            prune(sweeper, PRUNE_PAUSE_FACTOR, &drain).await;
+            prune(pruner, PRUNE_PAUSE_FACTOR, &drain).await;
         }
         if !sleep_unless_draining(&drain, pause).await {
             return;
@@ -223,12 +206,12 @@ async fn prune_when_stale(
 }
 
 /// Makes one pass over the expiry index, and pauses so many times as long as it works.
-pub(crate) async fn prune(mut sweeper: Sweeper, pause_factor: u32, drain: &DrainToken) {
+pub(crate) async fn prune(mut pruner: Pruner, pause_factor: u32, drain: &DrainToken) {
     loop {
         let started = Instant::now();
-        let chunk = shell::blocking::run(move || (sweeper.prune(SWEEP_RECORDS), sweeper));
-        sweeper = match chunk.await {
-            Ok((Ok(true), sweeper)) => sweeper,
+        let chunk = shell::blocking::run(move || (pruner.prune(PRUNED_ENTRIES), pruner));
+        pruner = match chunk.await {
+            Ok((Ok(true), pruner)) => pruner,
             Ok((Ok(false), _)) | Err(_) => return,
             Ok((Err(error), _)) => return log_or_exit(error, "cannot prune the expiry index"),
         };

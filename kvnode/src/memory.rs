@@ -1,5 +1,7 @@
 //! Shell. A shard's memory budget, and the parts of it that each kind of work may use (ADR 37).
 
+pub(crate) mod share;
+
 use std::fmt;
 
 use prometheus_client::collector::Collector;

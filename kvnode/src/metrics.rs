@@ -17,6 +17,9 @@ use shard_api::view::Lookups;
 pub(crate) use databases::DatabaseFigures;
 use databases::DatabaseMetrics;
 
+const DATA_HELP: &str = "Bytes of live keys and values in the ranges that the shard owns";
+const BACKLOG_HELP: &str = "Time since the expiry of the oldest key that waits for its removal";
+
 /// A metric family with a single label.
 pub(crate) type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
 
@@ -38,6 +41,7 @@ pub(crate) struct Metrics {
     pub(crate) batches: Counter,
     pub(crate) commit_seconds: Histogram,
     pub(crate) hottest_key_share: Gauge<f64, AtomicU64>,
+    pub(crate) expiry_backlog_seconds: Gauge<f64, AtomicU64>,
     pub(crate) transactions: TransactionGauges,
     pub(crate) databases: DatabaseMetrics,
     hits: Counter,
@@ -98,7 +102,6 @@ impl TransactionGauges {
 
 impl Metrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
-        const DATA_HELP: &str = "Bytes of live keys and values in the ranges that the shard owns";
         let registry = registry.sub_registry_with_prefix("ringkv");
         let commands: Labelled<Counter> =
             register(registry, "commands", "Commands received from clients");
@@ -153,6 +156,7 @@ impl Metrics {
                 "hottest_key_share",
                 "Fraction of recent commands that named the hottest key; 0 if no key is hot",
             ),
+            expiry_backlog_seconds: register(registry, "expiry_backlog_seconds", BACKLOG_HELP),
             transactions: TransactionGauges::register(registry),
             databases: DatabaseMetrics::register(registry),
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),

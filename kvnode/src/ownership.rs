@@ -27,9 +27,9 @@ pub(crate) use drivers::{DriverCommand, Drivers, TrimJob};
 pub(crate) use legacy_files::fuzz as fuzz_decisions;
 pub(crate) use messages::{ChangeError, Message, Reply, SourceOutcome, TargetOutcome};
 pub(crate) use persistence::open as open_decisions;
-pub(crate) use persistence::raise_format;
 #[cfg(feature = "simulation")]
 pub(crate) use persistence::read as read_decisions;
+pub(crate) use persistence::{raise_format, stored_version};
 pub(crate) use progress::Progress;
 pub(crate) use ring_source::RingReader;
 pub use ring_source::RingSource;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +15,9 @@ use shell::clock::{Clock as _, SystemClock};
 use store::Store;
 use tokio::time::Instant;
 
+use crate::memory::share::host_bytes_for_cache;
+use crate::metrics::Metrics;
+
 /// How long a measurement is reused. A coordinator polls much more often during a rebalance.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -21,12 +25,13 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 pub(crate) struct UsageMeter {
     store: Store,
     data_dir: PathBuf,
+    metrics: Arc<Metrics>,
     latest: Mutex<Option<(Instant, Option<Usage>)>>,
 }
 
 impl UsageMeter {
-    pub(crate) fn new(store: Store, data_dir: PathBuf) -> Self {
-        Self { store, data_dir, latest: Mutex::default() }
+    pub(crate) fn new(store: Store, data_dir: PathBuf, metrics: Arc<Metrics>) -> Self {
+        Self { store, data_dir, metrics, latest: Mutex::default() }
     }
 
     /// Returns a recent measurement, or `None` if the file system does not tell.
@@ -61,6 +66,12 @@ impl UsageMeter {
                 level0_runs: tables.n_l0_runs,
                 compactions: tables.n_compactions,
                 retained_log_bytes: retained_bytes,
+                expiry_backlog_seconds: self.metrics.expiry_backlog_seconds.get() as u64,
+                index_bytes: tables.index_bytes,
+                needed_cache_bytes: tables.needed_cache_bytes,
+                needed_memory_bytes: tables
+                    .needed_cache_bytes
+                    .map(|n_bytes| host_bytes_for_cache(n_bytes, self.store.lease().is_some())),
             }),
         })
     }
@@ -97,7 +108,21 @@ impl Collector for UsageMeter {
                 tables.garbage_bytes,
             ),
             ("ringkv_level0_runs", "Flushes that are waiting for compaction.", tables.n_l0_runs),
-            ("ringkv_retained_log_bytes", "Log that is kept only for an archiver.", log.n_bytes),
+            (
+                "ringkv_index_bytes",
+                "Memory that the indexes of the table files need.",
+                tables.index_bytes,
+            ),
+            (
+                "ringkv_needed_cache_bytes",
+                "Cache size that would hold those indexes; 0 while they fit.",
+                tables.needed_cache_bytes.unwrap_or(0),
+            ),
+            (
+                "ringkv_retained_log_bytes",
+                "Flushed log that is kept for an archiver or a lagging replica.",
+                log.n_bytes,
+            ),
             (
                 "ringkv_retained_log_unarchived_bytes",
                 "Retained log that has yet to be archived.",

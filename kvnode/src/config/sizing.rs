@@ -3,14 +3,11 @@
 use shard_api::value_limit;
 
 use super::{Config, MIB};
+use crate::memory::share::{
+    REPLICAS_PER_HOST, WANTED_BUDGET_BYTES, cache_bytes, to_usize, usable_bytes,
+};
 use crate::memory::{DEFAULT_BUDGET_BYTES, ShardMemory};
 
-/// A host runs three replicas, and a fourth while one is being moved to it.
-const REPLICAS_PER_HOST: usize = 4;
-/// Left for the program, the allocator, sockets, and the buffers of flushes and compactions.
-const MIN_OVERHEAD_BYTES: usize = 64 * MIB;
-/// The budget that values of 16 MiB need. The cache gives up to half of its size to reach it.
-const WANTED_BUDGET_BYTES: usize = 160 * MIB;
 /// A smaller budget would refuse everyday commands.
 const MIN_BUDGET_BYTES: usize = 20 * MIB;
 const MIN_MEMTABLE_BYTES: usize = 2 * MIB;
@@ -63,25 +60,13 @@ impl Config {
     }
 }
 
-/// What the cache and the budget may use together.
-fn usable_bytes(share: usize) -> usize {
-    share - MIN_OVERHEAD_BYTES.clamp(share / 8, share / 2)
-}
-
-fn cache_bytes(share: usize) -> usize {
-    usable_bytes(share).saturating_sub(WANTED_BUDGET_BYTES).clamp(share / 8, share / 4)
-}
-
-fn to_usize(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use handoff::ClusterId;
 
     use super::super::{ReplicaAssignment, ReplicaConfig};
     use super::*;
+    use crate::memory::share::host_bytes_for_cache;
 
     /// Returns the size of the cache, the budget, a memtable and the pending writes, in MiB.
     fn sizes(host_mib: Option<u64>, cache_mib: Option<u64>, is_replica: bool) -> [usize; 4] {
@@ -113,6 +98,13 @@ mod tests {
     fn a_larger_cache_comes_out_of_the_budget() {
         assert_eq!(sizes(Some(512), Some(288), false), [288, 160, 8, 8]);
         assert_eq!(sizes(Some(640), Some(1_000), false), [1_000, 160, 8, 8]);
+    }
+
+    #[test]
+    fn the_advised_memory_gives_the_needed_cache() {
+        let advised_mib = |mib: u64, is_replica| host_bytes_for_cache(mib << 20, is_replica) >> 20;
+        assert_eq!([advised_mib(128, false), advised_mib(129, false)], [512, 1_024]);
+        assert_eq!(sizes(Some(advised_mib(430, true)), None, true)[0], 512);
     }
 
     #[test]

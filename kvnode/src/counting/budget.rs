@@ -1,9 +1,83 @@
-//! Pure. Limits the CPU time that a shard spends on counting keys.
+//! Pure. Limits the CPU time and the reads that a shard spends on counting keys.
 
+use std::iter::Sum;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 /// A shard with more commands or written records per second is busy.
 const MAX_QUIET_RATE: f64 = 200.0;
+/// A shard is small if a scan of all its records counts for no more than this.
+const MAX_SMALL_BYTES: u64 = 64 << 20;
+/// A value counts for at most this, because longer ones are stored apart once they are flushed.
+const MAX_RECORD_BYTES: usize = 4 << 10;
+/// Each write pays for scanning this many records.
+const RECORDS_PER_WRITE: u64 = 4;
+/// What may be scanned without writes, so that a few new keys show soon even in a large shard.
+const FREE_BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
+const MAX_FREE_BYTES: f64 = 8.0 * 1024.0 * 1024.0;
+
+/// The records that a scan passes, and the bytes that it reads.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ScanSize {
+    pub(super) n_records: u64,
+    pub(super) n_bytes: u64,
+}
+
+impl ScanSize {
+    pub(super) fn add_record(&mut self, n_bytes: usize) {
+        self.n_records += 1;
+        self.n_bytes += n_bytes.min(MAX_RECORD_BYTES) as u64;
+    }
+
+    pub(super) const fn is_small(self) -> bool {
+        self.n_bytes <= MAX_SMALL_BYTES
+    }
+}
+
+impl Sum for ScanSize {
+    fn sum<I: Iterator<Item = Self>>(sizes: I) -> Self {
+        sizes.fold(Self::default(), |total, size| Self {
+            n_records: total.n_records.saturating_add(size.n_records),
+            n_bytes: total.n_bytes.saturating_add(size.n_bytes),
+        })
+    }
+}
+
+/// The bytes that a large shard may scan, which keeps that cost in proportion to its writes.
+#[derive(Debug, Default)]
+pub(super) struct Credit(f64);
+
+impl Credit {
+    pub(super) fn refill(&mut self, elapsed: Duration) {
+        let refilled = self.0 + FREE_BYTES_PER_SECOND * elapsed.as_secs_f64();
+        self.0 = refilled.min(MAX_FREE_BYTES).max(self.0);
+    }
+
+    /// Adds the credit for writes to a shard of this size.
+    pub(super) fn earn(&mut self, n_writes: u64, shard: ScanSize) {
+        self.0 += Self::of_writes(n_writes, shard);
+    }
+
+    fn of_writes(n_writes: u64, shard: ScanSize) -> f64 {
+        let record_bytes = shard.n_bytes as f64 / shard.n_records.max(1) as f64;
+        n_writes as f64 * RECORDS_PER_WRITE as f64 * record_bytes
+    }
+
+    pub(super) fn spend(&mut self, n_bytes: u64) {
+        self.0 -= n_bytes as f64;
+    }
+
+    /// Gives up the credit of writes that have been counted. What a bulk load has left would
+    /// otherwise pay for scanning the whole shard again and again.
+    pub(super) fn limit_to(&mut self, n_uncounted_writes: u64, shard: ScanSize) {
+        self.0 = self.0.min(MAX_FREE_BYTES + Self::of_writes(n_uncounted_writes, shard));
+    }
+
+    pub(super) fn is_positive(&self) -> bool {
+        self.0 > 0.0
+    }
+}
 
 /// A token bucket of CPU seconds.
 #[derive(Clone, Copy, Debug)]

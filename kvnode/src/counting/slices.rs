@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use resp::redis::DATABASES;
-use ring::{PageRange, Point, RangeSet, RingRange};
+use ring::{Point, RangeSet, RingRange};
 use shard_api::view::Stored;
-use shard_api::{CollectionSize, KeyName, LargeKey, MAX_LISTED_KEYS, MIN_LARGE_KEY_BYTES, Weights};
-use store::{OWNER_PAGE, RecordKey, Scope, Slice, Writes};
+use shard_api::{LargeKey, MAX_LISTED_KEYS, Weights};
+use store::{RecordKey, Scope, Slice, Writes};
 
+use super::budget::ScanSize;
+use super::contents::Contents;
 use super::slots::LargestSlots;
 use super::tally::Tally;
 use super::trend::{Sample, Trend};
@@ -25,93 +26,6 @@ pub(super) const RETRY_ROUNDS: u64 = 60;
 pub(super) const MAX_STEPS_WITHOUT_DELAY: u64 = 16;
 /// That delay ends early once there has been one write for this many records.
 const RECORDS_PER_WRITE: u64 = 4;
-
-/// Looks up the collection at a key, if it still has its pages in this range.
-pub(super) type Describe<'a> = &'a dyn Fn(&RecordKey, PageRange) -> Option<CollectionSize>;
-
-/// A collection whose pages are being scanned.
-#[derive(Debug)]
-struct Collection {
-    key: RecordKey,
-    database: u8,
-    pages: PageRange,
-    /// The size of its tree so far.
-    n_bytes: u64,
-}
-
-/// What a scan has found.
-#[derive(Debug, Default)]
-pub(super) struct Contents {
-    tally: Tally,
-    n_records: u64,
-    /// The largest keys, largest first.
-    large_keys: Vec<(Point, LargeKey)>,
-    collection: Option<Collection>,
-    slots: LargestSlots,
-    /// The bytes that the records take on disk, in all and in the largest slots.
-    stored_bytes: f64,
-    stored_slots: LargestSlots,
-}
-
-impl Contents {
-    /// Adds the size of a key or a page to its slot: uncompressed, and on disk.
-    pub(super) fn add_size(&mut self, point: Point, n_bytes: u64, stored_bytes: u64) {
-        self.slots.add(point, n_bytes);
-        self.stored_slots.add(point, stored_bytes);
-        self.stored_bytes += stored_bytes as f64;
-    }
-
-    /// Adds a live key whose name and value have `bytes` together.
-    pub(super) fn add(&mut self, key: &RecordKey, database: u8, has_ttl: bool, bytes: u64) {
-        self.n_records += 1;
-        self.tally.add_key(database, has_ttl, bytes);
-        self.add_if_large(key, database, bytes, None);
-    }
-
-    /// Attributes the following pages to `owner`. Those of one collection are adjacent, and the
-    /// first names its key.
-    pub(super) fn begin_collection(&mut self, pages: PageRange, owner: Option<RecordKey>) {
-        self.collection = owner.and_then(|key| {
-            let database = key.database().filter(|database| *database < DATABASES)?;
-            Some(Collection { key, database, pages, n_bytes: 0 })
-        });
-    }
-
-    /// Adds a page. One without an owner is garbage, and belongs to no database.
-    pub(super) fn add_page(&mut self, range: PageRange, number: u64, n_bytes: u64) {
-        self.n_records += 1;
-        let collection = self.collection.as_mut().filter(|it| it.pages == range);
-        self.tally.add_bytes(collection.as_ref().map(|it| it.database), n_bytes);
-        if let Some(collection) = collection.filter(|_| number != OWNER_PAGE) {
-            collection.n_bytes += n_bytes;
-        }
-    }
-
-    /// Must be called after a collection's last page.
-    pub(super) fn end_collection(&mut self, describe: Describe<'_>) {
-        if let Some(Collection { key, database, pages, n_bytes }) = self.collection.take()
-            && n_bytes >= MIN_LARGE_KEY_BYTES
-            && let Some(size) = describe(&key, pages)
-        {
-            self.add_if_large(&key, database, n_bytes, Some(size));
-        }
-    }
-
-    fn add_if_large(
-        &mut self,
-        key: &RecordKey,
-        database: u8,
-        bytes: u64,
-        collection: Option<CollectionSize>,
-    ) {
-        if bytes >= MIN_LARGE_KEY_BYTES {
-            let rank = self.large_keys.partition_point(|(_, other)| other.bytes >= bytes);
-            let name = KeyName::new(database, key.key());
-            self.large_keys.insert(rank, (key.point(), LargeKey { name, bytes, collection }));
-            self.large_keys.truncate(MAX_LISTED_KEYS);
-        }
-    }
-}
 
 /// The count of a slice, which may take many steps and rounds.
 #[derive(Debug)]
@@ -147,6 +61,8 @@ struct SliceState {
     /// The store's running totals as of this round, and as of the start of the last count.
     writes: Writes,
     counted_writes: Writes,
+    /// The writes of earlier processes that the count lacks.
+    n_earlier_writes: u64,
     /// The round of the last count, or 0.
     counted_in: u64,
     /// The density of the ring in that round.
@@ -159,11 +75,11 @@ struct SliceState {
 
 impl SliceState {
     const fn n_new_writes(&self) -> u64 {
-        self.writes.all - self.counted_writes.all
+        self.n_earlier_writes.saturating_add(self.writes.all - self.counted_writes.all)
     }
 
     const fn is_outdated(&self) -> bool {
-        !self.is_complete || self.writes.all != self.counted_writes.all
+        !self.is_complete || self.n_new_writes() > 0
     }
 
     const fn is_due(&self, round: u64) -> bool {
@@ -210,6 +126,10 @@ pub(super) struct Slices {
     trend: Trend,
     /// The slices of the keys that the last round listed.
     listed: BTreeSet<Slice>,
+    /// The slices that have been counted or resized since [`Self::take_changed`].
+    changed: BTreeSet<Slice>,
+    #[cfg(test)]
+    pub(super) n_steps: usize,
 }
 
 impl Slices {
@@ -222,15 +142,79 @@ impl Slices {
             let mut state = previous.remove(&slice).unwrap_or_default();
             if state.owned != owned {
                 state.resize(owned);
+                self.changed.insert(slice);
             }
             (slice, state)
         });
         self.slices = slices.collect();
+        self.changed.extend(previous.into_keys());
         for lane in &mut self.lanes {
             lane.paused.take_if(|recount| {
                 self.slices.get(&recount.slice).is_none_or(|state| state.owned != recount.ranges)
             });
         }
+    }
+
+    /// Adopts an earlier count of these ranges. [`Self::set_owned`] must follow.
+    pub(super) fn restore(
+        &mut self,
+        slice: Slice,
+        ranges: RangeSet,
+        contents: Contents,
+        n_writes: u64,
+    ) {
+        let state = SliceState {
+            owned: ranges.clone(),
+            counted: ranges,
+            contents,
+            is_complete: true,
+            n_earlier_writes: n_writes,
+            ..SliceState::default()
+        };
+        self.slices.insert(slice, state);
+    }
+
+    /// Treats the restored counts as the first samples of the ring.
+    pub(super) fn end_restoring(&mut self) {
+        let mut density = Tally::default();
+        let share = self.ring_share();
+        self.slices.values().for_each(|it| density.add_scaled(&it.contents.tally, 1.0 / share));
+        self.trend.density = Arc::new(density);
+        let is_small = self.size().is_small();
+        for state in self.slices.values_mut() {
+            state.density = Arc::clone(&self.trend.density);
+            // The last writes before a crash are unknown, and a small shard has exact counts.
+            state.is_complete = !is_small;
+        }
+    }
+
+    /// Returns the slices whose count has changed, each with that count unless it has none now.
+    pub(super) fn take_changed(
+        &mut self,
+    ) -> impl Iterator<Item = (Slice, Option<(&RangeSet, &Contents)>)> {
+        mem::take(&mut self.changed).into_iter().map(|slice| {
+            let state = self.slices.get(&slice).filter(|state| state.is_complete);
+            (slice, state.map(|state| (&state.counted, &state.contents)))
+        })
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// The writes that the count of each slice lacks, where there are any.
+    pub(super) fn uncounted_writes(&self) -> impl Iterator<Item = (Slice, u64)> {
+        let writes = self.slices.iter().map(|(slice, state)| (*slice, state.n_new_writes()));
+        writes.filter(|(_, n_writes)| *n_writes > 0)
+    }
+
+    pub(super) fn n_uncounted_writes(&self) -> u64 {
+        self.uncounted_writes().map(|(_, n_writes)| n_writes).fold(0, u64::saturating_add)
+    }
+
+    /// What a scan of all slices took when they were last counted.
+    pub(super) fn size(&self) -> ScanSize {
+        self.slices.values().map(|state| state.contents.size).sum()
     }
 
     /// Whether every owned range has been counted at least once, or cannot be read.
@@ -350,6 +334,10 @@ impl Slices {
     /// Takes back the count from [`Self::next_recount`]. If it failed, the previous one stands.
     pub(super) fn end_step(&mut self, mut recount: Recount, step: Step) {
         recount.n_steps += 1;
+        #[cfg(test)]
+        {
+            self.n_steps += 1;
+        }
         let (slice, lane) = (recount.slice, recount.lane);
         let Some(state) = self.slices.get_mut(&slice) else { return };
         match step {
@@ -363,6 +351,8 @@ impl Slices {
                 }
                 (state.counted, state.counted_writes) = (recount.ranges, recount.writes);
                 (state.is_complete, state.counted_in, state.retry_in) = (true, self.round, 0);
+                state.n_earlier_writes = 0;
+                self.changed.insert(slice);
                 state.delayed_until =
                     self.round + recount.n_steps.saturating_sub(MAX_STEPS_WITHOUT_DELAY);
             }

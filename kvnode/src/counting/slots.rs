@@ -1,12 +1,13 @@
 //! Pure. Finds the largest slots of a slice while it is scanned.
 
 use ring::{Point, RangeSet};
+use serde::{Deserialize, Serialize};
 
 /// The number of slots that are remembered for each slice.
 const MAX_SLOTS: usize = 16;
 
 /// The number and the bytes of each of the largest slots so far.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct LargestSlots {
     /// Largest first.
     finished: Vec<(u32, f32)>,

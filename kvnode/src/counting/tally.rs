@@ -2,6 +2,7 @@
 
 use std::iter;
 
+use serde::{Deserialize, Serialize};
 use shard_api::view::Stored;
 
 /// The offsets of a database's figures: its keys, those with a TTL, and its bytes.
@@ -12,7 +13,7 @@ const FIGURES_PER_DATABASE: usize = 3;
 
 /// A vector of figures: the total bytes, followed by the figures of each database.
 /// Missing trailing figures are zero. Counts are exact, since they stay far below 2^53.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Tally(Vec<f64>);
 
 impl Tally {

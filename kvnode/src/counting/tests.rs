@@ -1,6 +1,7 @@
 //! Tests of counting a real store.
 
 mod estimates;
+mod large;
 
 use std::collections::BTreeMap;
 

@@ -29,8 +29,18 @@ pub(super) struct TaskContext<'a> {
 impl TaskContext<'_> {
     /// Starts a transaction that writes directly and waits for the disk, so it needs no commit.
     pub(super) fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
-        let max_time = self.limits.max_transaction_time;
-        Transaction::new(self.data, self.captures, now_ms, max_time, OnCold::Wait)
+        self.transaction_with(now_ms, OnCold::Wait)
+    }
+
+    /// Like [`Self::transaction`], and chooses what happens at a record that is not in memory.
+    pub(super) fn transaction_with(&mut self, now_ms: u64, on_cold: OnCold) -> Transaction<'_> {
+        Transaction::new(
+            self.data,
+            self.captures,
+            now_ms,
+            self.limits.max_transaction_time,
+            on_cold,
+        )
     }
 
     /// Whether the shard is admitted, and owns `point` in a range that is not frozen.

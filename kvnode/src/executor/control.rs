@@ -62,9 +62,10 @@ impl Executor {
                 let _ = counted.send(self.metrics.total_commands());
             }
             ControlRequest::RecentLoad { reply } => drop(reply.send(self.traffic.recent.clone())),
-            ControlRequest::Expire { keys, removed } => {
+            ControlRequest::Expire { keys, may_wait, removed } => {
                 let now_ms = self.now_ms();
-                let _ = removed.send(expiry::expire(&mut self.task_context(), &keys, now_ms));
+                let _ =
+                    removed.send(expiry::expire(&mut self.task_context(), keys, now_ms, may_wait));
             }
             ControlRequest::Collect { range, list, from, done } => {
                 let _ = done.send(garbage::collect(&mut self.task_context(), range, list, from));
@@ -168,6 +169,8 @@ impl Executor {
 
     /// Refreshes the statistics in INFO, the metrics and the view.
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
+        self.table_bytes = self.store().table_statistics().scanned_bytes;
+        self.scanned = Vec::new();
         self.data.evictor.end_interval(self.data.clock.expiry_now());
         self.data.evictor.observe_count(self.data.stats.stored.bytes);
         self.metrics.set_eviction(self.data.evictor.usage());

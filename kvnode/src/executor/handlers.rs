@@ -13,6 +13,7 @@ pub(super) mod range;
 mod reach;
 pub(super) mod rehearsal;
 pub(super) mod rename;
+pub(super) mod scanned;
 mod steps;
 pub(super) mod transact;
 

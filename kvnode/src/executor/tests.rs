@@ -18,6 +18,7 @@ mod range;
 mod reach;
 mod rename;
 mod replies;
+mod scanned;
 mod script;
 mod semantics;
 mod spilling;

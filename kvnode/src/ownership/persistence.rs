@@ -75,6 +75,11 @@ pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
     decisions.map(Some).map_err(|error| StoreError::Corrupt(format!("the decisions: {error}")))
 }
 
+/// Returns the cluster version that the shard has recorded, or the first if that is unreadable.
+pub(crate) fn stored_version(store: &Store) -> ClusterVersion {
+    strip_wrapper(&store.get_meta(MetaKey::Decisions).ok().flatten().unwrap_or_default()).0
+}
+
 /// Persists the decisions and everything the store committed before them. Blocks.
 pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
     let json = serde_json::to_string(decisions).map_err(std::io::Error::from)?;

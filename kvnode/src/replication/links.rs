@@ -21,7 +21,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::send_queue::entry_bytes;
-use super::storage::{ReplicaStorage, SnapshotFiles};
+use super::storage::{ReadSpans, ReplicaStorage, SnapshotFiles, Span};
 use super::wire::{Frame, MalformedFrame, Report};
 use crate::config::{Config, ReplicaAssignment, ReplicaConfig};
 use crate::encryption::{self, TLS_REQUIRED};
@@ -54,6 +54,8 @@ pub(super) enum Event {
     SnapshotProgress(ReplicaId, u8),
     /// The snapshot transfer to a replica has ended; `true` if it succeeded.
     SnapshotFinished(ReplicaId, bool),
+    /// Flushed entries that a follower needs have been read, or this span of them is unreadable.
+    LogRead(Result<ReadSpans, Span>),
     /// The process should exit.
     Stop,
     /// The shard has replied to its last command.

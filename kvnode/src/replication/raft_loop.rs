@@ -6,6 +6,7 @@
 
 mod failover;
 mod role;
+mod storage;
 
 use std::future::poll_fn;
 use std::io;
@@ -17,7 +18,7 @@ use consensus::{
     Entry, HealthIssue, Message, MessageType, Proposals, Replica, StartError, TICK, TransferPolicy,
     TransferReason,
 };
-use engine::{OnCommit, is_no_space};
+use engine::OnCommit;
 use shard_api::LeaderChangeCause;
 use shell::clock::since_boot;
 use shell::memory::Reservation;
@@ -183,6 +184,7 @@ impl RaftLoop {
             #[cfg(feature = "simulation")]
             self.term_and_leadership.send_replace((self.replica.term(), self.replica.is_leader()));
             self.write().await?;
+            self.start_log_read();
             self.advance_role();
             self.share_timing();
         }
@@ -221,6 +223,7 @@ impl RaftLoop {
                 // checksum for that audit could differ although it has not diverged.
                 self.replica.log().digest = None;
             }
+            Event::LogRead(read) => self.finish_log_read(read),
             Event::Stop => {
                 // Report the shutdown, or the next leader might transfer leadership right back.
                 self.links.report.send_modify(|it| it.health_issue = Some(HealthIssue::Stopping));
@@ -295,38 +298,6 @@ impl RaftLoop {
         }
         self.run_leader_duties();
         self.publish();
-        Ok(())
-    }
-
-    fn maintain_storage(&mut self) -> io::Result<()> {
-        let followers = self.replica.followers(since_boot());
-        let lagging = followers.iter().filter(|it| it.in_sync_for.is_none()).map(|it| it.id);
-        // A follower may have to bring these up to date as the next leader.
-        let is_down = |id: &_| *id != self.replica.id() && self.peers.get(*id).is_none();
-        let down = self.replica.voters().into_iter().filter(is_down);
-        let lagging = Vec::from_iter(lagging.chain(down));
-        let disk = self.replica.log();
-        disk.compact(&lagging, since_boot()).map_err(io::Error::other)?;
-        self.is_format_raised = self.is_format_raised || disk.raise_format();
-        let (free_bytes, health_issue) = disk.maintain().map_err(io::Error::other)?;
-        let health_issue =
-            self.shutdown.stop.is_cancelled().then_some(HealthIssue::Stopping).or(health_issue);
-        let (digest, last) = (disk.digest, disk.last_entry());
-        let is_complete = self.replica.has_caught_up() && !self.may_have_lost_entries;
-        let leadership = self.leadership_report();
-        self.links.report.send_replace(Report {
-            health_issue,
-            free_bytes,
-            digest,
-            last,
-            voters: self.replica.voters().try_into().ok().filter(|_| is_complete),
-            stored_bytes: self.links.files.n_bytes(),
-            lacks_space: self.links.snapshot_error.lock().as_ref().is_some_and(is_no_space),
-            leadership,
-        });
-        let voters = followers.iter().filter(|it| it.is_voter);
-        let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));
-        *self.engine.peer_free_bytes.lock() = free.collect();
         Ok(())
     }
 

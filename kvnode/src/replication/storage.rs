@@ -4,6 +4,7 @@
 //! other replicas start empty and receive a snapshot from the leader.
 
 mod audit;
+mod catch_up;
 mod directory;
 mod disk;
 mod entries;
@@ -13,11 +14,14 @@ mod leader;
 mod metadata;
 mod power_loss;
 mod read_watch;
+mod spans;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use audit::Digest;
+pub(crate) use catch_up::ReadSpans;
 pub(crate) use directory::{DirectoryKind, discard as discard_replica, inspect};
 pub(crate) use disk::ReplicaStorage;
 pub(crate) use files::SnapshotFiles;
 pub(crate) use leader::{Proposal, ReplicatedEngine};
+pub(crate) use spans::Span;

@@ -50,6 +50,9 @@ pub(super) struct Report {
     /// Whether the replica needs a snapshot that does not fit next to its data.
     #[serde(default)]
     pub(super) lacks_space: bool,
+    /// How long writes must at least take to fill a memtable, for the replica to keep up.
+    #[serde(default)]
+    pub(super) min_fill_ms: u16,
     #[serde(default)]
     pub(super) leadership: LeadershipReport,
 }
@@ -221,6 +224,7 @@ mod tests {
                 voters: Some([1, 2, u64::MAX]),
                 stored_bytes: 4,
                 lacks_space: true,
+                min_fill_ms: 9,
                 leadership: LeadershipReport {
                     step_down: Some((5, LeaderChangeCause::SlowDisk)),
                     ..LeadershipReport::default()

@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::data_thread::DataThread;
 use super::readers::ReadBudget;
-use crate::executor::{MAX_COLD_READS, ReadPlan};
+use crate::executor::{MAX_COLD_READS, ReadPlan, ScanJob};
 
 /// Maximum number of times that one command is rehearsed. Each round reaches one level deeper into
 /// a collection, or one call further into a script.
@@ -37,6 +37,11 @@ pub(super) fn start_after_miss(
     command: &Command,
     budget: ReadBudget,
 ) -> PrefetchTask {
+    let job = thread.executor.borrow_mut().plan_listing(database, command);
+    if let Some(job) = job {
+        let thread = Rc::clone(thread);
+        return PrefetchTask::new(spawn_local(async move { scan(&thread, job).await }));
+    }
     let mut cold_reads = Vec::new();
     let is_listed = thread.executor.borrow().list_records(database, command, &mut cold_reads);
     let plan = if is_listed && cold_reads.len() == 1 {
@@ -45,6 +50,12 @@ pub(super) fn start_after_miss(
         thread.executor.borrow_mut().rehearse(database, command)
     };
     spawn(thread, database, command, plan, budget)
+}
+
+/// Runs chunks on another thread, and leaves their results with the executor.
+pub(super) async fn scan(thread: &DataThread, job: ScanJob) {
+    let scanned = thread.readers.run(|store| job.run(store)).await;
+    thread.executor.borrow_mut().add_scanned(scanned.unwrap_or_default());
 }
 
 fn spawn(

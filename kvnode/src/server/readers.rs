@@ -91,14 +91,19 @@ impl Readers {
     }
 
     async fn take_turn(&self, reads: Vec<RecordRead>, budget: ReadBudget) {
-        let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
+        self.run(move |store| reads.iter().for_each(|read| prefetch(store, read, &budget))).await;
+    }
+
+    /// Runs work on one of the threads. Returns `None` at shutdown.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> Option<T> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok()?;
         let store = self.store.clone();
         // The permit comes back here, so that the next read finds the thread idle and reuses it.
-        let _permit = shell::blocking::run(move || {
-            reads.iter().for_each(|read| prefetch(&store, read, &budget));
-            permit
-        })
-        .await;
+        let (result, _permit) = shell::blocking::run(move || (work(&store), permit)).await.ok()?;
+        Some(result)
     }
 }
 

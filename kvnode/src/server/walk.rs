@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::data_thread::DataThread;
+use super::prefetch;
 use crate::executor::{ChunkResult, CommandOutcome, Hold, RangeTable};
 
 /// How many records one chunk examines.
@@ -135,6 +136,7 @@ impl Walker<'_> {
         let deadline = Instant::now() + self.thread.config.hold_wait;
         loop {
             let Some(from) = *at else { return Ok(None) };
+            self.scan_ahead(from, limit, kind.clone()).await;
             self.retry_rx.mark_unchanged();
             let (outcome, last) = {
                 let mut executor = self.thread.executor.borrow_mut();
@@ -171,6 +173,18 @@ impl Walker<'_> {
                 Err(CommandOutcome::Reply(reply, _)) => return Err(reply),
                 Err(_) => return Err(error_reply(SYNTAX_ERROR)),
             }
+        }
+    }
+
+    /// Has another thread run the chunk that starts at `from`, if it may need the disk.
+    async fn scan_ahead(&mut self, from: Point, limit: usize, kind: ChunkKind) {
+        let job = {
+            let mut executor = self.thread.executor.borrow_mut();
+            let Some(range) = owned_from(executor.range_table(), from) else { return };
+            executor.plan_chunk(self.session.client.database(), &Chunk { range, limit, kind })
+        };
+        if let Some(job) = job {
+            prefetch::scan(self.thread, job).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use handoff::TrimKind;
 use shell::clock::thread_time;
-use store::{StoreError, TrimProgress};
+use store::{MetaKey, StoreError, TrimProgress};
 use tokio::time::{Instant, timeout};
 
 use super::Context;
@@ -51,20 +51,26 @@ fn delete(context: &Context, job: &TrimJob) -> Result<TrimProgress, StoreError> 
     let should_stop = || job.stop.load(Ordering::Acquire) || context.drain.is_draining();
     let records_per_second = context.limits.trim_records_per_second.max(1);
     let (mut cpu_time_before, mut n_before, mut resume_at) = (thread_time(), 0, Instant::now());
-    context.store.delete_ranges(&job.ranges, job.max_version, job.kind, |trimmed| {
-        let work = thread_time().saturating_sub(cpu_time_before);
-        let pause_until = Instant::now() + context.throttle.pause_after(work);
-        let min_delay_us =
-            (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
-        resume_at = pause_until.max(resume_at + Duration::from_micros(min_delay_us));
-        while !should_stop() {
-            let pause = resume_at.saturating_duration_since(Instant::now());
-            if pause.is_zero() {
-                (cpu_time_before, n_before) = (thread_time(), trimmed.n_records);
-                return true;
+    let trimmed =
+        context.store.delete_ranges(&job.ranges, job.max_version, job.kind, |trimmed| {
+            let work = thread_time().saturating_sub(cpu_time_before);
+            let pause_until = Instant::now() + context.throttle.pause_after(work);
+            let min_delay_us =
+                (trimmed.n_records - n_before).saturating_mul(1_000_000) / records_per_second;
+            resume_at = pause_until.max(resume_at + Duration::from_micros(min_delay_us));
+            while !should_stop() {
+                let pause = resume_at.saturating_duration_since(Instant::now());
+                if pause.is_zero() {
+                    (cpu_time_before, n_before) = (thread_time(), trimmed.n_records);
+                    return true;
+                }
+                shell::blocking::sleep(pause.min(STOP_POLL_INTERVAL));
             }
-            shell::blocking::sleep(pause.min(STOP_POLL_INTERVAL));
-        }
-        false
-    })
+            false
+        })?;
+    if job.kind == TrimKind::Records && trimmed.is_finished && trimmed.n_records > 0 {
+        let now = context.clock.expiry_now().to_be_bytes();
+        context.store.put_meta(MetaKey::TrimmedAt, now.to_vec().into())?;
+    }
+    Ok(trimmed)
 }

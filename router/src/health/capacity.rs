@@ -51,6 +51,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         problems.push(Problem::new(Kind::MemoryAlmostFull, summary, remedy));
     }
     problems.extend(exhausted_eviction(shards).into_iter().chain(imbalance(facts)));
+    problems.extend(small_cache(facts, shards));
     problems.into_iter().map(|problem| problem.with_topic(TOPIC)).collect()
 }
 
@@ -63,6 +64,32 @@ fn exhausted_eviction(shards: &[ShardStatus]) -> Option<Problem> {
     let remedy = "The cache is at its minimum, and eviction cannot keep the disk from filling. \
         Add disk space or shards, or raise an explicit limit.";
     Some(Problem::new(Kind::EvictionExhausted, summary, remedy))
+}
+
+/// The figures are powers of two, so that the text rarely changes.
+fn small_cache(facts: &Facts<'_>, shards: &[ShardStatus]) -> Option<Problem> {
+    let needs = shards.iter().filter_map(|shard| {
+        let storage = shard.usage?.storage?;
+        Some((shard.name.as_str(), storage.needed_cache_bytes?, storage.needed_memory_bytes?))
+    });
+    let cache_mib = needs.clone().map(|(_, cache, _)| cache.div_ceil(1 << 20)).max()?;
+    let cache_mib = cache_mib.checked_next_power_of_two()?;
+    let memory_mib = needs.clone().map(|(.., memory)| memory >> 20).max()?;
+    let shards = named("shard", needs.map(|(name, ..)| name))?;
+    let summary = format!("The indexes of {shards} do not fit into the cache.");
+    let advice = match facts.kubernetes {
+        Some(_) => format!(
+            "Raise the memory limit of the storage pods to {memory_mib}Mi, and any cache size that \
+             you have set to {cache_mib}Mi"
+        ),
+        None => format!(
+            "Start it with --cache-bytes {cache_mib}m, and allow each host {memory_mib} MiB"
+        ),
+    };
+    let remedy = format!(
+        "Reads from disk take longer, above all for missing keys. {advice}, or add shards."
+    );
+    Some(Problem::new(Kind::CacheTooSmall, summary, remedy))
 }
 
 fn imbalance(facts: &Facts<'_>) -> Option<Problem> {

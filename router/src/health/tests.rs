@@ -360,3 +360,20 @@ fn slow_disks_and_recent_moves_for_gray_failures_are_listed() {
     case.now_ms += gray_failures::MAX_MOVE_AGE_MS;
     assert_eq!(case.summaries(), expected[..1]);
 }
+
+#[test]
+fn a_cache_that_is_too_small_names_the_memory_that_would_suffice() {
+    let mut case = Case::new(false);
+    case.is_on_kubernetes = true;
+    let storage = shard_api::StorageUsage {
+        needed_cache_bytes: Some(200 << 20),
+        needed_memory_bytes: Some(1 << 30),
+        ..Default::default()
+    };
+    let usage = shard_api::Usage { storage: Some(storage), ..Default::default() };
+    case.status().shards[1].usage = Some(usage);
+    let [problem] = &case.problems()[..] else { panic!("{:?}", case.problems()) };
+    assert_eq!(problem.summary, "The indexes of shard kv-1 do not fit into the cache.");
+    assert!(problem.remedy.contains("storage pods to 1024Mi"), "{}", problem.remedy);
+    assert!(problem.remedy.contains("set to 256Mi"), "{}", problem.remedy);
+}

@@ -108,6 +108,8 @@ pub enum Kind {
     Imbalance,
     /// The keys that cannot be evicted exceed a shard's eviction limit.
     EvictionExhausted,
+    /// The indexes of a shard's tables do not fit into its cache.
+    CacheTooSmall,
     /// A kind from a later release.
     #[serde(other)]
     Unknown,
@@ -115,7 +117,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -144,6 +146,7 @@ impl Kind {
         Self::ContendedKeys,
         Self::Imbalance,
         Self::EvictionExhausted,
+        Self::CacheTooSmall,
     ];
 
     /// Whether clients are being refused for as long as the problem lasts.

@@ -176,8 +176,18 @@ pub struct StorageUsage {
     pub level0_runs: u64,
     /// The number of compactions since the process started.
     pub compactions: u64,
-    /// The size of the log that is kept only for an archiver.
+    /// The size of the flushed log that is kept for an archiver or a lagging replica.
     pub retained_log_bytes: u64,
+    /// The time since the expiry of the oldest key that waits for its removal.
+    pub expiry_backlog_seconds: u64,
+    /// The memory that the indexes of the table files need.
+    pub index_bytes: u64,
+    /// The cache that would hold them, if the present one does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needed_cache_bytes: Option<u64>,
+    /// The host's memory limit that would give it that cache by default. It is a power of two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needed_memory_bytes: Option<u64>,
 }
 
 /// How a shard's data compares with its eviction limit. Sizes are uncompressed.

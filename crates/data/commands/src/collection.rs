@@ -29,7 +29,7 @@ pub(crate) use batch::Batch;
 pub use btree::{Builder, Direction, Found};
 pub(crate) use build::{Loader, Sorter};
 pub(crate) use combine::{Cursor, Occurrence, Operation, combine, count_shared};
-pub use garbage::{collect_list, nominate};
+pub use garbage::{collect_list, nominate, preview_list};
 pub use head::{Head, PageExtent};
 pub(crate) use members::{ScanOptions, scan_cursor, scan_reply};
 pub use members::{member_key, member_of, random_ranks};

@@ -94,7 +94,7 @@ pub struct LogPage {
     pub is_last: bool,
 }
 
-/// The log that an engine keeps only for an archiver.
+/// The flushed log that an engine keeps for an archiver or for a replica that lags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RetainedLog {
     /// The size of its files.

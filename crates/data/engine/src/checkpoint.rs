@@ -5,11 +5,15 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use lsm_tree::checksum::ChecksummedWriter;
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree};
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate};
 use shell::durable_file::sync_dir;
 
 use super::ColumnFamily;
@@ -18,6 +22,9 @@ use super::tree_files::{BLOBS_DIR, CURRENT_FILE, TreeFiles, require_column_famil
 use crate::StoreError;
 
 const CHUNK_BYTES: u64 = 1 << 20;
+/// Holds the space for the chunks that have yet to arrive.
+const PLACEHOLDER_FILE: &str = "PLACEHOLDER";
+const REVOKED: &str = "the sender's volume is nearly full; enlarge it";
 /// The contents of the chunk [`FORMAT_FILE`], which starts a checkpoint of
 /// [`Generation::Summaries`]. Earlier releases refuse that file name. They would otherwise fail to
 /// recognize the references to blobs, and free the blobs.
@@ -61,9 +68,37 @@ pub(crate) struct Checkpoint {
     format: Option<CheckpointChunk>,
     /// Manifests and `current` files. They are read up front because they change on disk.
     manifests: Vec<CheckpointChunk>,
-    tables: Vec<(String, lsm_tree::Table)>,
+    pub(crate) tables: Arc<UnreadTables>,
     /// The open file of the last entry in `tables`, and its running checksum.
     reading: Option<(File, ChecksummedWriter<io::Sink>)>,
+}
+
+/// The SSTs that a checkpoint has yet to read, with their paths. `None` once it is revoked.
+pub(crate) struct UnreadTables(Mutex<Option<Vec<(String, lsm_tree::Table)>>>);
+
+impl UnreadTables {
+    /// The size of those that compactions have replaced.
+    pub(crate) fn obsolete_bytes(&self) -> u64 {
+        let tables = self.0.lock();
+        let tables = tables.iter().flatten().map(|(_, table)| table);
+        let obsolete = tables.filter(|table| table.is_deleted.load(Ordering::Acquire));
+        obsolete.map(|table| table.metadata.file_size).sum()
+    }
+
+    /// Releases the SSTs, which fails the checkpoint.
+    pub(crate) fn revoke(&self) {
+        // The files are deleted outside the lock.
+        let tables = self.0.lock().take();
+        drop(tables);
+    }
+
+    fn last(&self) -> Result<Option<(String, lsm_tree::Table)>, StoreError> {
+        Ok(self.0.lock().as_ref().ok_or(StoreError::SnapshotRevoked(REVOKED))?.last().cloned())
+    }
+
+    fn pop(&self) -> Option<(String, lsm_tree::Table)> {
+        self.0.lock().as_mut()?.pop()
+    }
 }
 
 impl Checkpoint {
@@ -88,6 +123,7 @@ impl Checkpoint {
             path: FORMAT_FILE.to_owned(),
             bytes: SUMMARIES_FORMAT.into(),
         });
+        let tables = Arc::new(UnreadTables(Mutex::new(Some(tables))));
         Ok(Self { n_bytes, format, manifests, tables, reading: None })
     }
 }
@@ -101,12 +137,12 @@ impl CheckpointReader for Checkpoint {
         if let Some(format) = self.format.take() {
             return Ok(Some(format));
         }
-        while let Some((path, table)) = self.tables.last() {
-            let bytes = read_chunk(table, &mut self.reading).map_err(|error| {
+        while let Some((path, table)) = self.tables.last()? {
+            let bytes = read_chunk(&table, &mut self.reading).map_err(|error| {
                 StoreError::Unreadable { path: table.path.to_path_buf(), detail: error.to_string() }
             })?;
             if !bytes.is_empty() {
-                return Ok(Some(CheckpointChunk { path: path.clone(), bytes: bytes.into() }));
+                return Ok(Some(CheckpointChunk { path, bytes: bytes.into() }));
             }
             self.tables.pop();
         }
@@ -138,6 +174,8 @@ pub(crate) struct CheckpointStaging {
     dir: PathBuf,
     target: PathBuf,
     writing: Option<(String, File)>,
+    /// The [`PLACEHOLDER_FILE`] and its length.
+    placeholder: Option<(File, u64)>,
 }
 
 impl CheckpointStaging {
@@ -146,7 +184,21 @@ impl CheckpointStaging {
         for tree in tree_dirs() {
             fs::create_dir_all(dir.join(tree).join(TABLES_FOLDER))?;
         }
-        Ok(Self { dir, target, writing: None })
+        Ok(Self { dir, target, writing: None, placeholder: None })
+    }
+
+    /// Allocates the checkpoint's space in advance if the file system can, so that the other stores
+    /// on the volume do not count on it.
+    pub(crate) fn allocating(mut self, n_bytes: u64) -> io::Result<Self> {
+        let file = File::create_new(self.dir.join(PLACEHOLDER_FILE))?;
+        let n_bytes = match fallocate(&file, FallocateFlags::empty(), 0, n_bytes) {
+            Ok(()) => n_bytes,
+            Err(error) if crate::is_no_space(&error.into()) => return Err(error.into()),
+            Err(_) => 0,
+        };
+        file.set_len(n_bytes)?;
+        self.placeholder = Some((file, n_bytes));
+        Ok(self)
     }
 }
 
@@ -166,6 +218,10 @@ impl StagedCheckpoint for CheckpointStaging {
             None if is_tree_file(&chunk.path) => File::create_new(self.dir.join(&chunk.path))?,
             None => return Err(io::Error::other("unexpected file name in checkpoint")),
         };
+        if let Some((placeholder, n_bytes)) = &mut self.placeholder {
+            *n_bytes = n_bytes.saturating_sub(chunk.bytes.len() as u64);
+            placeholder.set_len(*n_bytes)?;
+        }
         file.write_all(&chunk.bytes)?;
         self.writing = Some((chunk.path, file));
         Ok(())
@@ -173,6 +229,9 @@ impl StagedCheckpoint for CheckpointStaging {
 
     fn finish(&mut self) -> io::Result<()> {
         self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
+        if self.placeholder.take().is_some() {
+            fs::remove_file(self.dir.join(PLACEHOLDER_FILE))?;
+        }
         require_column_families(&self.dir, &ColumnFamily::ALL).map_err(io::Error::other)?;
         for tree in tree_dirs().map(|tree| self.dir.join(tree)) {
             TreeFiles::check(&tree).map_err(io::Error::other)?;
@@ -213,6 +272,22 @@ fn is_tree_file(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn staging_takes_the_announced_space_from_the_start() {
+        use std::os::unix::fs::MetadataExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let new = dir.path().join("new");
+        let staging = CheckpointStaging::new(new.clone(), dir.path().join("engine")).unwrap();
+        let mut staging = staging.allocating(3 << 20).unwrap();
+        let held_mib = || (fs::metadata(new.join(PLACEHOLDER_FILE)).unwrap().blocks() * 512) >> 20;
+        assert_eq!(held_mib(), 3);
+        let chunk = CheckpointChunk { path: "1/tables/1".into(), bytes: vec![0; 2 << 20].into() };
+        staging.add(chunk.clone()).unwrap();
+        assert_eq!(held_mib(), 1);
+        staging.add(chunk).unwrap();
+        assert_eq!(held_mib(), 0);
+    }
 
     #[test]
     fn staging_rejects_unexpected_paths_and_incomplete_trees() {

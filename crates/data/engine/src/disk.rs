@@ -7,6 +7,7 @@
 //!
 //! Locks are taken in this order: WAL, last sync, background work, memtables.
 
+mod background;
 mod collector;
 mod compaction;
 mod flusher;
@@ -54,6 +55,7 @@ use crate::{
     LogMarker, LogPage, LogQuery, OnFailure, OpenError, RetainedLog, StoreConfig, StoreError,
     TableStatistics,
 };
+use background::BackgroundState;
 use log_reader::LogReader;
 use retention::Retention;
 pub use retention::retained_log_path;
@@ -95,6 +97,8 @@ pub(super) struct Shared {
     changed: Condvar,
     /// How long writes must at least take to fill a memtable, in microseconds.
     min_fill_us: AtomicU64,
+    /// The same for the replica that a quorum needs besides this one.
+    peer_fill_us: AtomicU64,
     read_failures: ReadFailures,
     read_budget: ReadBudget,
     /// The dead bytes in the SSTs, as last estimated.
@@ -106,26 +110,6 @@ struct Memtables {
     active_since: Instant,
     /// Immutable memtables waiting to be flushed, newest first.
     immutable: VecDeque<Arc<Memtable>>,
-}
-
-#[derive(Debug, Default)]
-struct BackgroundState {
-    /// Why the engine stopped. Once this is set, commits fail and background threads exit.
-    stop_reason: Option<String>,
-    /// SSTs have changed since the compactor last ran.
-    needs_compaction: bool,
-    /// The volume is full, so the space of deleted and overwritten records must be reclaimed.
-    is_disk_full: bool,
-    /// The volume is not full yet, but that space is reclaimed as if it were.
-    is_reclaiming_early: bool,
-    /// When deletions were last flushed early to reclaim space.
-    flushed_at: Option<Instant>,
-    /// When commits last filled a memtable.
-    filled_at: Option<Instant>,
-    /// How long the last flush took.
-    flush_time: Duration,
-    /// A read error prevents even compaction within level 0.
-    is_l0_stuck: bool,
 }
 
 impl DiskEngine {
@@ -198,6 +182,7 @@ impl DiskEngine {
             }),
             changed: Condvar::new(),
             min_fill_us: AtomicU64::new(0),
+            peer_fill_us: AtomicU64::new(0),
             read_failures: ReadFailures::default(),
             read_budget: ReadBudget::default(),
             garbage_bytes: AtomicU64::new(0),
@@ -363,12 +348,6 @@ impl Engine for DiskEngine {
     }
 }
 
-impl BackgroundState {
-    fn check(&self) -> Result<(), StoreError> {
-        self.stop_reason.clone().map_or(Ok(()), |why| Err(StoreError::Stopped(why)))
-    }
-}
-
 impl Memtables {
     fn newest_first(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         [&self.active].into_iter().chain(&self.immutable)
@@ -383,13 +362,16 @@ impl Shared {
             || wal_bytes >= self.config.wal_bytes / (MAX_IMMUTABLE as u64 + 1)
     }
 
+    fn get_meta(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let cf = ColumnFamily::Meta;
+        let newest = self.memtables.read().newest_first().find_map(|it| it.get(cf, key));
+        newest.map_or_else(|| self.tables.get(cf, key), Ok)
+    }
+
     /// The newest marker, if its archiver may still want the log.
     fn live_marker(&self) -> Option<LogMarker> {
-        let cf = ColumnFamily::Meta;
-        let newest = self.memtables.read().newest_first().find_map(|it| it.get(cf, LogMarker::KEY));
         // An unreadable marker must not cost the log.
-        let stored = newest.map_or_else(|| self.tables.get(cf, LogMarker::KEY), Ok);
-        let Ok(stored) = stored else { return Some(LogMarker::default()) };
+        let Ok(stored) = self.get_meta(LogMarker::KEY) else { return Some(LogMarker::default()) };
         LogMarker::decode(&stored?).filter(|marker| marker.is_live(SystemClock::new().unix_ms()))
     }
 

@@ -53,6 +53,8 @@ pub struct Faults {
     pub n_prefetches: usize,
     /// The size of all values that [`Engine::read`] has returned.
     pub n_read_bytes: usize,
+    /// The number of scans that have been started.
+    pub n_scans: usize,
     /// The part of that size that was prefetched.
     pub n_prefetched_bytes: usize,
     /// The number of hints, which have no other effect.
@@ -173,6 +175,7 @@ impl Engine for FaultyEngine {
     }
 
     fn scan(&self, cf: ColumnFamily, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        self.faults().n_scans += 1;
         self.engine.scan(cf, from, to)
     }
 

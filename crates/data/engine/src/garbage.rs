@@ -7,6 +7,11 @@ use std::time::Duration;
 
 use crate::StoreConfig;
 
+/// The key in [`ColumnFamily::Meta`](crate::ColumnFamily) for the time at which whole ranges were
+/// last deleted, in big-endian Unix milliseconds. Each replica then returns their space.
+pub const TRIMMED_AT_KEY: &[u8] = b"trimmed at";
+/// That time has no effect after this many milliseconds. It is for restarts during a collection.
+pub(super) const TRIM_LIFETIME_MS: u64 = 6 * 60 * 60 * 1_000;
 /// The store counts as busy for this many intervals after writes have filled a memtable.
 const BUSY_INTERVALS: u32 = 3;
 /// Tombstones are dense in a table in which at least one in this many entries is one.
@@ -14,7 +19,7 @@ const DENSE_DIVISOR: u64 = 4;
 /// Scans skip fewer tombstones in a few milliseconds.
 const MIN_DENSE_TOMBSTONES: u64 = 10_000;
 /// The most that a collection may have to rewrite for each dense tombstone.
-const MAX_BYTES_PER_TOMBSTONE: u64 = 4 << 10;
+const MAX_BYTES_PER_TOMBSTONE: u64 = 1 << 10;
 
 /// Figures about an engine's SSTs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +28,8 @@ pub struct TableStatistics {
     pub n_tables: u64,
     /// Their size.
     pub n_bytes: u64,
+    /// The part of that size which a scan of all records reads.
+    pub scanned_bytes: u64,
     /// The number of tombstones in them.
     pub n_tombstones: u64,
     /// The number of entries of [`ColumnFamily::Expiry`](crate::ColumnFamily), live or not.
@@ -33,9 +40,48 @@ pub struct TableStatistics {
     pub n_compactions: u64,
     /// The bytes that compaction would free, as last estimated.
     pub garbage_bytes: u64,
+    /// The memory that the indexes and filters of the SSTs need.
+    pub index_bytes: u64,
+    /// The [`StoreConfig::cache_bytes`] that would hold them, if the present size does not.
+    pub needed_cache_bytes: Option<u64>,
 }
 
-/// An estimate of the space that tombstones and deleted or overwritten entries take in tables.
+/// How much garbage a store puts up with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tolerance {
+    /// Writes keep filling memtables. Regular compaction then frees garbage more cheaply.
+    Busy,
+    Quiet,
+    /// The volume is almost full.
+    ShortOfSpace,
+    /// The volume is full, or the store has handed off ranges, whose space a plan has promised.
+    Minimal,
+}
+
+impl Tolerance {
+    /// The tolerance of a store with enough space, given the time since a memtable last filled up.
+    pub(super) fn of(config: &StoreConfig, since_full_memtable: Option<Duration>) -> Self {
+        let busy_time = config.garbage_interval * BUSY_INTERVALS;
+        if since_full_memtable.is_some_and(|since| since < busy_time) {
+            Self::Busy
+        } else {
+            Self::Quiet
+        }
+    }
+
+    /// The share of dead bytes at which tables are rewritten. It bounds the cost of freeing a byte:
+    /// at 20 %, four are written.
+    pub(super) const fn dead_percent(self) -> u64 {
+        match self {
+            Self::Busy => 67,
+            Self::Quiet => 20,
+            Self::ShortOfSpace => 10,
+            Self::Minimal => 3,
+        }
+    }
+}
+
+/// An estimate of the space that tombstones and deleted or overwritten entries take in a tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Garbage {
     pub(super) dead_bytes: u64,
@@ -43,7 +89,7 @@ pub(super) struct Garbage {
     pub(super) total_bytes: u64,
     /// The part of that in blobs, which a collection does not rewrite.
     pub(super) blob_bytes: u64,
-    /// The tombstones of the tables and memtables in which they are dense. They take little space,
+    /// The tombstones of the tables in which they are dense. They take little space,
     /// but every scan of their range has to skip them.
     pub(super) n_dense_tombstones: u64,
     /// Whether a flush would make a damaged blob dead, so that its SST can be replaced.
@@ -51,49 +97,30 @@ pub(super) struct Garbage {
 }
 
 impl Garbage {
-    /// Counts the tombstones of a table or memtable with so many entries, if they are dense.
+    /// Counts the tombstones of a table with so many entries, if they are dense.
     pub(super) const fn add_tombstones(&mut self, n_tombstones: u64, n_entries: u64) {
         if n_tombstones >= n_entries / DENSE_DIVISOR {
             self.n_dense_tombstones += n_tombstones;
         }
     }
 
-    /// Whether to collect the garbage, given the time since a memtable last filled up, if ever.
-    ///
-    /// A collection rewrites the live data, so the threshold limits its cost to four bytes written
-    /// per byte freed. Under steady overwrites up to half of the data is dead, and regular
-    /// compaction frees it more cheaply. A busy store therefore waits until two thirds are dead.
-    pub(super) fn is_worth_collecting(
-        self,
-        config: &StoreConfig,
-        since_full_memtable: Option<Duration>,
-    ) -> bool {
+    /// Whether to collect the garbage.
+    pub(super) fn is_worth_collecting(self, config: &StoreConfig, tolerance: Tolerance) -> bool {
         let Self { dead_bytes, total_bytes, blob_bytes, n_dense_tombstones, .. } = self;
-        if is_busy(config, since_full_memtable) {
-            return dead_bytes >= (total_bytes / 3 * 2).max(4 * config.memtable_bytes);
+        let tolerated_bytes = total_bytes * tolerance.dead_percent() / 100;
+        if tolerance == Tolerance::Busy {
+            return dead_bytes >= tolerated_bytes.max(4 * config.memtable_bytes);
         }
         let n_worthwhile = total_bytes.saturating_sub(blob_bytes) / MAX_BYTES_PER_TOMBSTONE;
-        dead_bytes >= (total_bytes / 5).max(config.memtable_bytes / 4)
+        dead_bytes >= tolerated_bytes.max(config.memtable_bytes / 4)
             || n_dense_tombstones >= n_worthwhile.max(MIN_DENSE_TOMBSTONES)
     }
 }
 
-/// Returns the percentage of dead bytes at which an SST of blobs is rewritten. The thresholds are
-/// those of [`Garbage::is_worth_collecting`], except on a full volume.
-pub(super) fn dead_blob_percent(
-    config: &StoreConfig,
-    since_full_memtable: Option<Duration>,
-    is_disk_full: bool,
-) -> u64 {
-    match (is_disk_full, is_busy(config, since_full_memtable)) {
-        (true, _) => 3,
-        (false, false) => 20,
-        (false, true) => 67,
-    }
-}
-
-pub(super) fn is_busy(config: &StoreConfig, since_full_memtable: Option<Duration>) -> bool {
-    since_full_memtable.is_some_and(|since| since < config.garbage_interval * BUSY_INTERVALS)
+/// Whether a memtable has so many tombstones that scans would be faster if it were flushed. A flush
+/// drops those of keys that no SST has.
+pub(super) const fn is_worth_flushing(n_tombstones: u64, n_entries: u64) -> bool {
+    n_tombstones >= MIN_DENSE_TOMBSTONES && n_tombstones >= n_entries / DENSE_DIVISOR
 }
 
 #[cfg(test)]
@@ -109,11 +136,11 @@ mod tests {
             let total_bytes = blob_bytes + (key_mib << 20);
             let mut garbage = Garbage { total_bytes, blob_bytes, ..Garbage::default() };
             garbage.add_tombstones(n_tombstones, n_entries);
-            garbage.is_worth_collecting(&config, None)
+            garbage.is_worth_collecting(&config, Tolerance::Quiet)
         };
         assert!(is_worth(10_000, 40_000, 1) && !is_worth(9_999, 9_999, 1));
         assert!(!is_worth(10_000, 50_000, 1));
-        assert!(is_worth(256_000, 256_000, 1_000) && !is_worth(255_000, 255_000, 1_000));
+        assert!(is_worth(256_000, 256_000, 250) && !is_worth(255_000, 255_000, 250));
     }
 
     #[test]
@@ -125,11 +152,12 @@ mod tests {
                 total_bytes: total_mib << 20,
                 ..Garbage::default()
             };
-            garbage.is_worth_collecting(&config, Some(Duration::from_secs(seconds)))
+            let tolerance = Tolerance::of(&config, Some(Duration::from_secs(seconds)));
+            garbage.is_worth_collecting(&config, tolerance)
         };
         assert!(is_worth(200, 1_000, 30) && !is_worth(199, 1_000, 30));
         assert!(is_worth(4, 4, 30) && !is_worth(3, 3, 30));
-        assert!(is_worth(667, 1_000, 29) && !is_worth(666, 1_000, 29));
+        assert!(is_worth(670, 1_000, 29) && !is_worth(669, 1_000, 29));
         assert!(is_worth(64, 64, 0) && !is_worth(63, 63, 0));
     }
 }

@@ -18,6 +18,7 @@ mod faulty;
 pub mod format;
 mod garbage;
 mod lease;
+mod levels;
 mod lsm_error;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
@@ -53,11 +54,12 @@ pub use disk::{DiskEngine, DiskVolume, retained_log_path};
 pub use error::{OnFailure, OpenError, StoreError, exit_on_failure, fatal, is_no_space};
 #[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyEngine};
-pub use garbage::TableStatistics;
+pub use garbage::{TRIMMED_AT_KEY, TableStatistics};
 pub use lease::Lease;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryEngine;
 pub use position::Position;
+pub use read::budget::RANDOM_READ_BYTES;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
 pub use replica::{RecoveredLog, ReplicaEngine, Volume};
@@ -243,7 +245,7 @@ pub trait Engine: Send + Sync {
     /// Reads committed entries for an archiver. Returns `None` if a marker or an entry is missing.
     fn read_log(&self, query: LogQuery) -> Result<Option<LogPage>, StoreError>;
 
-    /// Describes the log that is kept for an archiver. This does no I/O.
+    /// Describes the flushed log that is still kept. This does no I/O.
     fn retained_log(&self) -> RetainedLog {
         RetainedLog::default()
     }

@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -33,6 +34,22 @@ pub trait ReplicaEngine: Engine {
     /// Retains the WAL files numbered `first` and higher, even after they have been flushed.
     fn retain_wals_from(&self, first: u64);
 
+    /// Also keeps the older files from `first` on, as far as the volume has room. Those can be
+    /// read, but are not recovered. Call it before [`Self::retain_wals_from`] releases them.
+    /// A hold that `is_for_snapshot` may use all spare space, or the snapshot would be in vain.
+    fn hold_wals_from(&self, first: u64, is_for_snapshot: bool);
+
+    /// Returns the number from which on no WAL file has been deleted.
+    fn first_intact_wal(&self) -> u64;
+
+    /// Returns how long writes must at least take to fill a memtable, for this engine to keep up.
+    fn min_fill_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Paces commits by the [`Self::min_fill_time`] of another replica too.
+    fn set_peer_fill_time(&self, _fill_time: Duration) {}
+
     /// Returns the position of the last entry that has been flushed to SSTs.
     fn flushed_position(&self) -> Result<Position, OpenError>;
 
@@ -45,8 +62,9 @@ pub trait ReplicaEngine: Engine {
         syncs: bool,
     ) -> Result<FrameLocation, StoreError>;
 
-    /// Reads the body of a log entry from the WAL.
-    fn read_entry(&self, location: FrameLocation) -> Result<Bytes, StoreError>;
+    /// Reads the bodies of adjacent log entries from the WAL. If the file has been deleted, the
+    /// error is of the kind [`NotFound`](io::ErrorKind::NotFound).
+    fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError>;
 
     /// Applies the committed changes of the entries up to `position` to the memtable.
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError>;
@@ -113,6 +131,6 @@ pub trait Volume: Send + Sync {
         marks: fn(&[Change]) -> bool,
     ) -> Result<(Arc<dyn ReplicaEngine>, RecoveredLog), OpenError>;
 
-    /// Prepares to receive another replica's checkpoint.
-    fn stage(&self) -> io::Result<Box<dyn StagedCheckpoint>>;
+    /// Prepares to receive another replica's checkpoint, and allocates `n_bytes` for it.
+    fn stage(&self, n_bytes: u64) -> io::Result<Box<dyn StagedCheckpoint>>;
 }

@@ -228,7 +228,7 @@ impl Volume for SimulatedVolume {
         Ok((engine, self.0.lock().lsm.recovered_log(marks)))
     }
 
-    fn stage(&self) -> io::Result<Box<dyn StagedCheckpoint>> {
+    fn stage(&self, _: u64) -> io::Result<Box<dyn StagedCheckpoint>> {
         Ok(Box::new(SimulatedStaging::new(self.clone())))
     }
 }

@@ -1,10 +1,9 @@
 //! Shell. Flushes and compacts the SSTs, using one lsm-tree 3.1 tree per column family, and one
 //! for the large values of records.
 //!
-//! The library's memtables stay empty, because the engine flushes its own directly to SSTs. A
-//! compaction strategy does not report whether it did anything, so this module compares the tree's
-//! manifest number before and after.
+//! The library's memtables stay empty, because the engine flushes its own directly to SSTs.
 
+mod compact;
 mod estimate;
 mod flush;
 mod migrate;
@@ -20,7 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
 use lsm_tree::file::TABLES_FOLDER;
 use lsm_tree::{AbstractTree as _, AnyTree, SequenceNumberCounter, TableId};
 use parking_lot::{Mutex, RwLock};
@@ -34,8 +32,8 @@ use super::read::table_list::{NEWEST, TableList, Tree};
 use super::tree_files::{BLOBS_DIR, is_current_manifest};
 use super::{ColumnFamily, ReadMode, Summary};
 use crate::StoreError;
+use estimate::Samples;
 pub(super) use rewrite::ReclaimPass;
-use rewrite::RewriteOutcome;
 pub(super) use sweep::Swept;
 pub(super) use verify::Verifier;
 
@@ -44,19 +42,6 @@ pub(super) use verify::Verifier;
 const HAS_BLOBS_KEY: &[u8] = b"has blobs";
 /// The value of [`HAS_BLOBS_KEY`] once no reference is left to [`migrate`]. Until then it is empty.
 const HAS_SUMMARIES: &[u8] = b"with summaries";
-/// Number of level 0 SSTs that triggers a compaction. A higher value lowers write amplification,
-/// but reads must check more Bloom filters.
-const L0_TRIGGER: u8 = 8;
-/// The level 0 trigger during parallel flushes, which write two SSTs per memtable.
-const PARALLEL_L0_TRIGGER: u8 = 16;
-/// Level 0 is merged only with itself while it has less than this fraction of one target SST.
-const SMALL_L0_DIVISOR: u64 = 8;
-/// Multiplies the target SST size while reclaiming space. With the default memtable size, the
-/// result stays below the size at which lsm-tree splits an SST.
-const RECLAIMED_TABLE_FACTOR: u8 = 3;
-/// Garbage collection uses a full compaction if the SSTs total at most this many memtables. That
-/// delays writes about as long as the largest regular compaction does.
-const MAX_MERGED_MEMTABLES: u64 = 32;
 
 /// The SSTs of the engine, in one tree per [`ColumnFamily`].
 pub(super) struct Tables {
@@ -79,6 +64,12 @@ pub(super) struct Tables {
     /// Read-locked while writing SSTs, and write-locked when the set of files must not change.
     writing: RwLock<()>,
     n_compactions: AtomicU64,
+    /// The number of entries that have been flushed to the records since they were opened.
+    n_flushed_records: AtomicU64,
+    /// No merge of sorted levels starts if it may need more disk space than this.
+    pub(super) max_merge_bytes: AtomicU64,
+    /// The entries of each tree from which its garbage is estimated.
+    samples: Mutex<[Samples; ColumnFamily::ALL.len()]>,
 }
 
 impl Tables {
@@ -114,7 +105,7 @@ impl Tables {
     #[cfg(test)]
     pub(super) fn clear_row_cache(&self) {
         self.cache.rows.resize(0);
-        self.cache.add_index(0);
+        self.cache.resize_rows();
     }
 
     pub(super) fn summary(
@@ -142,6 +133,17 @@ impl Tables {
         TableList::clone(&self.trees[ColumnFamily::Records as usize].tables())
     }
 
+    /// Returns the number of blobs, including dead ones.
+    pub(super) fn n_blobs(&self) -> u64 {
+        let list = self.trees[ColumnFamily::Records as usize].tables();
+        list.blob_tables().map(|reader| reader.table.metadata.item_count).sum()
+    }
+
+    /// Returns the number of flushed changes to records, each of which may have made a blob dead.
+    pub(super) fn n_flushed_records(&self) -> u64 {
+        self.n_flushed_records.load(Ordering::Relaxed)
+    }
+
     /// Returns the manifest number of the records, unless the blob tree is empty.
     pub(super) fn manifest_if_has_blobs(&self) -> Option<u64> {
         let list = self.trees[ColumnFamily::Records as usize].tables();
@@ -151,149 +153,6 @@ impl Tables {
     /// All trees, with the blob tree last.
     fn lsm_trees(&self) -> impl Iterator<Item = &AnyTree> {
         self.trees.iter().map(|tree| &tree.lsm).chain([&self.blobs])
-    }
-
-    /// Runs one compaction in each tree that needs it. Returns whether any ran.
-    pub(super) fn compact(&self, parallel: bool) -> Result<bool, StoreError> {
-        let l0_trigger = if parallel { PARALLEL_L0_TRIGGER } else { L0_TRIGGER };
-        // Flushes of large values leave only references in level 0. They overlap all of the next
-        // level, which would be rewritten for a few kilobytes.
-        let is_small = |list: &TableList| {
-            let l0_bytes: u64 = list.l0_tables().map(|it| it.n_bytes()).sum();
-            list.l0_tables().count() >= l0_trigger.into()
-                && l0_bytes < self.target_table_bytes / SMALL_L0_DIVISOR
-                && list.n_bytes > self.target_table_bytes
-        };
-        if self.compact_within_l0(is_small)? {
-            return Ok(true);
-        }
-        let strategy = Leveled::default().with_table_target_size(self.target_table_bytes);
-        self.compact_with(&strategy.with_l0_threshold(l0_trigger))
-    }
-
-    /// Runs one step of reclaiming deleted and overwritten data. Returns `false` when done.
-    pub(super) fn reclaim(&self, pass: &mut ReclaimPass) -> Result<bool, StoreError> {
-        // Compact level 0 first, even if it has a single SST. The larger target size makes the next
-        // level score low in comparison; the ratio keeps the size of deeper levels unchanged.
-        let ratio = 10.0 * f32::from(L0_TRIGGER) / f32::from(RECLAIMED_TABLE_FACTOR);
-        let new_tables = Leveled::default()
-            .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.target_table_bytes)
-            .with_l0_threshold(1)
-            .with_level_ratio_policy(vec![ratio, 10.0]);
-        if self.compact_with(&new_tables)? || self.compact_l0_down()? {
-            return Ok(true);
-        }
-        let rewritten = self.rewrite_next(pass)?;
-        if rewritten == RewriteOutcome::Mergeable {
-            // With a threshold of 0, even the smallest level is merged into the next one.
-            let all = Leveled::default().with_table_target_size(self.target_table_bytes);
-            self.compact_with(&all.with_l0_threshold(0))?;
-        }
-        Ok(rewritten != RewriteOutcome::End)
-    }
-
-    /// Runs one step of garbage collection, which writes at most `max_bytes` or as much as a
-    /// regular compaction, whichever is more. Returns `false` when done.
-    pub(super) fn collect(
-        &self,
-        pass: &mut ReclaimPass,
-        max_bytes: u64,
-    ) -> Result<bool, StoreError> {
-        let n_bytes: u64 = self.trees.iter().map(|tree| tree.tables().n_bytes).sum();
-        if n_bytes <= max_bytes.min(MAX_MERGED_MEMTABLES * self.target_table_bytes) {
-            self.compact_each(|tree| match tree.table_count() {
-                0 => Ok(()),
-                _ => tree.major_compact(self.target_table_bytes, NEWEST),
-            })?;
-            return Ok(false);
-        }
-        if !pass.is_draining && self.reclaim(pass)? {
-            return Ok(true);
-        }
-        // Only the last level drops tombstones and is rewritten, so the middle levels are drained
-        // into it. Each is limited to one table, except the first sorted level: if all levels were
-        // over their limits, lsm-tree would add another one.
-        let drain = Leveled::default()
-            .with_table_target_size(self.target_table_bytes)
-            .with_l0_threshold(u8::MAX)
-            .with_level_ratio_policy(vec![1.0 / f32::from(u8::MAX), 1.0]);
-        let was_draining = pass.is_draining;
-        pass.is_draining = self.compact_with(&drain)?;
-        Ok(was_draining || pass.is_draining)
-    }
-
-    /// Compacts level 0 into the next non-empty level, and returns whether anything changed.
-    /// Leveled compaction can starve level 0 by choosing a level that has nothing to merge.
-    fn compact_l0_down(&self) -> Result<bool, StoreError> {
-        self.compact_each(|tree| {
-            let mut used = (0..u8::MAX)
-                .map_while(|level| Some((level, tree.level_table_count(level.into())?)))
-                .filter(|(_, n_tables)| *n_tables > 0)
-                .map(|(level, _)| level);
-            match (used.next(), used.next(), used.next()) {
-                // Require a deeper level, so that this never rewrites the whole tree.
-                (Some(0), Some(first), Some(_)) => {
-                    tree.compact(Arc::new(PullDown(0, first)), NEWEST)
-                }
-                _ => Ok(()),
-            }
-        })
-    }
-
-    /// Runs `strategy` once in each tree. Returns whether any tree changed.
-    fn compact_with(&self, strategy: &Leveled) -> Result<bool, StoreError> {
-        self.compact_each(|tree| {
-            close_gaps(tree)?;
-            tree.compact(Arc::new(strategy.clone()), NEWEST)
-        })
-    }
-
-    /// Calls `compact` on each tree. Returns whether any tree changed.
-    fn compact_each(
-        &self,
-        compact: impl Fn(&AnyTree) -> lsm_tree::Result<()>,
-    ) -> Result<bool, StoreError> {
-        let mut has_changed = false;
-        for tree in &self.trees {
-            let before = tree.lsm.current_version().id();
-            let compacted = self.write(|| {
-                compact(&tree.lsm)?;
-                // Count it under the lock, for which a failed write may be waiting to clean up.
-                let is_new = tree.lsm.current_version().id() != before;
-                self.n_compactions.fetch_add(u64::from(is_new), Ordering::Relaxed);
-                Ok(())
-            });
-            compacted.map_err(|error| {
-                let _exclusive = self.writing.write();
-                compaction_error(tree, error)
-            })?;
-            if tree.lsm.current_version().id() != before {
-                tree.refresh();
-                has_changed = true;
-            }
-        }
-        Ok(has_changed)
-    }
-
-    /// Merges the level 0 runs of each tree for which `is_due` holds. This leaves deeper levels
-    /// alone, so it works even if one of their SSTs is unreadable. Returns whether any tree
-    /// changed.
-    pub(super) fn compact_within_l0(
-        &self,
-        is_due: impl Fn(&TableList) -> bool,
-    ) -> Result<bool, StoreError> {
-        let mut has_changed = false;
-        for tree in self.trees.iter().filter(|tree| is_due(&tree.tables())) {
-            // Exclude flushes, whose output would be ordered as older than the merged run.
-            self.compact_exclusively(tree, || {
-                tree.lsm.compact(Arc::new(PullDown(0, 0)), NEWEST)?;
-                self.n_compactions.fetch_add(1, Ordering::Relaxed);
-                Ok(())
-            })?;
-            tree.refresh();
-            has_changed = true;
-        }
-        Ok(has_changed)
     }
 
     /// Runs an operation that writes SSTs. If it fails, deletes the files that it left behind,
@@ -384,20 +243,6 @@ impl Tables {
 
 fn path_of(tree: &AnyTree) -> &Path {
     &tree.tree_config().path
-}
-
-/// Moves sorted levels down to fill the empty levels that a mass deletion leaves behind. Leveled
-/// compaction panics if the level below the one that it picks is empty.
-fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
-    loop {
-        let levels = tree.current_version();
-        let n_runs = |level: u8| levels.level(level.into()).map(|level| level.run_count());
-        let mut sorted = (1..u8::MAX).take_while(|level| n_runs(*level).is_some());
-        let above_gap =
-            sorted.find(|level| (n_runs(*level), n_runs(level + 1)) == (Some(1), Some(0)));
-        let Some(level) = above_gap else { return Ok(()) };
-        tree.compact(Arc::new(MoveDown(level, level + 1)), NEWEST)?;
-    }
 }
 
 /// Classifies a compaction failure. The input is intact, so the compaction can normally be retried

@@ -4,6 +4,7 @@ mod archive;
 mod blobs;
 mod failure;
 mod frame;
+mod large;
 mod merge;
 mod model;
 mod recovery;

@@ -14,14 +14,13 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use shell::durable_file::sync_dir;
 use shell::rng::{OsRng, Rng as _};
 
 use super::Change;
 use crate::error::is_no_space;
 use crate::position::Position;
-use frame::{FORMAT, Frame, HEADER_BYTES, PreviousFile, WalHeader, encode_changes, encode_frame};
+use frame::{FORMAT, HEADER_BYTES, PreviousFile, WalHeader, encode_changes, encode_frame};
 
 const EXTENSION: &str = ".jnl";
 /// Size of the zero padding that is written at a time.
@@ -78,19 +77,6 @@ pub struct FrameLocation {
     pub offset: u64,
     /// The length, in bytes.
     pub n_bytes: u64,
-}
-
-/// Reads a frame, verifies it, and returns its body.
-pub(super) fn read_body(dir: &Path, location: FrameLocation) -> io::Result<Bytes> {
-    let file = File::open(wal_path(dir, location.wal_number))?;
-    let mut header = [0; HEADER_BYTES];
-    file.read_exact_at(&mut header, 0)?;
-    let header = WalHeader::decode(&header).map_err(io::Error::other)?;
-    let mut frame = vec![0; usize::try_from(location.n_bytes).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut frame, location.offset)?;
-    let frame = Bytes::from(frame);
-    let body = Frame::read(&frame, &header).map(|found| frame.slice_ref(found.body));
-    body.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
 /// A WAL file and the length that a sync covers.

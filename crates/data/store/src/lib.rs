@@ -44,7 +44,7 @@ use engine::{DiskEngine, Engine, OnFailure, exit_on_failure, fatal};
 use ring::RingRange;
 use shell::blocking::{self, Thread};
 
-pub use engine::{Durability, OpenError, ReadMode, StoreConfig, StoreError};
+pub use engine::{Durability, OpenError, RANDOM_READ_BYTES, ReadMode, StoreConfig, StoreError};
 pub use record::{
     FieldExpiry, Kind, MAX_KEY_BYTES, Record, RecordError, RecordHeader, RecordKey, key_range,
 };
@@ -60,7 +60,7 @@ pub use pages::{GARBAGE_EXPIRY_MS, GARBAGE_LISTS, NOMINATION, OWNER_EXPIRY_MS, O
 pub use pipeline::{BlockingLimit, Pipeline};
 pub use records::{LazyRecord, ScannedHeader};
 pub use snapshot::Snapshot;
-pub use sweep::{ExpiredKeys, Sweeper};
+pub use sweep::{ExpiredKeys, Pruner, SweepCost, Sweeper};
 pub use transactions::{
     TRANSACTION_DATABASE, TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind,
 };

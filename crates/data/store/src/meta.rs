@@ -1,13 +1,18 @@
 //! Shell. Metadata stored alongside the records: the shard's state and handoff notes, which are
 //! named values that a handoff commits atomically with the records it applies.
 
-use bytes::Bytes;
-use engine::{Change, ColumnFamily, LogMarker};
+use std::ops::Bound;
 
-use super::{Store, StoreError};
+use bytes::Bytes;
+use engine::{Change, ColumnFamily, LogMarker, TRIMMED_AT_KEY};
+
+use super::{Slice, Store, StoreError};
 
 /// Key prefix of handoff notes in the metadata column family.
 const NOTE_PREFIX: &[u8] = b"note/";
+/// Key prefix of the stored counts of the slices. The slice's number follows, in two big-endian
+/// bytes. The prefix alone is the key of the writes that those counts lack.
+const TALLY_PREFIX: &[u8] = b"tally/";
 
 /// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +33,8 @@ pub enum MetaKey {
     /// [`DatabaseSet`](ring::DatabaseSet). An archiver looks for it in the log, because
     /// [`Self::Flushes`] also changes in handoffs.
     LastFlushed,
+    /// When ranges were last deleted after a handoff. It has every replica return their space.
+    TrimmedAt,
 }
 
 impl MetaKey {
@@ -42,6 +49,7 @@ impl MetaKey {
             Self::Notifications => b"notifications",
             Self::LogMarker => LogMarker::KEY,
             Self::LastFlushed => b"last flushed",
+            Self::TrimmedAt => TRIMMED_AT_KEY,
         }
     }
 }
@@ -58,6 +66,38 @@ impl Store {
             Ok(vec![Change::Put(ColumnFamily::Meta, meta_key.key().into(), value)])
         })?;
         self.sync()
+    }
+
+    /// Reads what [`Self::put_tallies`] has stored, in order.
+    pub fn tallies(&self) -> Result<Vec<(Option<Slice>, Bytes)>, StoreError> {
+        let end = [TALLY_PREFIX, &u16::MAX.to_be_bytes()].concat();
+        let entries = self.engine.scan(
+            ColumnFamily::Meta,
+            Bound::Included(TALLY_PREFIX),
+            Bound::Excluded(&end),
+        );
+        let slice_of = |key: &[u8]| {
+            Slice::from_number(u16::from_be_bytes(*key.strip_prefix(TALLY_PREFIX)?.first_chunk()?))
+        };
+        entries.map(|entry| entry.map(|(key, value)| (slice_of(&key), value))).collect()
+    }
+
+    /// Replaces or removes the stored counts of some slices, and without a slice, the writes that
+    /// they lack. Releases before cluster version 0.5 would let them go stale.
+    pub fn put_tallies(
+        &self,
+        tallies: impl IntoIterator<Item = (Option<Slice>, Option<Bytes>)>,
+    ) -> Result<(), StoreError> {
+        let changes = tallies.into_iter().map(|(slice, value)| {
+            let number = slice.iter().flat_map(|slice| slice.number().to_be_bytes());
+            let key = TALLY_PREFIX.iter().copied().chain(number).collect();
+            match value {
+                Some(value) => Change::Put(ColumnFamily::Meta, key, value),
+                None => Change::Remove(ColumnFamily::Meta, key),
+            }
+        });
+        let changes = changes.collect();
+        self.commit_with(|_| Ok(changes))
     }
 
     /// Reads the handoff note with this name.

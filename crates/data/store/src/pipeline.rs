@@ -29,6 +29,7 @@ use super::BatchNo;
 use super::commit_queue::{Commit, Queue, SealedBatch};
 use super::disk_watch::DiskWatch;
 use super::records::Records;
+use super::sweep::LateEntries;
 use super::write_counts::WriteCounts;
 
 /// How long a commit may stay unsynced.
@@ -273,6 +274,14 @@ impl Pipeline {
         // Otherwise a caller that commits in a loop would retake the lock before waiters wake up.
         MutexGuard::unlock_fair(commits);
         committed
+    }
+
+    /// Calls `visit` while no commit is in progress.
+    pub(super) fn with_commit_lock<T>(
+        &self,
+        visit: impl FnOnce(&LateEntries) -> T,
+    ) -> Result<T, StoreError> {
+        self.lock_commits().map(|_commits| visit(&self.records.late_entries))
     }
 
     /// Blocks until all earlier commits and sealed batches are durable.

@@ -330,7 +330,7 @@ impl RecordHeader {
     pub const REMOVED: Self = Self { version: u64::MAX, ..Self::FLUSHED };
 
     /// Stands for a flushed record in a scan.
-    pub(crate) const FLUSHED: Self = Self {
+    pub const FLUSHED: Self = Self {
         version: 0,
         expiry_ms: None,
         kind: Kind::String,

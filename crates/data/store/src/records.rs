@@ -15,7 +15,7 @@ use engine::{Change, ColumnFamily, Engine, LazyValue, ReadMode, Summary};
 
 use super::database_index::{DatabaseIndexes, put_entry, remove_entry};
 use super::record::{LARGE_VALUE_BYTES, Record, RecordHeader, RecordKey};
-use super::sweep::{field_entry, index_entry};
+use super::sweep::{LateEntries, field_expiry_ms, index_entry};
 use super::{Kind, OWNER_PAGE, Op, StoreError};
 
 /// The header of a scanned record. An error concerns only that record, and the scan can continue.
@@ -31,6 +31,11 @@ impl LazyRecord {
     /// Estimates the bytes that the header and the value take on disk.
     pub fn stored_bytes(&self) -> usize {
         self.record.stored_bytes()
+    }
+
+    /// Estimates the bytes that a scan has read for this record, apart from its key.
+    pub fn scanned_bytes(&self) -> usize {
+        self.record.inline_bytes()
     }
 
     /// Returns the newest header. During a write to the key, its length may be the previous one.
@@ -50,6 +55,7 @@ pub(crate) struct Records {
     /// Whether [`ColumnFamily::Headers`] may be non-empty. If not, reads skip it.
     has_headers: AtomicBool,
     pub(super) indexes: DatabaseIndexes,
+    pub(super) late_entries: LateEntries,
 }
 
 impl Records {
@@ -57,7 +63,8 @@ impl Records {
         let has_headers =
             engine.scan(ColumnFamily::Headers, Bound::Unbounded, Bound::Unbounded).next();
         let indexes = DatabaseIndexes::new(Arc::clone(&engine));
-        Self { has_headers: AtomicBool::new(has_headers.is_some()), indexes, engine }
+        let has_headers = AtomicBool::new(has_headers.is_some());
+        Self { has_headers, indexes, late_entries: LateEntries::new(), engine }
     }
 
     /// Returns the record with its newest header.
@@ -164,8 +171,7 @@ impl Records {
             };
             if header.is_some_and(|header| header.kind == Kind::ExpiringHash) {
                 // The entry of the previous expiry stays, because a field may have the same one.
-                let entry = field_entry(op);
-                changes.extend(entry.map(|(at, rest)| Change::Put(ColumnFamily::Expiry, at, rest)));
+                changes.extend(field_expiry_ms(op).map(|first_ms| self.index(first_ms, op.key())));
             } else if let Op::PutHeader(.., Some(previous_expiry_ms))
             | Op::PutHeaderOnly(.., Some(previous_expiry_ms)) = op
             {
@@ -199,8 +205,7 @@ impl Records {
                 });
             }
             if let Some(expiry_ms) = header.and_then(|header| header.expiry_ms) {
-                let (entry, rest) = index_entry(expiry_ms, op.key());
-                changes.push(Change::Put(ColumnFamily::Expiry, entry, rest));
+                changes.push(self.index(expiry_ms, op.key()));
             } else if let Some(expiry_ms) = op.key().reserved_expiry_ms() {
                 // Intents and the pages of short queues come and go too often for pruning.
                 let (entry, _) = index_entry(expiry_ms, op.key());
@@ -208,6 +213,14 @@ impl Records {
             }
         }
         changes
+    }
+
+    /// The change that adds an entry to the expiry index.
+    #[inline]
+    fn index(&self, expiry_ms: u64, key: &RecordKey) -> Change {
+        self.late_entries.record(expiry_ms, key.point());
+        let (entry, rest) = index_entry(expiry_ms, key);
+        Change::Put(ColumnFamily::Expiry, entry, rest)
     }
 
     #[inline]

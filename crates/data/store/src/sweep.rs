@@ -1,4 +1,4 @@
-//! Shell. The expiry index, and the sweeper that finds expired records in it.
+//! Shell. The expiry index, and the sweeper that finds expired records with it.
 //!
 //! Each record with a TTL has an index entry, written in the same batch. Its key is the expiry (8
 //! bytes, big-endian) followed by the record key; any part that exceeds the engine's key limit is
@@ -6,25 +6,45 @@
 //! when they are due, or earlier if they become the majority.
 //!
 //! A hash with field TTLs has a further entry, for the time at which its first field expires.
+//!
+//! Checking an entry is a random read, so a large backlog is removed by a [lap](lap) instead.
+
+mod lap;
+mod late_entries;
+mod prune;
 
 use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::{Change, ColumnFamily};
+use engine::{Change, ColumnFamily, LazyValue, RANDOM_READ_BYTES};
 use tokio::time::Instant;
 
 use super::{Kind, Op, ReadMode, Record, RecordKey, Store, StoreError, TRANSACTION_EXPIRY_MS};
+use lap::Lap;
+pub(super) use late_entries::LateEntries;
+pub use prune::Pruner;
 
 /// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
-/// Limits on the entries checked and the time spent per pruning commit. Other writers are blocked
-/// meanwhile, and checking an entry may wait for the disk.
-const MAX_PRUNED_ENTRIES: usize = 256;
+/// Limits the time spent under the commit lock, because checking an entry may wait for the disk.
 const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
-/// Fewer stale entries are not worth a pass over the index.
-const MIN_STALE_ENTRIES: u64 = 10_000;
+/// A step passes at most this many removed entries.
+const MAX_STEP_REMOVED: usize = 16_384;
+/// A step ends after this many reads from the disk.
+const MAX_STEP_COLD_READS: u64 = 32;
+/// A scan reads about this much with each request to the disk.
+const SCAN_REQUEST_BYTES: u64 = 64 << 10;
+/// A smaller backlog takes a second or two of random reads, and never gets a lap.
+const MIN_LAP_READS: u64 = 512;
+/// A lap waits for the keys that expire within this time of the backlog's start, and for at most
+/// this many. The rest of a burst would otherwise need a second lap.
+const MAX_GATHERED_MS: u64 = 10_000;
+const MAX_GATHERED_ENTRIES: usize = 1 << 18;
+
+/// The key and the value of an index entry.
+type Entry = (Bytes, Bytes);
 
 /// Returns the key and value of a record's entry in the expiry index.
 pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
@@ -36,10 +56,9 @@ pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
     (entry.freeze(), rest)
 }
 
-/// Returns the index entry for the fields of the hash that `op` writes, if they have TTLs.
-pub(super) fn field_entry(op: &Op) -> Option<(Bytes, Bytes)> {
-    let expiry = Record::decode(op.record()?.clone()).ok()?.field_expiry(op.key())?;
-    Some(index_entry(expiry.first_ms, op.key()))
+/// Returns when the first field expires of the hash that `op` writes, if its fields have TTLs.
+pub(super) fn field_expiry_ms(op: &Op) -> Option<u64> {
+    Some(Record::decode(op.record()?.clone()).ok()?.field_expiry(op.key())?.first_ms)
 }
 
 pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> {
@@ -61,14 +80,98 @@ impl Store {
         entries.filter_map(move |entry| entry.map(key_of).transpose())
     }
 
-    /// Drops the stale index entries from `expiry_ms` on. Use this for expiry times so far in the
-    /// future that the sweeper never reaches them.
-    pub fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
-        let after = Some(Bytes::copy_from_slice(&expiry_ms.to_be_bytes()));
-        let mut sweeper = Sweeper { store: self.clone(), after };
-        while sweeper.prune(MAX_PRUNED_ENTRIES)? {}
-        Ok(())
+    /// Drops those of the index entries that are stale, in one commit. It stops early after
+    /// [`MAX_PRUNE_TIME`]. Returns those that it has found to be current.
+    fn drop_stale(
+        &self,
+        entries: &mut impl Iterator<Item = Entry>,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let mut current = Vec::new();
+        // Check under the commit lock, because a commit could give a key the same expiry again.
+        self.commit_with(|_| {
+            let mut stale = Vec::new();
+            let started = Instant::now();
+            for entry in entries {
+                match self.current_key(&entry, ReadMode::Blocking)? {
+                    Some(_) => current.push(entry),
+                    None => stale.push(Change::Remove(ColumnFamily::Expiry, entry.0)),
+                }
+                if started.elapsed() > MAX_PRUNE_TIME {
+                    break;
+                }
+            }
+            Ok(stale)
+        })?;
+        Ok(current)
     }
+
+    /// Returns the key of an index entry if the entry still matches its record's expiry.
+    fn current_key(
+        &self,
+        (entry_key, rest): &Entry,
+        mode: ReadMode,
+    ) -> Result<Option<RecordKey>, StoreError> {
+        let Some((expiry_ms, key)) = decode_entry(entry_key, rest) else { return Ok(None) };
+        let is_current = match self.expiry_times(&key, mode) {
+            Ok(times) => times.contains(&Some(expiry_ms)),
+            Err(error @ StoreError::Corrupt(_)) => {
+                tracing::warn!(?key, %error, "cannot expire a corrupt record");
+                // After a restart, only this entry keeps the slot of a damaged intent closed.
+                expiry_ms == TRANSACTION_EXPIRY_MS
+            }
+            Err(error @ StoreError::WouldBlock) => return Err(error),
+            // Keep the entry of an unreadable record, and continue with the following ones.
+            Err(error) if !error.is_fatal() => true,
+            Err(error) => return Err(error),
+        };
+        Ok(is_current.then_some(key))
+    }
+
+    /// When a record expires, and when the first of its fields does.
+    fn expiry_times(
+        &self,
+        key: &RecordKey,
+        mode: ReadMode,
+    ) -> Result<[Option<u64>; 2], StoreError> {
+        let Some(header) = self.records.header(key.as_bytes(), mode)? else { return Ok([None; 2]) };
+        let mut fields = None;
+        if header.kind == Kind::ExpiringHash {
+            fields = self.records.read(key.as_bytes(), mode)?.and_then(|it| it.field_expiry(key));
+        }
+        Ok([header.expiry_ms, fields.map(|fields| fields.first_ms)])
+    }
+
+    /// Iterates over the index entries from `from` up to those of `last_ms`. A removed one has no
+    /// value.
+    fn index_entries(
+        &self,
+        from: &[u8],
+        last_ms: u64,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>), StoreError>> + use<> {
+        let end = last_ms.saturating_add(1).to_be_bytes();
+        let scan = || {
+            self.engine.scan_lazy(
+                ColumnFamily::Expiry,
+                Bound::Excluded(from),
+                Bound::Excluded(&end),
+            )
+        };
+        let entries = (*from < end[..]).then(scan);
+        entries.into_iter().flatten().map(|entry| {
+            let (key, rest) = entry?;
+            Ok((key, rest.map(LazyValue::load).transpose()?))
+        })
+    }
+}
+
+/// The time of an index entry, or of a position between two entries.
+fn time_of(entry_key: &[u8]) -> u64 {
+    entry_key.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The position just before the index entries of this time.
+fn before(expiry_ms: u64) -> Bytes {
+    Bytes::copy_from_slice(&expiry_ms.to_be_bytes())
 }
 
 /// The result of one step of a sweep.
@@ -81,123 +184,205 @@ pub struct ExpiredKeys {
     pub has_more: bool,
 }
 
-/// Cycles through the due entries of the expiry index in chunks, so that entries that cannot be
-/// removed yet do not block later ones.
+/// What a [`Sweeper`] has read from the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SweepCost {
+    /// The records that were looked up and were not in memory.
+    pub n_random_reads: u64,
+    /// The bytes that laps have scanned.
+    pub n_scanned_bytes: u64,
+}
+
+impl SweepCost {
+    /// What this counts for in the budget for background reads.
+    pub const fn n_bytes(self) -> u64 {
+        self.n_random_reads * RANDOM_READ_BYTES + self.n_scanned_bytes
+    }
+}
+
+/// Passes over the due entries of the expiry index in rounds, so that entries that cannot be
+/// removed yet do not block later ones. A store must have only one at a time.
 pub struct Sweeper {
     store: Store,
+    /// The position in the index, or `None` between two rounds.
     after: Option<Bytes>,
+    /// The time at which the next round starts. The index has no earlier entry, apart from those
+    /// that this round has yet to reach and the [`LateEntries`].
+    floor_ms: u64,
+    /// The entries of the keys that the last step has returned.
+    returned: Vec<Entry>,
+    /// The entries that have been checked since the backlog was last measured, and how many of them
+    /// needed the disk.
+    n_checked: u64,
+    n_cold: u64,
+    /// The number of entries that the backlog had then.
+    n_backlog: u64,
+    /// When the next lap starts, if the sweeper is waiting for one.
+    planned_lap_ms: Option<u64>,
+    lap: Option<Lap>,
+    /// When the last lap started. Another one would keep the same entries, so they do not count.
+    lapped_ms: u64,
+    cost: SweepCost,
 }
 
 impl Sweeper {
     /// Creates a sweeper that starts at the earliest expiry.
-    pub const fn new(store: Store) -> Self {
-        Self { store, after: None }
+    pub fn new(store: Store) -> Self {
+        Self {
+            store,
+            after: None,
+            floor_ms: 0,
+            returned: Vec::new(),
+            n_checked: 0,
+            n_cold: 0,
+            n_backlog: 0,
+            planned_lap_ms: None,
+            lap: None,
+            lapped_ms: 0,
+            cost: SweepCost::default(),
+        }
     }
 
-    /// Checks up to `limit` due entries, dropping stale ones and returning the expired keys.
+    /// Returns up to `limit` expired keys, and drops stale entries. The entries of these keys are
+    /// dropped by the next call, if their removal has been committed by then.
     pub fn next(&mut self, now_ms: u64, limit: usize) -> Result<ExpiredKeys, StoreError> {
-        let end = now_ms.saturating_add(1).to_be_bytes();
+        if let Some(lap) = &mut self.lap {
+            let keys = lap.next(&self.store, now_ms, limit, &mut self.cost);
+            if keys.is_none() {
+                self.floor_ms = lap.first_kept_ms();
+                self.after = None;
+                self.lap = None;
+            }
+            return Ok(ExpiredKeys { keys: keys.unwrap_or_default(), has_more: true });
+        }
+        if self.planned_lap_ms.is_some() {
+            return Ok(ExpiredKeys::default());
+        }
+        let returned = std::mem::take(&mut self.returned);
+        let checked =
+            self.drop_all_stale(returned).and_then(|()| self.check_entries(now_ms, limit));
+        // Some entries may have been passed without being dropped.
+        checked.inspect_err(|_| self.floor_ms = 0)
+    }
+
+    /// The expiry time at which the sweeper is working, unless it has caught up. It stands still
+    /// during a lap.
+    pub fn backlog_start_ms(&self) -> Option<u64> {
+        self.after.as_deref().map(time_of)
+    }
+
+    /// Returns the cost since the last call.
+    pub fn take_cost(&mut self) -> SweepCost {
+        std::mem::take(&mut self.cost)
+    }
+
+    /// Starts a lap if that would read less than looking up the backlog. Call it between two steps.
+    pub fn consider_lap(&mut self, now_ms: u64) -> Result<(), StoreError> {
+        let Some(after) = self.after.clone().filter(|_| self.lap.is_none()) else { return Ok(()) };
+        if self.planned_lap_ms.is_none() && self.is_lap_cheaper(&after, now_ms) {
+            let last_ms = time_of(&after).saturating_add(MAX_GATHERED_MS);
+            let soon = self.store.index_entries(&before(now_ms), last_ms).map_while(Result::ok);
+            let last = soon.take(MAX_GATHERED_ENTRIES).last();
+            self.planned_lap_ms = Some(last.map_or(now_ms, |(entry_key, _)| time_of(&entry_key)));
+        }
+        // The wait also ends if the clock has moved backwards.
+        let is_due = |start_ms: &mut u64| *start_ms <= now_ms || now_ms < time_of(&after);
+        if self.planned_lap_ms.take_if(is_due).is_some() {
+            let returned = self.returned.drain(..).map(|(entry_key, _)| time_of(&entry_key));
+            self.floor_ms = returned.fold(self.floor_ms.min(time_of(&after)), u64::min);
+            self.n_backlog = 0;
+            self.lapped_ms = now_ms;
+            self.lap = Some(Lap::start(&self.store, self.floor_ms, now_ms)?);
+        }
+        Ok(())
+    }
+
+    fn is_lap_cheaper(&mut self, after: &Bytes, now_ms: u64) -> bool {
+        // Measuring passes each entry, which costs much less than a read.
+        if self.n_cold < MAX_STEP_COLD_READS.max(self.n_backlog / MAX_STEP_COLD_READS / 8) {
+            return false;
+        }
+        let scanned_bytes = self.store.table_statistics().scanned_bytes;
+        let lap_reads = (scanned_bytes / SCAN_REQUEST_BYTES).max(MIN_LAP_READS);
+        let n_worthwhile = lap_reads.saturating_mul(self.n_checked) / self.n_cold;
+        let first_new = before(self.lapped_ms.min(now_ms).saturating_add(1)).max(after.clone());
+        let due = self.store.index_entries(&first_new, now_ms).map_while(Result::ok);
+        let due = due.filter(|(_, rest)| rest.is_some());
+        self.n_backlog =
+            due.take(usize::try_from(n_worthwhile).unwrap_or(usize::MAX)).count() as u64;
+        self.n_checked = 0;
+        self.n_cold = 0;
+        self.n_backlog >= n_worthwhile
+    }
+
+    fn check_entries(&mut self, now_ms: u64, limit: usize) -> Result<ExpiredKeys, StoreError> {
         // The clock may have moved backwards since the last call.
-        let after = self.after.as_deref().filter(|after| **after < end[..]);
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Excluded(&end));
-        let (mut keys, mut stale, mut n_seen, mut last) = (Vec::new(), Vec::new(), 0, None);
-        for entry in entries.take(limit) {
-            let (entry_key, rest) = entry?;
-            match decode_entry(&entry_key, &rest) {
-                Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => keys.push(key),
-                _ => stale.push((entry_key.clone(), rest)),
+        if let Some(ahead) = self.after.take_if(|after| time_of(after) > now_ms) {
+            self.floor_ms = self.floor_ms.min(time_of(&ahead));
+        }
+        let mut after = match self.after.clone() {
+            Some(after) => after,
+            None => {
+                let late_ms = self.store.with_commit_lock(LateEntries::take_earliest_ms)?;
+                before(std::mem::replace(&mut self.floor_ms, u64::MAX).min(late_ms))
             }
-            n_seen += 1;
-            last = Some(entry_key);
-        }
-        let has_more = n_seen == limit;
-        self.after = last.filter(|_| has_more);
-        let mut stale = stale.into_iter();
-        while !stale.as_slice().is_empty() {
-            self.drop_stale(&mut stale)?;
-        }
-        Ok(ExpiredKeys { keys, has_more })
-    }
-
-    /// Whether most entries are stale, given the number of live records that have an expiry.
-    pub fn is_mostly_stale(&self, n_expiring: u64) -> bool {
-        let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
-        let reserved = Bound::Excluded(&TRANSACTION_EXPIRY_MS.to_be_bytes()[..]);
-        let entries = self.store.engine.scan(ColumnFamily::Expiry, Bound::Unbounded, reserved);
-        entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
-    }
-
-    /// Drops the stale entries among the next `limit`, due or not. Returns whether more may follow.
-    pub fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
-        let after = self.after.take();
-        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let entries = self.store.engine.scan(ColumnFamily::Expiry, from, Bound::Unbounded);
-        let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
-        let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
-        // This first check waits for the disk without the commit lock.
+        };
+        let mut found = ExpiredKeys::default();
         let mut stale = Vec::new();
-        for (entry_key, rest) in entries {
-            match decode_entry(&entry_key, &rest) {
-                Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
-                _ => stale.push((entry_key, rest)),
+        let mut n_removed = 0;
+        let n_cold_before = self.n_cold;
+        for entry in self.store.index_entries(&after, now_ms) {
+            let (entry_key, rest) = entry?;
+            after = entry_key.clone();
+            match rest.map(|rest| (entry_key, rest)) {
+                Some(entry) => match self.check(&entry)? {
+                    Some(key) => {
+                        found.keys.push(key);
+                        self.returned.push(entry);
+                    }
+                    None => stale.push(entry),
+                },
+                None => n_removed += 1,
+            }
+            found.has_more = found.keys.len() + stale.len() == limit
+                || n_removed == MAX_STEP_REMOVED
+                || self.n_cold - n_cold_before == MAX_STEP_COLD_READS;
+            if found.has_more {
+                break;
             }
         }
-        self.after =
-            if stale.is_empty() { last } else { self.drop_stale(stale.into_iter())?.or(last) };
-        Ok(self.after.is_some())
+        if !found.has_more {
+            self.n_checked = 0;
+            self.n_cold = 0;
+            self.n_backlog = 0;
+            // The round has started beyond the present time if the clock has moved backwards.
+            self.floor_ms = self.floor_ms.min(time_of(&after).max(now_ms.saturating_add(1)));
+        }
+        self.after = found.has_more.then_some(after);
+        self.drop_all_stale(stale)?;
+        Ok(found)
     }
 
-    /// Drops those of the index entries that are stale, in one commit. If it stops early after
-    /// [`MAX_PRUNE_TIME`], it returns the key of the last entry that it checked.
-    fn drop_stale(
-        &self,
-        entries: impl Iterator<Item = (Bytes, Bytes)>,
-    ) -> Result<Option<Bytes>, StoreError> {
-        let mut stopped_at = None;
-        // Check under the commit lock, because a commit could give a key the same expiry again.
-        self.store.commit_with(|_| {
-            let (mut stale, started) = (Vec::new(), Instant::now());
-            for (entry_key, rest) in entries {
-                match decode_entry(&entry_key, &rest) {
-                    Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
-                    _ => stale.push(Change::Remove(ColumnFamily::Expiry, entry_key.clone())),
-                }
-                if started.elapsed() > MAX_PRUNE_TIME {
-                    stopped_at = Some(entry_key);
-                    break;
-                }
+    /// Returns the key of an entry that is current.
+    fn check(&mut self, entry: &Entry) -> Result<Option<RecordKey>, StoreError> {
+        self.n_checked += 1;
+        match self.store.current_key(entry, ReadMode::NonBlocking) {
+            Err(StoreError::WouldBlock) => {
+                self.n_cold += 1;
+                self.cost.n_random_reads += 1;
+                self.store.current_key(entry, ReadMode::Blocking)
             }
-            Ok(stale)
-        })?;
-        Ok(stopped_at)
-    }
-
-    /// Whether an index entry still matches its record's expiry.
-    fn is_current(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
-        match self.expires_at(expiry_ms, key) {
-            Ok(is_current) => Ok(is_current),
-            Err(error @ StoreError::Corrupt(_)) => {
-                tracing::warn!(?key, %error, "cannot expire a corrupt record");
-                // After a restart, only this entry keeps the slot of a damaged intent closed.
-                Ok(expiry_ms == TRANSACTION_EXPIRY_MS)
-            }
-            // Keep the entry of an unreadable record, and continue with the following ones.
-            Err(error) if !error.is_fatal() => Ok(true),
-            Err(error) => Err(error),
+            checked => checked,
         }
     }
 
-    /// Whether a record, or the first of its fields, expires at this time.
-    fn expires_at(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {
-        let records = &self.store.records;
-        Ok(match records.header(key.as_bytes(), ReadMode::Blocking)? {
-            Some(header) if header.expiry_ms == Some(expiry_ms) => true,
-            Some(header) if header.kind == Kind::ExpiringHash => records
-                .read(key.as_bytes(), ReadMode::Blocking)?
-                .and_then(|record| record.field_expiry(key))
-                .is_some_and(|fields| fields.first_ms == expiry_ms),
-            _ => false,
-        })
+    /// Leaves the entries that are current to the next round.
+    fn drop_all_stale(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
+        let mut entries = entries.into_iter();
+        while !entries.as_slice().is_empty() {
+            let kept = self.store.drop_stale(&mut entries)?;
+            self.floor_ms = kept.iter().map(|(key, _)| time_of(key)).fold(self.floor_ms, u64::min);
+        }
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@ mod crash;
 mod damage;
 mod databases;
 mod headers;
+mod laps;
 mod legacy_formats;
 mod model;
 mod opening;

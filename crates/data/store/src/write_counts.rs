@@ -17,6 +17,20 @@ const OFFSET_BITS: u32 = u128::BITS - SLICE_BITS;
 pub struct Slice(usize);
 
 impl Slice {
+    /// The number of slices.
+    pub const COUNT: usize = 1 << SLICE_BITS;
+
+    /// Returns the slice with this number, if there is one.
+    pub const fn from_number(number: u16) -> Option<Self> {
+        if (number as usize) < Self::COUNT { Some(Self(number as usize)) } else { None }
+    }
+
+    /// Returns the position of the slice on the ring, from 0.
+    #[inline]
+    pub const fn number(self) -> u16 {
+        self.0 as u16
+    }
+
     /// Returns the slice that contains `point`.
     #[inline]
     pub const fn of(point: Point) -> Self {
@@ -62,7 +76,7 @@ struct SliceCounts {
 
 impl WriteCounts {
     pub(super) fn new() -> Self {
-        let slices = (0..1 << SLICE_BITS).map(|_| SliceCounts::default()).collect();
+        let slices = (0..Slice::COUNT).map(|_| SliceCounts::default()).collect();
         Self { total: AtomicU64::new(0), slices }
     }
 
@@ -75,6 +89,12 @@ impl WriteCounts {
     pub fn of(&self, slice: Slice) -> Writes {
         let SliceCounts { all, large } = &self.slices[slice.0];
         Writes { all: all.load(Ordering::Acquire), large: large.load(Ordering::Acquire) }
+    }
+
+    /// Returns the writes to each slice that overlaps `range`, in order.
+    pub fn within(&self, range: RingRange) -> impl Iterator<Item = u64> {
+        let slices = &self.slices[Slice::of(range.start()).0..=Slice::of(range.last()).0];
+        slices.iter().map(|counts| counts.all.load(Ordering::Acquire))
     }
 
     /// Counts the operations of a commit. Must be called before the next commit can start.

@@ -204,6 +204,14 @@ impl Writer {
         }
     }
 
+    /// Unless an unreleased batch writes to `range`, returns the batch on which a scan of its
+    /// committed records would depend.
+    pub fn committed_view(&mut self, range: RingRange) -> Option<BatchNo> {
+        self.forget_released();
+        let mut pending = self.overlay.range(key_range(range, None)?);
+        pending.next().is_none().then_some(self.flushes_batch)
+    }
+
     /// Returns the number of the open batch.
     #[inline]
     pub const fn open_batch(&self) -> BatchNo {

@@ -132,6 +132,13 @@ impl<L: Log> Replica<L> {
         Ok((replica, committed))
     }
 
+    /// As leader, sends a follower the entries that the log could not return when it last asked.
+    pub fn resume_replication(&mut self, follower: ReplicaId) {
+        if self.is_leader() && self.node.raft.prs().get(follower).is_some() {
+            self.node.raft.send_append(follower);
+        }
+    }
+
     /// The index of the last committed entry that was handed to the caller to apply.
     pub fn applied(&self) -> u64 {
         self.node.raft.raft_log.applied

@@ -1,6 +1,6 @@
 //! Shell. Deletes the pages that no key reaches any more, one batch at a time.
 
-use commands::collection::{PageExtent, collect_list};
+use commands::collection::{PageExtent, collect_list, preview_list};
 use commands::{CommandError, Keyspace as _};
 use handoff::Version;
 use planted::Bug;
@@ -80,6 +80,23 @@ pub(crate) fn live_head(
     let pages = PageExtent::decode(&head).map_err(|_| damaged())?;
     let pages = pages.filter(|pages| PageRange::new(owner.point(), pages.generation) == range);
     Ok(pages.map(|pages| (owner.point(), pages)))
+}
+
+/// Reads what the next [`collect`] with these arguments will, so that the data thread finds it in
+/// memory. This waits for the disk. A failure shows again in the collection.
+pub(crate) fn preview_collection(
+    mut store: Store,
+    range: PageRange,
+    list: u64,
+    from: Option<&Bookmark>,
+) {
+    let last_page = live_head(&mut store, range).ok().flatten().map(|(_, pages)| pages.last_page);
+    preview_list(range, list, MAX_BATCH_PAGES, |key| store.get(key).ok()??.value);
+    if list == NOMINATION || last_page.is_none() {
+        let first = RecordKey::page(range, last_page.unwrap_or(OWNER_PAGE));
+        let after = from.map_or(&first, |from| &from.after);
+        store.scan_headers(range.points(), Some(after)).take(MAX_BATCH_PAGES).for_each(drop);
+    }
 }
 
 /// Deletes a batch of the pages that a garbage list stands for:

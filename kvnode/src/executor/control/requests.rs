@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::executor::eviction::{ScanResult, ScanStep};
 use crate::executor::range_table::Claims;
 use crate::executor::traffic::RecentLoad;
-use crate::executor::{Bookmark, CaptureQueue, Collected, RangeTable};
+use crate::executor::{Bookmark, CaptureQueue, Collected, Expired, RangeTable};
 
 /// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;
@@ -71,8 +71,9 @@ pub(crate) enum ControlRequest {
     /// removes some expired fields.
     Expire {
         keys: Vec<RecordKey>,
-        /// Receives whether expired fields may remain.
-        removed: oneshot::Sender<bool>,
+        /// Whether to wait for the disk, instead of leaving a key that is not in memory.
+        may_wait: bool,
+        removed: oneshot::Sender<Expired>,
     },
     /// Deletes a batch of the pages that a garbage list stands for, if they are served.
     Collect {

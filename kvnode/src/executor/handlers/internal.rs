@@ -27,7 +27,7 @@ impl Executor {
             }
             Id::RingkvExec => self.exec(session, invocation, command),
             Id::RingkvHello => immediate_reply(self.hello(session, command)),
-            Id::RingkvList => self.list(session, invocation.database, command),
+            Id::RingkvList => self.list(session, invocation, command),
             Id::RingkvRename => self.rename(session, invocation.database, command),
             Id::RingkvResume => {
                 let range = parse_range(command)?;

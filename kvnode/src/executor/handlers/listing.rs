@@ -9,17 +9,18 @@ use resp::redis::{
     Glob, LISTING_NEEDS_COLOCATION, Reply, ScanOptions, cursor_at, last_point_with_cursor_of,
     parse_cursor,
 };
-use ring::{HashTags, Point, RingRange};
+use ring::{HashTags, KeyHash, Point, RingRange};
 use router_protocol::CHUNK_OPTIONS;
 use router_protocol::listing::{ListReply, ListRequest};
 use runner::Limits;
 use store::{BatchNo, RecordKey};
 use transactions::{List, Listed, MAX_LISTED_BYTES};
 
-use super::range::{MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk};
+use super::range::{ChunkResult, MAX_CHUNK_RECORDS, SEEK_RECORDS, scan_chunk};
 use super::reach::Reach;
+use super::transact::Invocation;
 use crate::executor::keys::Guards;
-use crate::executor::{CommandOutcome, Executor, NotRun, Transaction};
+use crate::executor::{CommandOutcome, Executor, NotRun, Prefetch, Transaction};
 
 /// RANDOMKEY examines this many records at a time, because the nearest may have expired.
 const RANDOM_KEY_RECORDS: usize = 32;
@@ -176,19 +177,17 @@ impl Executor {
     pub(super) fn list(
         &mut self,
         session: &Session,
-        database: u8,
+        Invocation { database, prefetch, .. }: Invocation,
         command: &Command,
     ) -> Result<CommandOutcome, NotRun> {
-        let request = ListRequest::parse(command).ok_or(MALFORMED)?;
-        let kind = match request.max_found {
-            0 => ChunkKind::Count,
-            _ => ChunkKind::Keys(ScanOptions::parse(command, CHUNK_OPTIONS)?.0),
-        };
+        let (request, kind) = parse_list(command)?;
+        if prefetch == Prefetch::NotStarted && self.scans_elsewhere() {
+            return Err(NotRun::Cold(Vec::new()));
+        }
         let (found, depends_on) = self.visit_ranges(session, database, &request, kind)?;
         Ok(CommandOutcome::Reply(found.into_reply(), depends_on))
     }
 
-    /// Does about one chunk's work on several ranges. Only the first can be refused.
     fn visit_ranges(
         &mut self,
         session: &Session,
@@ -197,43 +196,63 @@ impl Executor {
         kind: ChunkKind,
     ) -> Result<(ListReply, BatchNo), NotRun> {
         let hash = self.range_table.key_hash(database);
-        let mut chunk = Chunk { range: RingRange::FULL, limit: 0, kind };
-        let mut found = ListReply::default();
-        let mut depends_on = 0;
-        let mut n_missing = request.max_found.max(1);
-        let mut n_records = 0;
-        let mut n_bytes = 0;
-        for range in &request.ranges {
-            found.next = Some(range.start());
-            chunk.range = *range;
-            chunk.limit = request.max_examined.saturating_sub(found.n_examined);
-            chunk.limit = chunk.limit.min(MAX_CHUNK_RECORDS.saturating_sub(n_records));
-            if chunk.limit == 0 || n_missing == 0 || n_bytes >= MAX_LISTED_BYTES {
-                break;
-            }
-            let mut done = match self.try_chunk(session, database, &chunk) {
-                Err(NotRun::Locked(_) | NotRun::Refused(_)) if !found.keys.is_empty() => break,
-                done => done?,
-            };
-            // While keys migrate to their hash tags, a name does not tell where its record is.
-            if let Some([last, excess, ..]) = done.keys.get(n_missing - 1..)
-                && hash.hash_tags == HashTags::On
-                && hash.point(last) < hash.point(excess)
-            {
-                done.next = Some(hash.point(excess));
-                done.keys.truncate(n_missing);
-            }
-            depends_on = done.depends_on.max(depends_on);
-            n_missing = n_missing.saturating_sub(done.keys.len());
-            n_records += SEEK_RECORDS + done.n_records;
-            n_bytes += done.keys.iter().map(Bytes::len).sum::<usize>();
-            found.n_examined += done.n_live;
-            found.keys.push(done.keys);
-            found.next = done.next;
-            if found.next.is_some() {
-                break;
-            }
-        }
-        Ok((found, depends_on))
+        visit_ranges(request, kind, hash, |chunk| self.try_chunk(session, database, chunk))
     }
+}
+
+/// Parses RINGKV.LIST.
+pub(super) fn parse_list(command: &Command) -> Result<(ListRequest, ChunkKind), CommandError> {
+    let request = ListRequest::parse(command).ok_or(MALFORMED)?;
+    let kind = match request.max_found {
+        0 => ChunkKind::Count,
+        _ => ChunkKind::Keys(ScanOptions::parse(command, CHUNK_OPTIONS)?.0),
+    };
+    Ok((request, kind))
+}
+
+/// Does about one chunk's work on several ranges. Only the first can be refused.
+pub(super) fn visit_ranges(
+    request: &ListRequest,
+    kind: ChunkKind,
+    hash: KeyHash,
+    mut run_chunk: impl FnMut(&Chunk) -> Result<ChunkResult, NotRun>,
+) -> Result<(ListReply, BatchNo), NotRun> {
+    let mut chunk = Chunk { range: RingRange::FULL, limit: 0, kind };
+    let mut found = ListReply::default();
+    let mut depends_on = 0;
+    let mut n_missing = request.max_found.max(1);
+    let mut n_records = 0;
+    let mut n_bytes = 0;
+    for range in &request.ranges {
+        found.next = Some(range.start());
+        chunk.range = *range;
+        chunk.limit = request.max_examined.saturating_sub(found.n_examined);
+        chunk.limit = chunk.limit.min(MAX_CHUNK_RECORDS.saturating_sub(n_records));
+        if chunk.limit == 0 || n_missing == 0 || n_bytes >= MAX_LISTED_BYTES {
+            break;
+        }
+        let mut done = match run_chunk(&chunk) {
+            Err(NotRun::Locked(_) | NotRun::Refused(_)) if !found.keys.is_empty() => break,
+            done => done?,
+        };
+        // While keys migrate to their hash tags, a name does not tell where its record is.
+        if let Some([last, excess, ..]) = done.keys.get(n_missing - 1..)
+            && hash.hash_tags == HashTags::On
+            && hash.point(last) < hash.point(excess)
+        {
+            done.next = Some(hash.point(excess));
+            done.keys.truncate(n_missing);
+        }
+        depends_on = done.depends_on.max(depends_on);
+        n_missing = n_missing.saturating_sub(done.keys.len());
+        n_records += SEEK_RECORDS + done.n_records;
+        n_bytes += done.keys.iter().map(Bytes::len).sum::<usize>();
+        found.n_examined += done.n_live;
+        found.keys.push(done.keys);
+        found.next = done.next;
+        if found.next.is_some() {
+            break;
+        }
+    }
+    Ok((found, depends_on))
 }

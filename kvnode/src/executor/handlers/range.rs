@@ -5,7 +5,7 @@ use commands::{Chunk, ChunkKind, CommandError, Keyspace as _, Session};
 use resp::redis::SCRIPT_DATABASE;
 use ring::{Feature, HashTags, Point, RingRange};
 use router_protocol::RangeRefusal;
-use store::{BatchNo, RecordHeader, RecordKey, Scope};
+use store::{BatchNo, RecordHeader, RecordKey, ScannedHeader, Scope, StoreError};
 
 use crate::executor::check::check_unblocked;
 use crate::executor::keys::check_captures;
@@ -121,7 +121,10 @@ impl Executor {
             range = before.ok_or(NotRun::Locked(point))?;
         }
         let now_ms = self.now_ms();
-        let done = scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?;
+        let done = match self.take_scanned(database, range, chunk, now_ms) {
+            Some(done) => done,
+            None => scan_chunk(&mut self.transaction(now_ms), database, range, chunk)?,
+        };
         Ok(ChunkResult { next: done.next.or(stop), ..done })
     }
 }
@@ -133,6 +136,33 @@ const fn scope_of(chunk: &Chunk, selected: u8) -> Scope {
     }
 }
 
+/// The keys and headers of a range, as a chunk reads them.
+pub(super) type Entries<'a> =
+    Box<dyn Iterator<Item = Result<(RecordKey, ScannedHeader), StoreError>> + 'a>;
+
+/// The records on which a chunk runs.
+pub(super) trait ChunkSource {
+    /// Iterates over `range` after the key `after`. Keys that no client can see appear as
+    /// tombstones, unless they have merely expired.
+    fn entries(
+        &mut self,
+        scope: Scope,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> Result<Entries<'_>, StoreError>;
+}
+
+impl ChunkSource for Transaction<'_> {
+    fn entries(
+        &mut self,
+        scope: Scope,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> Result<Entries<'_>, StoreError> {
+        Ok(Box::new(self.scan(scope, range, after)?))
+    }
+}
+
 /// Runs a chunk on the keys that the `selected` database has in `range`, which must be served.
 pub(super) fn scan_chunk(
     transaction: &mut Transaction<'_>,
@@ -141,13 +171,26 @@ pub(super) fn scan_chunk(
     chunk: &Chunk,
 ) -> Result<ChunkResult, CommandError> {
     let now_ms = transaction.now_ms();
+    let (done, removals) = examine(transaction, selected, range, chunk, now_ms)?;
+    removals.iter().for_each(|key| transaction.remove(key));
+    Ok(ChunkResult { depends_on: transaction.depends_on(), ..done })
+}
+
+/// Reads the records of a chunk. Also returns the keys that it has to remove.
+pub(super) fn examine(
+    source: &mut impl ChunkSource,
+    selected: u8,
+    range: RingRange,
+    chunk: &Chunk,
+    now_ms: u64,
+) -> Result<(ChunkResult, Vec<RecordKey>), CommandError> {
     let scope = scope_of(chunk, selected);
     let mut done = ChunkResult::default();
     let mut removals = Vec::new();
     let (mut n_seen, mut n_skipped, mut last_upper_half) = (0, 0, None);
     let mut n_bytes = 0;
     let mut n_removed = 0;
-    let mut scan = transaction.scan(scope, range, None)?;
+    let mut scan = source.entries(scope, range, None)?;
     while let Some(entry) = scan.next() {
         let (key, header) = entry?;
         // A SCAN cursor omits a point's lower half, so stop only when the upper half changes.
@@ -174,7 +217,7 @@ pub(super) fn scan_chunk(
         // A collection's pages share their upper half, so a chunk could not end among them.
         if let Some((pages, _)) = key.as_page() {
             drop(scan);
-            scan = transaction.scan(scope, range, Some(&RecordKey::page(pages, u64::MAX)))?;
+            scan = source.entries(scope, range, Some(&RecordKey::page(pages, u64::MAX)))?;
             n_skipped += SEEK_RECORDS;
             n_seen += SEEK_RECORDS - 1;
             continue;
@@ -198,8 +241,6 @@ pub(super) fn scan_chunk(
         }
         done.n_keys += 1;
     }
-    drop(scan);
-    removals.iter().for_each(|key| transaction.remove(key));
     done.n_records = n_seen + n_removed * MAX_CHUNK_RECORDS / MAX_CHUNK_REMOVED;
-    Ok(ChunkResult { n_live: n_seen - n_skipped, depends_on: transaction.depends_on(), ..done })
+    Ok((ChunkResult { n_live: n_seen - n_skipped, ..done }, removals))
 }

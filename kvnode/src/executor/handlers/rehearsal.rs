@@ -167,7 +167,7 @@ fn touch_other_keys(
 }
 
 /// Returns the database and the command within a RINGKV.IN, or else the arguments.
-fn unwrap_database(selected: u8, command: &Command) -> (u8, Command) {
+pub(super) fn unwrap_database(selected: u8, command: &Command) -> (u8, Command) {
     parse_in(command).unwrap_or_else(|| (selected, command.clone()))
 }
 

@@ -106,3 +106,18 @@ fn a_range_of_a_collection_takes_one_rehearsal_for_each_level() {
     assert!(matches!(n_reads, [1, 2..10, 400, 0]), "{n_reads:?}");
     assert!(matches!(shard.run(line), CommandOutcome::Reply(..)));
 }
+
+#[test]
+fn expiry_leaves_a_key_that_is_not_in_memory_unless_it_may_wait() {
+    let mut shard = Fixture::new();
+    shard.call("SET k v PX 5");
+    shard.time.advance(5);
+    shard.evict();
+    let key = RecordKey::new(b"k");
+    for (may_wait, n_cold) in [(false, 1), (true, 0)] {
+        let keys = vec![key.clone()];
+        let expired = shard.control(|removed| ControlRequest::Expire { keys, may_wait, removed });
+        assert_eq!((expired.cold_keys.len(), expired.cold_reads.len()), (n_cold, n_cold));
+        assert_eq!(shard.executor.has_open_writes(), may_wait);
+    }
+}

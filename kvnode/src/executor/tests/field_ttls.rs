@@ -14,9 +14,10 @@ impl Fixture {
         self.sync();
         let now_ms = self.executor.now_ms();
         let keys = Sweeper::new(self.store.clone()).next(now_ms, 1_000).unwrap().keys;
-        let has_more = self.control(|removed| ControlRequest::Expire { keys, removed });
+        let expired =
+            self.control(|removed| ControlRequest::Expire { keys, may_wait: false, removed });
         self.sync();
-        has_more
+        expired.has_more
     }
 
     /// The number of fields, including expired ones, of a hash that has field TTLs.

@@ -56,7 +56,7 @@ fn an_expire_request_removes_only_served_expired_records() {
     records(&queue);
     let n_removed = |fixture: &mut Fixture| {
         let keys = ["k", "l", "none"].map(|key| RecordKey::new(key.as_bytes())).to_vec();
-        fixture.control(|removed| ControlRequest::Expire { keys, removed });
+        fixture.control(|removed| ControlRequest::Expire { keys, may_wait: false, removed });
         let removals = records(&queue);
         assert!(removals.iter().all(|(_, record)| record.value.is_none()));
         removals.len()

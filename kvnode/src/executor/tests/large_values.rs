@@ -50,7 +50,7 @@ fn expiry_does_not_read_the_value() {
     shard.sync();
     shard.time.advance(5);
     let keys = store::Sweeper::new(shard.store.clone()).next(START_MS + 5, 9).unwrap().keys;
-    shard.control(|removed| ControlRequest::Expire { keys, removed });
+    shard.control(|removed| ControlRequest::Expire { keys, may_wait: false, removed });
     shard.sync();
     assert_eq!(shard.stored("k"), None);
     assert!(shard.engine.faults().n_read_bytes < VALUE_BYTES);

@@ -34,6 +34,16 @@ pub(crate) struct RecordRead {
     pub(crate) extent: Extent,
 }
 
+impl RecordRead {
+    /// Waits until the record is in memory. If it cannot be read, its user will report that.
+    pub(crate) fn prefetch(&self, store: &Store) {
+        match self.extent {
+            Extent::Header => drop(store.header(&self.key, ReadMode::Prefetch)),
+            Extent::Whole => drop(store.read(&self.key, ReadMode::Prefetch)),
+        }
+    }
+}
+
 impl Transaction<'_> {
     /// Loads the live record of a key, without checking the time limit.
     #[inline]

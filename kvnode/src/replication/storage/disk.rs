@@ -1,9 +1,9 @@
 //! Shell. Implements Raft storage on the engine's tables and WAL and on `copy.json`.
 
 mod log;
+mod retention;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +25,7 @@ use store::{Durability, MetaKey, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{AUDIT_KEY, Auditor, Digest};
+use super::catch_up::{Holds, ReadAhead};
 use super::directory::{DirectoryKind, inspect};
 use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
@@ -32,19 +33,11 @@ use super::fsync_meter::FsyncMeter;
 use super::leader::{Proposal, ReplicatedEngine};
 use super::metadata::{Content, ReplicaMetadata};
 use super::power_loss;
-use crate::config::{RETAINED_WAL_FILES, ReplicaAssignment};
+use crate::config::ReplicaAssignment;
 use crate::ownership::raise_format;
 
 /// Key of the group's Raft configuration in [`ColumnFamily::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
-/// Once the newest file covers this much time, and no follower lags, a store retains at most its
-/// size divided by [`QUIET_LOG_DIVISOR`], but at least one older file. The log would otherwise
-/// outweigh a small store for good.
-const QUIET_LOG_AGE: Duration = Duration::from_secs(60);
-const QUIET_LOG_DIVISOR: u64 = 8;
-/// How many WAL files may be retained for a snapshot's receiver. A store that is larger than that
-/// may retain up to its own size.
-const SNAPSHOT_WAL_FILES: u64 = 64;
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 
@@ -61,8 +54,8 @@ pub(crate) struct ReplicaStorage {
     membership_changes: Vec<u64>,
     /// The last applied position and the configuration at that position.
     applied: (Position, ConfState),
-    /// The snapshot index of each replica that is catching up. Later entries are retained for it.
-    snapshot_holds: RefCell<BTreeMap<ReplicaId, u64>>,
+    holds: RefCell<Holds>,
+    read_ahead: RefCell<ReadAhead>,
     /// The number of the newest WAL file, and the monotonic time at which it was first seen.
     newest_wal: Option<(u64, Duration)>,
     /// How many more bytes raft-rs may take from the log to send them. The last message may exceed
@@ -169,7 +162,8 @@ impl ReplicaStorage {
             applied: in_tables.clone(),
             in_tables,
             membership_changes,
-            snapshot_holds: RefCell::default(),
+            holds: RefCell::default(),
+            read_ahead: RefCell::default(),
             newest_wal: None,
             sendable_bytes: Cell::new(0),
             staged: None,
@@ -210,8 +204,8 @@ impl ReplicaStorage {
     }
 
     /// The size of the entries that are cached in memory, in bytes.
-    pub(crate) const fn cached_bytes(&self) -> usize {
-        self.entries.cached_bytes()
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.entries.cached_bytes() + self.read_ahead.borrow().n_bytes() as usize
     }
 
     /// Whether the replica has yet to receive its first snapshot.
@@ -238,6 +232,8 @@ impl ReplicaStorage {
             engine: Arc::clone(&self.engine),
             volume: Arc::clone(&self.volume),
             reserve_bytes: self.config.disk_reserve_bytes,
+            is_empty: self.is_empty(),
+            refused_since: Arc::default(),
         }
     }
 
@@ -331,36 +327,11 @@ impl ReplicaStorage {
         Ok(())
     }
 
-    /// Discards the WAL files that are no longer needed. Entries after a snapshot are retained for
-    /// as long as its receiver is among the lagging replicas.
-    pub(crate) fn compact(
-        &mut self,
-        lagging: &[ReplicaId],
-        now: Duration,
-    ) -> Result<(), StoreError> {
-        let in_tables =
-            self.engine.flushed_position().map_err(|it| StoreError::Corrupt(it.to_string()))?;
-        let wal_file_of =
-            |index| self.entries.location(index).map(|(_, location)| location.wal_number);
-        let Some(newest) = wal_file_of(self.entries.last_index()) else { return Ok(()) };
-        let mut first = wal_file_of(in_tables.index + 1).unwrap_or(newest);
-        self.newest_wal.take_if(|(number, _)| *number != newest);
-        let (_, since) = *self.newest_wal.get_or_insert((newest, now));
-        let n_retained = match lagging.is_empty() && now >= since + QUIET_LOG_AGE {
-            true => self.engine.n_bytes() / QUIET_LOG_DIVISOR / self.config.memtable_bytes,
-            false => RETAINED_WAL_FILES,
-        };
-        first = first.min(newest.saturating_sub(n_retained.clamp(1, RETAINED_WAL_FILES)));
-        let held = self.snapshot_holds.get_mut();
-        held.retain(|replica, _| lagging.contains(replica));
-        if let Some(held) = held.values().filter_map(|index| wal_file_of(*index + 1)).min() {
-            let max_files =
-                SNAPSHOT_WAL_FILES.max(self.engine.n_bytes() / self.config.memtable_bytes);
-            first = first.min(held.max(newest.saturating_sub(max_files)));
-        }
-        self.entries.compact_before(first);
-        self.engine.retain_wals_from(first);
-        Ok(())
+    /// Returns how long writes must at least take to fill a memtable here, and paces commits by
+    /// the same figure of another replica.
+    pub(crate) fn exchange_fill_time(&self, of_peer: Duration) -> Duration {
+        self.engine.set_peer_fill_time(of_peer);
+        self.engine.min_fill_time()
     }
 
     fn append_entry(&mut self, entry: Entry, should_sync: bool) -> io::Result<()> {

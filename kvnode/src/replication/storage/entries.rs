@@ -1,9 +1,12 @@
 //! Pure. An index of the Raft log's entries in the WAL, with a cache of the newest entries.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use consensus::{Entry, EntryType};
 use engine::{Change, ColumnFamily, FrameLocation, Position, decode_changes, encode_changes};
+
+use super::spans::{Span, Spans};
 
 /// Size of the entry cache, which serves followers that are nearly up to date.
 const MAX_RECENT_BYTES: usize = 4 << 20;
@@ -15,9 +18,11 @@ const BARRIER_KEY: &[u8] = b"barrier";
 /// The contiguous range of entries that the log holds.
 #[derive(Debug)]
 pub(super) struct LogEntries {
-    /// The position that precedes the first entry.
+    /// The oldest entries, whose files have been flushed and may be deleted at any time.
+    pub(super) flushed: Spans,
+    /// The position that precedes the other entries.
     before: Position,
-    /// The term and WAL location of each entry.
+    /// The term and WAL location of each of those.
     locations: VecDeque<(u64, FrameLocation)>,
     /// The cached suffix of the log.
     recent: VecDeque<Entry>,
@@ -27,7 +32,13 @@ pub(super) struct LogEntries {
 impl LogEntries {
     /// An empty log that continues after this position.
     pub(super) const fn after(before: Position) -> Self {
-        Self { before, locations: VecDeque::new(), recent: VecDeque::new(), n_recent_bytes: 0 }
+        Self {
+            flushed: Spans::after(before),
+            before,
+            locations: VecDeque::new(),
+            recent: VecDeque::new(),
+            n_recent_bytes: 0,
+        }
     }
 
     /// Rebuilds the index from the WAL's entries, in write order. They must include every entry
@@ -51,11 +62,11 @@ impl LogEntries {
 
     /// Whether an entry with this index would leave no gap.
     fn is_contiguous(&self, index: u64) -> bool {
-        (self.first_index()..=self.last_index() + 1).contains(&index)
+        (self.before.index + 1..=self.last_index() + 1).contains(&index)
     }
 
     pub(super) const fn first_index(&self) -> u64 {
-        self.before.index + 1
+        self.flushed.first_index()
     }
 
     pub(super) fn last_index(&self) -> u64 {
@@ -64,15 +75,40 @@ impl LogEntries {
 
     /// The term of an entry. Also known for the index that precedes the first entry.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
-        if index == self.before.index {
-            return Some(self.before.term);
+        if index <= self.before.index {
+            return self.flushed.term(index);
         }
         self.location(index).map(|(term, _)| term)
     }
 
-    /// The term and WAL location of an entry.
+    /// The index of the last entry that is among the [flushed](Self::flushed) ones, or older.
+    pub(super) const fn last_flushed_index(&self) -> u64 {
+        self.before.index
+    }
+
+    /// The number of the WAL file that holds an entry.
+    pub(super) fn wal_file_of(&self, index: u64) -> Option<u64> {
+        let flushed = || self.flushed.starting_at(index).next().map(|span| span.frames);
+        self.location(index).map(|(_, frame)| frame).or_else(flushed).map(|it| it.wal_number)
+    }
+
+    /// The first of these entries that one read of at most `max_bytes` returns, and at least one.
+    /// It ends before any entry that is cached.
+    pub(super) fn span(&self, indexes: Range<u64>, max_bytes: u64) -> Option<Span> {
+        let entry = |index| self.location(index).map(|(term, at)| (Position { index, term }, at));
+        let mut span = entry(indexes.start).map(|(position, frame)| Span::of(position, frame))?;
+        let uncached = indexes.skip(1).take_while(|index| self.recent(*index).is_none());
+        for (position, frame) in uncached.map_while(entry) {
+            if span.frames.n_bytes + frame.n_bytes > max_bytes || !span.extend(position, frame) {
+                break;
+            }
+        }
+        Some(span)
+    }
+
+    /// The term and WAL location of an entry that is not among the flushed ones.
     pub(super) fn location(&self, index: u64) -> Option<(u64, FrameLocation)> {
-        let offset = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
+        let offset = usize::try_from(index.checked_sub(self.before.index + 1)?).ok()?;
         self.locations.get(offset).copied()
     }
 
@@ -119,20 +155,21 @@ impl LogEntries {
     }
 
     fn truncate(&mut self, index: u64) {
-        let n_kept = index.saturating_sub(self.first_index());
+        let n_kept = index.saturating_sub(self.before.index + 1);
         self.locations.truncate(usize::try_from(n_kept).unwrap_or(usize::MAX));
         while self.recent.back().is_some_and(|last| last.index >= index) {
             self.n_recent_bytes -= self.recent.pop_back().map_or(0, |last| n_bytes(&last));
         }
     }
 
-    /// Drops the entries that are in WAL files older than the given one.
+    /// Moves the entries in WAL files older than the given one to the flushed ones.
     pub(super) fn compact_before(&mut self, wal_file: u64) {
         while let Some((term, location)) = self.locations.front().copied()
             && location.wal_number < wal_file
         {
             self.locations.pop_front();
             self.before = Position { index: self.before.index + 1, term };
+            self.flushed.push(self.before, location);
         }
         while self.recent.front().is_some_and(|first| first.index <= self.before.index) {
             self.n_recent_bytes -= self.recent.pop_front().map_or(0, |first| n_bytes(&first));
@@ -230,6 +267,8 @@ mod tests {
             entries.push(entry, at(index / 2));
         }
         entries.compact_before(2);
+        assert_eq!(terms(&entries), Vec::from_iter((0..=4).map(|index| (index, Some(index)))));
+        entries.flushed.trim(2, u64::MAX);
         assert_eq!(terms(&entries), [(3, Some(3)), (4, Some(4))]);
         assert!(entries.recent(3).is_none() && entries.recent(4).is_some());
         entries.push(Entry { index: 4, term: 9, ..Entry::default() }, at(3));

@@ -1,5 +1,6 @@
 //! Tests of a replica's storage, driven directly or by raft-rs in a single-voter group.
 
+mod catch_up;
 mod crashes;
 mod sending;
 

@@ -1,6 +1,7 @@
 //! Pure. Tells the garbage collector where its work is, and deletes the pages on a garbage list.
 
-use btree::GarbageList;
+use btree::{GarbageList, PageNo, PageSource};
+use bytes::Bytes;
 use ring::PageRange;
 use store::{GARBAGE_EXPIRY_MS, NOMINATION, RecordKey};
 
@@ -15,6 +16,27 @@ pub fn nominate(keyspace: &mut dyn Keyspace, range: PageRange) {
 pub(super) fn put_list(keyspace: &mut dyn Keyspace, range: PageRange, list: GarbageList) {
     let key = RecordKey::garbage_list(range, list.number);
     keyspace.put(&key, list.bytes.into(), Some(GARBAGE_EXPIRY_MS));
+}
+
+/// Calls `read` for each record that [`collect_list`] would read, so that another thread can bring
+/// them into memory first.
+pub fn preview_list(
+    range: PageRange,
+    number: u64,
+    max_pages: usize,
+    mut read: impl FnMut(&RecordKey) -> Option<Bytes>,
+) {
+    struct Reader<F>(PageRange, F);
+    impl<F: FnMut(&RecordKey) -> Option<Bytes>> PageSource for Reader<F> {
+        type Error = CommandError;
+
+        fn page(&mut self, number: PageNo) -> Result<Option<Bytes>, CommandError> {
+            Ok(self.1(&RecordKey::page(self.0, number)))
+        }
+    }
+    let bytes = read(&RecordKey::garbage_list(range, number)).map(Vec::from).unwrap_or_default();
+    // The collection itself reports a malformed list.
+    let _ = GarbageList { number, bytes }.take(&mut Reader(range, read), max_pages);
 }
 
 /// Deletes up to `max_pages` of the pages on a garbage list, and the list itself once it is empty.

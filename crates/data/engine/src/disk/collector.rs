@@ -1,25 +1,23 @@
 //! Shell. Frees the space of deleted and overwritten records on a volume that is not full.
 //!
-//! The compactor thread estimates the garbage periodically, and collects it whenever no regular
-//! compaction is due. The estimate comes from the tables, so it needs no state that a restart or a
-//! follower would lack.
+//! The compactor thread estimates the garbage of each tree periodically, and collects it whenever
+//! no regular compaction is due. The estimate comes from the tables, so it needs no state that a
+//! restart or a follower would lack.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shell::clock::since_boot;
+use shell::clock::{Clock as _, SystemClock, since_boot};
 use tokio::time::Instant;
 
 use super::{MAX_IMMUTABLE, Shared};
-use crate::garbage::{Garbage, is_busy};
+use crate::garbage::{TRIM_LIFETIME_MS, TRIMMED_AT_KEY, Tolerance, is_worth_flushing};
 use crate::tables::ReclaimPass;
-use crate::{ColumnFamily, StoreError};
+use crate::{ColumnFamily, RANDOM_READ_BYTES, StoreError};
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
-/// About what an estimate reads: a block or two for each of its samples.
-const ESTIMATE_BYTES: u64 = 1 << 20;
 /// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
 const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
@@ -30,13 +28,27 @@ const BACKOFF_INTERVALS: u32 = 12;
 
 pub(super) struct Collector {
     next_estimate: Instant,
-    /// `Some` during a collection. Its steps wait until the memtables of all WAL files before this
-    /// number have been flushed.
-    awaited_wal: Option<u64>,
-    /// Whether the collection has needed more than one step.
-    is_incremental: bool,
+    /// A step is followed by a pause as long as itself, which leaves half of the disk to clients.
+    paused_until: Option<Instant>,
+    collection: Option<Collection>,
     /// Keeps steady deletions, as in a queue, from starting one collection after another.
     ignores_tombstones_until: Instant,
+    /// The value of [`TRIMMED_AT_KEY`] at the last estimate, and when a collection last started.
+    seen_trim_ms: Option<u64>,
+    collected_trim_ms: Option<u64>,
+    /// The number of trims whose records have been flushed and collected.
+    pub(super) n_collected_trims: u64,
+}
+
+struct Collection {
+    /// The trees that are left. The last is being collected.
+    trees: Vec<ColumnFamily>,
+    /// The steps wait until the memtables of all WAL files before this number have been flushed.
+    awaited_wal: u64,
+    /// Whether it has needed more than one step for a tree.
+    is_incremental: bool,
+    /// Whether it follows a trim. It then visits each tree once, whatever later estimates say.
+    is_for_trim: bool,
 }
 
 impl Collector {
@@ -44,19 +56,23 @@ impl Collector {
         let next_estimate = Instant::now() + shared.config.garbage_interval;
         Self {
             next_estimate,
-            awaited_wal: None,
-            is_incremental: false,
+            paused_until: None,
+            collection: None,
             ignores_tombstones_until: next_estimate,
+            seen_trim_ms: None,
+            collected_trim_ms: None,
+            n_collected_trims: 0,
         }
     }
 
     /// When [`Collector::step`] is due even if no table has changed.
-    pub(super) const fn deadline(&self) -> Instant {
-        self.next_estimate
+    pub(super) fn deadline(&self) -> Instant {
+        self.paused_until.map_or(self.next_estimate, |until| until.min(self.next_estimate))
     }
 
     /// Skips an estimate that is overdue, because the compactor has more urgent work.
     pub(super) fn postpone(&mut self, shared: &Shared) {
+        self.paused_until = None;
         if self.next_estimate <= Instant::now() {
             self.next_estimate = Instant::now() + shared.config.garbage_interval;
         }
@@ -69,7 +85,9 @@ impl Collector {
         pass: &mut ReclaimPass,
     ) -> Result<bool, StoreError> {
         let stepped = self.try_step(shared, pass);
-        if stepped.is_err() {
+        if let Err(error) = &stepped {
+            let is_for_trim = self.collection.take().is_some_and(|it| it.is_for_trim);
+            self.collected_trim_ms.take_if(|_| is_for_trim && error.is_no_space());
             self.back_off(shared);
         }
         match stepped {
@@ -85,68 +103,115 @@ impl Collector {
     fn try_step(&mut self, shared: &Shared, pass: &mut ReclaimPass) -> Result<bool, StoreError> {
         if self.next_estimate <= Instant::now() {
             shared.remove_released_wals()?;
-            self.estimate(shared)?;
+            self.estimate(shared, pass)?;
         }
-        if self.awaited_wal.is_none_or(|wal_number| shared.oldest_unflushed_wal() < wal_number) {
+        let started = Instant::now();
+        self.paused_until.take_if(|until| *until <= started);
+        let Some(collection) = &mut self.collection else { return Ok(false) };
+        if shared.oldest_unflushed_wal() < collection.awaited_wal || self.paused_until.is_some() {
             return Ok(false);
         }
         let max_bytes = shared.reserve.free_bytes()? / FREE_SPACE_SHARES;
-        if shared.tables.collect(pass, max_bytes)? {
-            self.is_incremental = true;
-        } else if self.is_incremental {
-            self.back_off(shared);
-        } else {
-            self.awaited_wal = None;
+        match collection.trees.last() {
+            Some(cf) if shared.tables.collect(*cf, pass, max_bytes)? => {
+                collection.is_incremental = true;
+            }
+            _ => drop(collection.trees.pop()),
+        }
+        self.paused_until = Some(Instant::now() + started.elapsed());
+        if let Some(finished) = self.collection.take_if(|it| it.trees.is_empty()) {
+            self.n_collected_trims += u64::from(finished.is_for_trim);
+            if finished.is_incremental && !finished.is_for_trim {
+                self.back_off(shared);
+            }
         }
         Ok(true)
     }
 
     /// Estimates the garbage, and starts or stops a collection accordingly.
-    fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
+    fn estimate(&mut self, shared: &Shared, pass: &mut ReclaimPass) -> Result<(), StoreError> {
         let started = Instant::now();
-        let mut garbage = shared.tables.garbage(|cf, key| {
-            shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, key))
-        })?;
-        let pause = shared.config.garbage_interval.max(started.elapsed() * PAUSE_FACTOR);
-        let pause = pause.max(shared.read_budget.charge(ESTIMATE_BYTES, since_boot()));
+        // A rescale trims many times, so the collection waits for a pause between them.
+        let trim_ms = shared.recent_trim_ms();
+        let is_settled = std::mem::replace(&mut self.seen_trim_ms, trim_ms) == trim_ms;
+        let is_for_trim = is_settled && trim_ms.is_some() && trim_ms != self.collected_trim_ms;
+        let tolerance = if is_for_trim { Tolerance::Minimal } else { shared.tolerance() };
+        let ignores_tombstones =
+            self.collection.is_none() && started < self.ignores_tombstones_until;
+        let mut trees = Vec::new();
+        let mut needs_flush = tolerance != Tolerance::Busy && shared.has_dense_tombstones();
+        let mut dead_bytes = 0;
+        let mut n_lookups = 0;
+        for cf in ColumnFamily::ALL {
+            let is_in_memory = |key: &[u8]| {
+                shared.memtables.read().newest_first().any(|memtable| memtable.contains(cf, key))
+            };
+            let (mut garbage, n_new_lookups) = shared.tables.garbage(cf, is_in_memory)?;
+            if ignores_tombstones {
+                garbage.n_dense_tombstones = 0;
+            }
+            // The sample is too small to tell a few percent from none, so a trim skips no records.
+            let is_trimmed = is_for_trim && cf == ColumnFamily::Records;
+            if is_trimmed || garbage.is_worth_collecting(&shared.config, tolerance) {
+                trees.insert(0, cf);
+            }
+            needs_flush |= garbage.has_damaged_blob;
+            dead_bytes += garbage.dead_bytes;
+            n_lookups += n_new_lookups;
+        }
+        shared.garbage_bytes.store(dead_bytes, Ordering::Relaxed);
+        let pause = shared.read_budget.charge(n_lookups * RANDOM_READ_BYTES, since_boot());
+        let pause = pause.max(started.elapsed() * PAUSE_FACTOR).max(shared.config.garbage_interval);
         self.next_estimate = Instant::now() + pause;
-        if garbage.has_damaged_blob {
+        if needs_flush {
             shared.flush_active()?;
         }
-        let since_full_memtable = shared.background.lock().filled_at.map(|at| at.elapsed());
-        shared.garbage_bytes.store(garbage.dead_bytes, Ordering::Relaxed);
-        if self.awaited_wal.is_none() && started < self.ignores_tombstones_until {
-            garbage.n_dense_tombstones = 0;
-        } else if !is_busy(&shared.config, since_full_memtable) {
-            shared.add_unflushed_tombstones(&mut garbage);
-        }
-        if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
-            self.awaited_wal = None;
-        } else if self.awaited_wal.is_none() {
-            tracing::debug!(?garbage, "collecting garbage");
+        self.collection.take_if(|it| !it.is_for_trim && (is_for_trim || trees.is_empty()));
+        if self.collection.is_none()
+            && !trees.is_empty()
+            && let Some(awaited_wal) = shared.flush_active()?
+        {
+            tracing::debug!(?trees, dead_bytes, is_for_trim, "collecting garbage");
             self.ignores_tombstones_until =
                 started + shared.config.garbage_interval * BACKOFF_INTERVALS;
-            (self.awaited_wal, self.is_incremental) = (shared.flush_active()?, false);
+            self.collected_trim_ms = if is_for_trim { trim_ms } else { self.collected_trim_ms };
+            *pass = if is_for_trim { ReclaimPass::after_trim() } else { ReclaimPass::default() };
+            self.collection =
+                Some(Collection { trees, awaited_wal, is_incremental: false, is_for_trim });
         }
         Ok(())
     }
 
     fn back_off(&mut self, shared: &Shared) {
-        self.awaited_wal = None;
         self.next_estimate = Instant::now() + shared.config.garbage_interval * BACKOFF_INTERVALS;
     }
 }
 
 impl Shared {
+    /// How much garbage the store puts up with, apart from that of trims.
+    pub(super) fn tolerance(&self) -> Tolerance {
+        let work = self.background.lock();
+        if work.is_short_of_space {
+            return Tolerance::ShortOfSpace;
+        }
+        Tolerance::of(&self.config, work.filled_at.map(|at| at.elapsed()))
+    }
+
+    /// The value of [`TRIMMED_AT_KEY`], unless it is old or unreadable.
+    fn recent_trim_ms(&self) -> Option<u64> {
+        let trim_ms = u64::from_be_bytes(*self.get_meta(TRIMMED_AT_KEY).ok()??.first_chunk()?);
+        (trim_ms.abs_diff(SystemClock::new().unix_ms()) < TRIM_LIFETIME_MS).then_some(trim_ms)
+    }
+
     /// A quiet store may never flush its last deletions.
-    fn add_unflushed_tombstones(&self, garbage: &mut Garbage) {
+    fn has_dense_tombstones(&self) -> bool {
         let active = Arc::clone(&self.memtables.read().active);
-        for cf in ColumnFamily::ALL {
+        ColumnFamily::ALL.into_iter().any(|cf| {
             active.with_entries(cf, |entries| {
                 let n_tombstones = entries.values().filter(|value| value.is_none()).count();
-                garbage.add_tombstones(n_tombstones as u64, entries.len() as u64);
-            });
-        }
+                is_worth_flushing(n_tombstones as u64, entries.len() as u64)
+            })
+        })
     }
 
     /// Returns the WAL number of the oldest unflushed memtable.

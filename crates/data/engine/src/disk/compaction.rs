@@ -1,6 +1,7 @@
 //! Shell. The compaction thread. It keeps the store writable for as long as possible even if some
 //! SSTs are unreadable.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,6 +11,7 @@ use super::migrator::Migrator;
 use super::sweeper::Sweeper;
 use super::{BackgroundState, Shared};
 use crate::StoreError;
+use crate::pacing::slowest_compaction;
 use crate::tables::ReclaimPass;
 
 /// Number of level 0 runs at which flushes stall until a compaction has finished.
@@ -40,6 +42,11 @@ impl CompactionScope {
 }
 
 impl BackgroundState {
+    /// Whether the compactor may go on waiting. This consumes any request to run.
+    fn is_idle(&mut self) -> bool {
+        self.stop_reason.is_none() && !std::mem::take(&mut self.needs_compaction)
+    }
+
     /// Returns the number of level 0 runs at which flushes stall.
     pub(super) const fn max_l0_runs(&self) -> usize {
         match (self.is_l0_stuck, self.is_disk_full) {
@@ -57,28 +64,29 @@ impl Shared {
         let (mut collector, mut sweeper) = (Collector::new(self), Sweeper::default());
         let mut migrator = Migrator::default();
         loop {
-            let is_idle = |work: &mut BackgroundState| {
-                work.stop_reason.is_none() && !std::mem::take(&mut work.needs_compaction)
-            };
             let mut work = self.background.lock();
             let pauses = sweeper.paused_until.into_iter().chain(migrator.paused_until);
             let due = pauses.fold(collector.deadline(), Instant::min);
             let until_due = due.saturating_duration_since(Instant::now());
-            self.changed.wait_while_for(&mut work, is_idle, until_due.min(RETRY_DELAY));
+            self.changed.wait_while_for(
+                &mut work,
+                BackgroundState::is_idle,
+                until_due.min(RETRY_DELAY),
+            );
             if work.stop_reason.is_some() {
                 return Ok(());
             }
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
             let is_reclaiming = is_full || work.is_reclaiming_early;
             drop(work);
-            self.trim_retained_log()?;
-            self.revoke_snapshots_if_needed(is_full)?;
+            self.make_room(is_full)?;
             if Instant::now() >= paused_until {
                 scope = CompactionScope::All;
             }
             if is_reclaiming || scope != CompactionScope::All {
                 collector.postpone(self);
             }
+            let started = Instant::now();
             let compacted = match scope {
                 CompactionScope::All if is_reclaiming => self.tables.reclaim(&mut pass),
                 CompactionScope::All => match self.tables.compact(self.is_flush_behind()) {
@@ -96,6 +104,8 @@ impl Shared {
                     return Err(StoreError::Stopped(why.to_owned()));
                 }
             };
+            let compaction_time = matches!(compacted, Ok(true)).then(|| started.elapsed());
+            sweeper.n_trims = collector.n_collected_trims;
             let compacted = match compacted {
                 Ok(any) => sweeper.step(self, is_full).and_then(|swept| {
                     let is_blocked = any || is_full || scope != CompactionScope::All;
@@ -114,10 +124,27 @@ impl Shared {
             } else if self.recover_from_no_space(compacted)? == Some(false) {
                 continue;
             }
-            self.notify(|work| {
-                work.needs_compaction = true;
-                work.is_l0_stuck = scope == CompactionScope::Nothing;
-            });
+            self.announce_step(scope, compaction_time);
         }
+    }
+
+    /// Takes back the revocable space that is needed, and limits merges to what is left.
+    fn make_room(&self, is_full: bool) -> Result<(), StoreError> {
+        self.trim_retained_log()?;
+        self.revoke_snapshots_if_needed(is_full)?;
+        let room = self.reserve.available_bytes()? + self.revocable_bytes();
+        self.tables.max_merge_bytes.store(room, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Wakes the writers that wait for level 0, and asks for another step.
+    fn announce_step(&self, scope: CompactionScope, compaction_time: Option<Duration>) {
+        self.notify(|work| {
+            work.needs_compaction = true;
+            work.is_l0_stuck = scope == CompactionScope::Nothing;
+            if let Some(latest) = compaction_time {
+                work.compaction_time = slowest_compaction(work.compaction_time, latest);
+            }
+        });
     }
 }

@@ -78,16 +78,17 @@ impl Shared {
     }
 
     /// Removes the WAL files before number `end`, except those that Raft retains. Returns open
-    /// handles of those that are not kept for an archiver either.
+    /// handles of those that are not kept for an archiver or a lagging replica either.
     pub(super) fn remove_wals(&self, end: u64) -> io::Result<Vec<File>> {
         let _removing = self.wal_removal.lock();
-        let end = self.first_retained_wal.load(Ordering::Relaxed).min(end);
+        let end = self.first_retained_wal.load(Ordering::SeqCst).min(end);
         let mut numbers = list_wal_numbers(&self.dir)?;
         numbers.retain(|number| *number < end);
         let mut removed = Vec::new();
         for &number in &numbers {
             let path = wal_path(&self.dir, number);
-            if !self.retain_for_archiver(&path, number) {
+            if !self.retain(&path, number) {
+                self.retention.record_deletion(number);
                 removed.push(File::options().write(true).open(&path)?);
                 std::fs::remove_file(path)?;
             }
@@ -99,9 +100,10 @@ impl Shared {
         Ok(removed)
     }
 
-    /// Returns whether the file has been moved. A failure costs the archive a gap, and no more.
-    fn retain_for_archiver(&self, path: &Path, number: u64) -> bool {
-        if self.live_marker().is_none() {
+    /// Returns whether the file has been moved. A failure costs only a gap in the archive, or a
+    /// snapshot.
+    fn retain(&self, path: &Path, number: u64) -> bool {
+        if !self.retention.is_held(number) && self.live_marker().is_none() {
             return false;
         }
         let flushed = read_flushed_position(&self.dir, &self.tables).map_err(io::Error::other);

@@ -1,4 +1,5 @@
-//! Shell. Reads the WAL for an archiver. The files are indexed on demand, so commits pay nothing.
+//! Shell. Reads the WAL for an archiver or a replica. For an archiver, the files are indexed on
+//! demand, so commits pay nothing.
 
 use std::fs::File;
 use std::io;
@@ -80,6 +81,24 @@ impl LogReader {
     }
 }
 
+/// Reads adjacent frames, verifies them, and returns their bodies.
+pub(super) fn read_bodies(dir: &Path, frames: FrameLocation) -> io::Result<Vec<Bytes>> {
+    let file = open_wal(dir, frames.wal_number)?.ok_or(io::ErrorKind::NotFound)?;
+    let file = WalFile::new(file)?.ok_or(io::ErrorKind::InvalidData)?;
+    let bytes = file.read(frames.offset, frames.n_bytes)?;
+    let found: Vec<_> = file.frames(&bytes).collect();
+    if found.iter().map(|frame| frame.len() as u64).sum::<u64>() != frames.n_bytes {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    Ok(found.iter().map(|frame| bytes.slice_ref(frame.body)).collect())
+}
+
+/// In this order, a file that is being moved is not missed.
+fn open_wal(dir: &Path, number: u64) -> io::Result<Option<File>> {
+    let open = |dir: &Path| if_exists(File::open(wal_path(dir, number))).transpose();
+    open(dir).or_else(|| open(&dir.join(RETAINED_DIR))).transpose()
+}
+
 struct WalFile {
     file: File,
     header: WalHeader,
@@ -89,9 +108,10 @@ struct WalFile {
 impl WalFile {
     /// Returns `None` if the file is gone, or has no valid header.
     fn open(dir: &Path, number: u64) -> io::Result<Option<Self>> {
-        let open = |dir: &Path| if_exists(File::open(wal_path(dir, number))).transpose();
-        let file = open(dir).or_else(|| open(&dir.join(RETAINED_DIR))).transpose()?;
-        let Some(file) = file else { return Ok(None) };
+        open_wal(dir, number)?.map_or(Ok(None), Self::new)
+    }
+
+    fn new(file: File) -> io::Result<Option<Self>> {
         let n_bytes = file.metadata()?.len();
         let mut header = [0; HEADER_BYTES];
         if n_bytes >= HEADER_BYTES as u64 {

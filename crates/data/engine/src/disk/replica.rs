@@ -4,15 +4,17 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use planted::Bug;
 
+use super::log_reader::read_bodies;
 use super::write_buffer::Writer;
 use super::{DiskEngine, read_flushed_position};
 use crate::position::Position;
+use crate::wal::FrameLocation;
 use crate::wal::recovery::recover_log;
-use crate::wal::{FrameLocation, read_body};
 use crate::{
     Change, CheckpointReader, OnFailure, OpenError, RecoveredLog, ReplicaEngine, StoreConfig,
     StoreError,
@@ -56,7 +58,24 @@ impl ReplicaEngine for DiskEngine {
     }
 
     fn retain_wals_from(&self, first: u64) {
-        self.shared.first_retained_wal.store(first, Ordering::Relaxed);
+        self.shared.first_retained_wal.store(first, Ordering::SeqCst);
+    }
+
+    fn hold_wals_from(&self, first: u64, is_for_snapshot: bool) {
+        self.shared.retention.hold_from(first, is_for_snapshot);
+    }
+
+    fn first_intact_wal(&self) -> u64 {
+        self.shared.retention.first_intact()
+    }
+
+    fn min_fill_time(&self) -> Duration {
+        Duration::from_micros(self.shared.min_fill_us.load(Ordering::Relaxed))
+    }
+
+    fn set_peer_fill_time(&self, fill_time: Duration) {
+        let fill_us = fill_time.as_micros().try_into().unwrap_or(u64::MAX);
+        self.shared.peer_fill_us.store(fill_us, Ordering::Relaxed);
     }
 
     fn flushed_position(&self) -> Result<Position, OpenError> {
@@ -82,8 +101,8 @@ impl ReplicaEngine for DiskEngine {
         Ok(location)
     }
 
-    fn read_entry(&self, location: FrameLocation) -> Result<Bytes, StoreError> {
-        Ok(read_body(&self.shared.dir, location)?)
+    fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError> {
+        Ok(read_bodies(&self.shared.dir, frames)?)
     }
 
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
@@ -117,7 +136,9 @@ impl ReplicaEngine for DiskEngine {
         if !planted::is(Bug::SnapshotSkipsMemtable) {
             self.flush_all()?;
         }
-        Ok(Box::new(self.shared.tables.checkpoint()?))
+        let checkpoint = self.shared.tables.checkpoint()?;
+        self.shared.snapshots.track(&checkpoint);
+        Ok(Box::new(checkpoint))
     }
 
     fn n_bytes(&self) -> u64 {

@@ -11,11 +11,12 @@
 
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
 use super::Shared;
+use crate::checkpoint::{Checkpoint, UnreadTables};
 use crate::memtable::{Key, Memtable, UndoLog};
 use crate::read::table_list::TableList;
 use crate::{ColumnFamily, LazyValue, RawScan, ReadFailures, Snapshot, StoreError};
@@ -25,9 +26,15 @@ const MAX_SNAPSHOTS: usize = 4;
 const NO_SPACE: &str = "the volume is nearly full; enlarge it, or try again with fewer writes";
 const CLOSED: &str = "the store was closed; take a new one";
 
-/// The snapshots of an engine. Those that have ended are removed when the next one is taken.
+/// The snapshots and checkpoints of an engine. Those that have ended are removed when the next one
+/// is taken.
 #[derive(Default)]
-pub(super) struct Snapshots(Mutex<Vec<Arc<State>>>);
+pub(super) struct Snapshots {
+    open: Mutex<Vec<Arc<State>>>,
+    checkpoints: Mutex<Vec<Weak<UnreadTables>>>,
+    /// The most that a checkpoint has pinned, as of the last [`Snapshots::measure`].
+    checkpoint_bytes: AtomicU64,
+}
 
 /// The state of one snapshot, shared by its handle, its scans and the engine.
 struct State {
@@ -56,7 +63,7 @@ impl Shared {
         // reach an SST. Nor can a memtable be dropped before its SSTs are listed.
         let memtables = self.memtables.read();
         let undo_log = memtables.active.start_undo_log();
-        let mut open = self.snapshots.0.lock();
+        let mut open = self.snapshots.open.lock();
         open.retain(|state| state.check().is_ok());
         let pins_too_much = self.write_buffer.pinned_bytes() > self.config.write_buffer_bytes / 2;
         if open.len() >= MAX_SNAPSHOTS || !open.is_empty() && pins_too_much {
@@ -82,11 +89,34 @@ impl Snapshots {
     /// Returns a lower bound on the disk space that revoking all snapshots would free. It is not a
     /// sum, because snapshots may pin the same SSTs.
     pub(super) fn pinned_bytes(&self) -> u64 {
-        self.0.lock().iter().map(|state| state.pinned_bytes()).max().unwrap_or(0)
+        let checkpoint_bytes = self.checkpoint_bytes.load(Ordering::Relaxed);
+        self.open.lock().iter().map(|state| state.pinned_bytes()).fold(checkpoint_bytes, u64::max)
+    }
+
+    /// Makes a checkpoint revocable.
+    pub(super) fn track(&self, checkpoint: &Checkpoint) {
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints.retain(|tables| tables.strong_count() > 0);
+        checkpoints.push(Arc::downgrade(&checkpoint.tables));
+    }
+
+    /// Like [`Snapshots::revoke_for_space`], for checkpoints.
+    pub(super) fn revoke_checkpoints(&self) -> bool {
+        let mut pinning = self.list_checkpoints();
+        pinning.retain(|tables| tables.obsolete_bytes() > 0);
+        pinning.iter().for_each(|tables| tables.revoke());
+        self.measure();
+        !pinning.is_empty()
+    }
+
+    fn list_checkpoints(&self) -> Vec<Arc<UnreadTables>> {
+        self.checkpoints.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Updates [`Snapshots::pinned_bytes`] after a compaction.
     pub(super) fn measure(&self) {
+        let n_bytes = self.list_checkpoints().iter().map(|tables| tables.obsolete_bytes()).max();
+        self.checkpoint_bytes.store(n_bytes.unwrap_or(0), Ordering::Relaxed);
         for state in self.list() {
             if let Some(view) = &*state.view.lock() {
                 let n_bytes = view.tables.iter().map(TableList::obsolete_bytes).sum();
@@ -117,7 +147,7 @@ impl Snapshots {
 
     /// Copies the list, so that slow work on it does not block the data thread.
     fn list(&self) -> Vec<Arc<State>> {
-        self.0.lock().clone()
+        self.open.lock().clone()
     }
 }
 
@@ -195,6 +225,31 @@ mod tests {
         shared.revoke_snapshots_if_needed(false).unwrap();
         assert!(old.check().is_err() && new.check().is_ok());
         assert_eq!(engine.free_bytes().unwrap(), 0);
+        assert_eq!(std::fs::read_dir(dir.path().join("1/tables")).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_checkpoint_that_pins_replaced_tables_gives_way_to_writes() {
+        use crate::CheckpointReader as _;
+        let dir = tempfile::tempdir().unwrap();
+        let config =
+            StoreConfig { disk_reserve_bytes: 1 << 60, ..StoreConfig::small(Durability::Always) };
+        let engine = DiskEngine::without_threads(dir.path(), config).unwrap();
+        let shared = &engine.shared;
+        let memtable = Memtable::new(0);
+        memtable.apply(&[Change::Put(ColumnFamily::Records, "key".into(), "value".into())]);
+        (0..8).for_each(|_| shared.tables.flush_memtable(&memtable, false, || Ok(())).unwrap());
+        let n_bytes = shared.tables.n_bytes();
+        let mut checkpoint = shared.tables.checkpoint().unwrap();
+        shared.snapshots.track(&checkpoint);
+        shared.revoke_snapshots_if_needed(true).unwrap();
+        assert!(checkpoint.next_chunk().is_ok(), "it pins nothing yet");
+
+        while shared.tables.compact(false).unwrap() {}
+        shared.snapshots.measure();
+        assert_eq!(engine.free_bytes().unwrap(), n_bytes);
+        shared.revoke_snapshots_if_needed(false).unwrap();
+        assert!(matches!(checkpoint.next_chunk(), Err(StoreError::SnapshotRevoked(_))));
         assert_eq!(std::fs::read_dir(dir.path().join("1/tables")).unwrap().count(), 1);
     }
 

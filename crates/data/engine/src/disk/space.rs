@@ -4,9 +4,9 @@
 //! engine therefore flushes memtables with deletions early, and runs compactions that it would
 //! otherwise skip.
 //!
-//! Snapshots keep replaced SSTs on disk, and an archiver keeps flushed WAL files. That space is
-//! reported as free, so no write is refused because of it, and the background threads take it back
-//! before it is needed.
+//! Snapshots and checkpoints keep replaced SSTs on disk, and an archiver or a lagging replica keeps
+//! flushed WAL files. That space is reported as free, so no write is refused because of it, and the
+//! background threads take it back before it is needed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,11 +25,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const URGENT_MARGIN_MEMTABLES: u64 = 2;
 /// It starts to reclaim when it could grow by no more than that, plus the volume's size divided by
 /// this, or its own size if that is less. The volume then stays below the alert for a full disk.
+/// From there on, any other store tolerates less garbage.
 const EARLY_MARGIN_DIVISOR: u64 = 6;
 /// The number of level 0 runs while compaction keeps up.
 const USUAL_L0_RUNS: u64 = 4;
-/// The retained log may take the volume's size divided by this.
+/// The log that is retained for an archiver may take the volume's size divided by this.
 const RETAINED_LOG_DIVISOR: u64 = 10;
+/// The same while a lagging replica needs it, because a snapshot would cost much more.
+const HELD_LOG_DIVISOR: u64 = 3;
 /// The usual number of replicas on a volume, which share that space.
 const REPLICAS_PER_VOLUME: u64 = 3;
 
@@ -65,20 +68,21 @@ impl Shared {
         self.snapshots.pinned_bytes() + self.retention.usage().n_bytes
     }
 
-    /// Deletes the retained WAL files that are archived, or whose space may soon be needed.
+    /// Deletes the retained WAL files that nobody needs, or whose space may soon be needed.
     pub(crate) fn trim_retained_log(&self) -> Result<(), StoreError> {
         // Files that are retained after the marker has been read belong to a newer one.
         let had_files = self.retention.usage().n_bytes > 0;
-        if let Some(marker) = self.live_marker() {
-            self.retention.trim(marker.archived_index, self.max_retained_bytes()?);
-        } else if had_files {
-            self.retention.trim(0, 0);
+        let archived_index = self.live_marker().map(|marker| marker.archived_index);
+        if archived_index.is_some() || had_files {
+            self.retention.trim(archived_index, self.max_retained_bytes()?);
         }
         Ok(())
     }
 
     fn max_retained_bytes(&self) -> Result<u64, StoreError> {
-        let share = self.reserve.total_bytes()? / RETAINED_LOG_DIVISOR;
+        let is_held = self.retention.has_held_files();
+        let divisor = if is_held { HELD_LOG_DIVISOR } else { RETAINED_LOG_DIVISOR };
+        let share = self.reserve.total_bytes()? / divisor;
         let free_bytes = self.reserve.free_bytes()? + self.retention.usage().n_bytes;
         let needed_bytes = self.config.disk_reserve_bytes + self.headroom_bytes();
         // The margin is for other stores on the volume, which see that space as used.
@@ -90,16 +94,17 @@ impl Shared {
         } else if self.first_retained_wal.load(Ordering::Relaxed) == u64::MAX {
             // A store that evicts has nothing to spare, and would lose its log at every flush.
             share.min(spare_bytes).max(self.headroom_bytes() / 2)
+        } else if is_held && self.retention.is_held_for_snapshot() {
+            free_bytes - needed_bytes
         } else {
             share.min(spare_bytes) / REPLICAS_PER_VOLUME
         })
     }
 
-    /// Whether the store reclaims early, and the volume is within `margin_bytes` of being full.
+    /// Whether the volume is within `margin_bytes` of being full.
     fn is_within(&self, margin_bytes: u64) -> Result<bool, StoreError> {
-        let free_bytes = || self.reserve.free_bytes().map(|it| it + self.revocable_bytes());
-        let needed_bytes = || self.config.disk_reserve_bytes + self.headroom_bytes();
-        Ok(self.config.reclaims_early && free_bytes()? < needed_bytes() + margin_bytes)
+        let free_bytes = self.reserve.free_bytes()? + self.revocable_bytes();
+        Ok(free_bytes < self.config.disk_reserve_bytes + self.headroom_bytes() + margin_bytes)
     }
 
     /// Implements [`Engine::manage_space`](super::Engine::manage_space).
@@ -108,8 +113,9 @@ impl Shared {
         let urgent_margin = URGENT_MARGIN_MEMTABLES * self.config.memtable_bytes;
         let spare_bytes = self.reserve.total_bytes()? / EARLY_MARGIN_DIVISOR;
         let early_margin = urgent_margin + self.tables.n_bytes().min(spare_bytes);
-        let is_urgent = self.is_within(urgent_margin)?;
-        let is_early = self.is_within(early_margin)?;
+        let is_short = self.is_within(early_margin)?;
+        let is_early = self.config.reclaims_early && is_short;
+        let is_urgent = is_early && self.is_within(urgent_margin)?;
         let is_full = is_full || is_urgent;
         // Writers may be waiting for the space, so no memtable would fill up.
         let flush_interval = if is_urgent { Duration::ZERO } else { FLUSH_INTERVAL };
@@ -121,6 +127,7 @@ impl Shared {
             work.needs_compaction |= is_early && !work.is_reclaiming_early;
             work.is_disk_full = is_full;
             work.is_reclaiming_early = is_early;
+            work.is_short_of_space = is_short;
             is_due = is_full && work.flushed_at.is_none_or(|at| at.elapsed() >= flush_interval);
         });
         if is_due && self.flush_removals()? {
@@ -151,6 +158,14 @@ impl Shared {
             && (is_full || self.reserve.free_bytes()? < min_free_bytes())
         {
             self.snapshots.revoke_for_space();
+            // A checkpoint restores a replica, so it may use half of the headroom, even on a volume
+            // that is full anyway.
+            let (flushed_bytes, _) = self.config.usual_working_bytes();
+            let is_large = self.snapshots.pinned_bytes() > self.headroom_bytes() / 2;
+            let needed_bytes = if is_large { self.headroom_bytes() } else { flushed_bytes / 2 };
+            if self.reserve.free_bytes()? < self.config.disk_reserve_bytes + needed_bytes {
+                self.snapshots.revoke_checkpoints();
+            }
             self.reserve.maintain()?;
         }
         Ok(())
@@ -164,8 +179,9 @@ impl Shared {
     ) -> Result<Option<T>, StoreError> {
         match written {
             Err(error) if error.is_no_space() => {
-                if !self.retention.trim(0, 0)
+                if !self.retention.trim(None, 0)
                     && !self.snapshots.revoke_for_space()
+                    && !self.snapshots.revoke_checkpoints()
                     && !self.reserve.release()
                 {
                     tracing::warn!(%error, "no space for a flush or compaction; retrying");

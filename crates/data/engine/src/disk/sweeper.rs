@@ -1,11 +1,13 @@
 //! Shell. Decides when the compaction thread looks for dead blobs.
 
+use std::time::Duration;
+
 use lsm_tree::UserKey;
 use tokio::time::Instant;
 
 use super::Shared;
 use crate::StoreError;
-use crate::garbage::dead_blob_percent;
+use crate::garbage::Tolerance;
 use crate::tables::Swept;
 
 /// Ratio of the pause after a step that has freed nothing to its duration.
@@ -13,16 +15,48 @@ const PAUSE_FACTOR: u32 = 20;
 /// Small SSTs of blobs are merged while there are more than this. Every flush lists all of them in
 /// a new manifest.
 const MAX_BLOB_TABLES: usize = 1_024;
+/// A pass samples all blobs, so it waits for one change for this many of them.
+const BLOBS_PER_CHANGE: u64 = 32;
+/// A pass over this many blobs is cheap enough to follow any flush.
+const FEW_BLOBS: u64 = 16_384;
+/// A few changes may have deleted huge values, so they get a pass after this time.
+const MAX_PASS_DELAY: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(super) struct Sweeper {
     /// The last key that the current pass has examined, or `None` between passes.
     after: Option<UserKey>,
-    /// The manifest number of the records, the threshold and the number of damaged SSTs when the
-    /// last pass started. Another pass would find nothing until one of them changes.
-    last_pass: Option<(u64, u64, usize)>,
+    last_pass: Option<Pass>,
+    /// The number of trims whose records have been flushed. Each new one gets a thorough pass.
+    pub(super) n_trims: u64,
     /// When [`Sweeper::step`] is due even if no table has changed.
     pub(super) paused_until: Option<Instant>,
+}
+
+/// The circumstances in which a pass starts.
+#[derive(Clone, Copy)]
+struct Pass {
+    /// The manifest number of the records.
+    manifest: u64,
+    n_changes: u64,
+    dead_percent: u64,
+    n_damaged_tables: usize,
+    n_trims: u64,
+    started: Instant,
+}
+
+impl Pass {
+    /// Whether this pass may find enough that an earlier one has left.
+    fn is_due_after(&self, earlier: &Self, n_blobs: impl FnOnce() -> u64) -> bool {
+        let n_paid_for = FEW_BLOBS + (self.n_changes - earlier.n_changes) * BLOBS_PER_CHANGE;
+        self.dead_percent < earlier.dead_percent
+            || self.n_damaged_tables != earlier.n_damaged_tables
+            || self.n_trims != earlier.n_trims
+            || self.manifest != earlier.manifest
+                && (self.dead_percent < Tolerance::Quiet.dead_percent()
+                    || self.started >= earlier.started + MAX_PASS_DELAY
+                    || n_blobs() <= n_paid_for)
+    }
 }
 
 impl Sweeper {
@@ -31,17 +65,26 @@ impl Sweeper {
         let started = Instant::now();
         self.paused_until.take_if(|until| *until <= started);
         let Some(manifest) = shared.tables.manifest_if_has_blobs() else { return Ok(false) };
-        let work = shared.background.lock();
-        // A store that is running out of space cannot tolerate more garbage for being busy.
-        let filled_at = work.filled_at.filter(|_| !work.is_reclaiming_early);
-        drop(work);
-        let since_full_memtable = filled_at.map(|at| at.elapsed());
-        let percent = dead_blob_percent(&shared.config, since_full_memtable, is_full);
-        let pass = Some((manifest, percent, shared.tables.n_damaged_blob_tables()));
-        if self.paused_until.is_some()
-            || self.after.is_none() && std::mem::replace(&mut self.last_pass, pass) == pass
-        {
+        if self.paused_until.is_some() {
             return Ok(false);
+        }
+        let is_trimmed = self.last_pass.map_or(0, |pass| pass.n_trims) != self.n_trims;
+        let tolerance = if is_full || is_trimmed { Tolerance::Minimal } else { shared.tolerance() };
+        let mut percent = tolerance.dead_percent();
+        let pass = Pass {
+            manifest,
+            n_changes: shared.tables.n_flushed_records(),
+            dead_percent: percent,
+            n_damaged_tables: shared.tables.n_damaged_blob_tables(),
+            n_trims: self.n_trims,
+            started,
+        };
+        match self.last_pass {
+            Some(current) if self.after.is_some() => percent = percent.min(current.dead_percent),
+            Some(last) if !pass.is_due_after(&last, || shared.tables.n_blobs()) => {
+                return Ok(false);
+            }
+            _ => self.last_pass = Some(pass),
         }
         let max_tables = if is_full { usize::MAX } else { MAX_BLOB_TABLES };
         match shared.tables.sweep_blobs(&mut self.after, percent, max_tables) {
@@ -56,5 +99,30 @@ impl Sweeper {
         }
         self.paused_until = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_changes_between_two_passes_grow_with_the_number_of_blobs() {
+        let started = Instant::now();
+        let earlier = Pass {
+            manifest: 1,
+            n_changes: 0,
+            dead_percent: Tolerance::Quiet.dead_percent(),
+            n_damaged_tables: 0,
+            n_trims: 0,
+            started,
+        };
+        let is_due = |n_changes, n_blobs, started| {
+            Pass { manifest: 2, n_changes, started, ..earlier }.is_due_after(&earlier, || n_blobs)
+        };
+        assert!(is_due(1, FEW_BLOBS, started));
+        assert!(is_due(32_000, 1_000_000, started) && !is_due(32_000, 10_000_000, started));
+        assert!(is_due(1, 10_000_000, started + MAX_PASS_DELAY));
+        assert!(!earlier.is_due_after(&earlier, || 0));
     }
 }

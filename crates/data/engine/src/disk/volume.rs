@@ -127,8 +127,10 @@ impl Volume for DiskVolume {
         Ok((Arc::new(engine), log))
     }
 
-    fn stage(&self) -> io::Result<Box<dyn StagedCheckpoint>> {
+    fn stage(&self, n_bytes: u64) -> io::Result<Box<dyn StagedCheckpoint>> {
         let dir = self.dir.join(INCOMING_DIR).join(OsRng.next_u64().to_string());
-        Ok(Box::new(CheckpointStaging::new(dir, self.dir.join(NEXT_ENGINE_DIR))?))
+        Ok(Box::new(
+            CheckpointStaging::new(dir, self.dir.join(NEXT_ENGINE_DIR))?.allocating(n_bytes)?,
+        ))
     }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+/// What a random read counts for. The budget allows 512 a second, a sixth of a small cloud disk.
+pub const RANDOM_READ_BYTES: u64 = 16 << 10;
 const BYTES_PER_SECOND: u32 = 8 << 20;
 /// How much unused budget is saved up, so that key counts catch up quickly after a bulk load.
 const BURST: Duration = Duration::from_secs(32);

@@ -30,9 +30,10 @@ impl Default for ReadFailures {
 }
 
 impl ReadFailures {
-    /// Records a failed read. One that merely would have blocked has not failed.
+    /// Records a failed read. One that would have blocked, or whose snapshot has been revoked, is
+    /// no sign of damage.
     pub fn record(&self, error: &StoreError) {
-        if matches!(error, StoreError::WouldBlock) {
+        if matches!(error, StoreError::WouldBlock | StoreError::SnapshotRevoked(_)) {
             return;
         }
         let n_failures = self.count.inc() + 1;

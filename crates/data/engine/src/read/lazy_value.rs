@@ -53,6 +53,11 @@ impl LazyValue {
         self.stored.len() + blob_bytes.unwrap_or(0)
     }
 
+    /// The bytes of the value that lie among the keys, and that a scan therefore reads.
+    pub const fn inline_bytes(&self) -> usize {
+        self.stored.len()
+    }
+
     /// Returns the ID of the value's blob, if the reference to it has no summary.
     pub(crate) fn bare_reference(&self) -> Option<BlobId> {
         self.source.as_ref()?;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, TableId};
 use parking_lot::{Mutex, RwLock};
 
-use super::cache::ReadCache;
+use super::cache::{Priority, ReadCache};
 use super::failures::ReadFailures;
 use super::lazy_value::{Blobs, LazyValue};
 use super::row_cache::{Admission, Form, Lookup, Miss};
@@ -25,7 +25,7 @@ use super::table_reader::TableReader;
 use crate::memtable::prefix;
 use crate::merge::{Entry, Source, merge};
 use crate::packing::{BlobId, referenced_blob, stored_summary, verbatim};
-use crate::{RawScan, ReadMode, StoreError, Summary};
+use crate::{ColumnFamily, RawScan, ReadMode, StoreError, Summary};
 
 /// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(crate) const NEWEST: SeqNo = SeqNo::MAX;
@@ -37,6 +37,8 @@ pub(crate) struct Tree {
     pub(crate) lsm: AnyTree,
     /// The blob tree, if this tree's values are [packed](crate::packing).
     blobs: Option<AnyTree>,
+    /// The priority of the last level's filters.
+    last_priority: Priority,
     cache: Arc<ReadCache>,
     tables: RwLock<Arc<TableList>>,
     /// Serializes refreshes.
@@ -59,9 +61,16 @@ pub(crate) struct TableList {
 
 impl Tree {
     /// Loads no index, so that the time to start does not depend on the amount of data.
-    pub(crate) fn new(lsm: AnyTree, blobs: Option<AnyTree>, cache: &Arc<ReadCache>) -> Self {
+    pub(crate) fn new(
+        cf: ColumnFamily,
+        lsm: AnyTree,
+        blobs: Option<AnyTree>,
+        cache: &Arc<ReadCache>,
+    ) -> Self {
         let (tables, refreshing) = (RwLock::default(), Mutex::default());
-        let tree = Self { lsm, blobs, cache: Arc::clone(cache), tables, refreshing };
+        let is_expiry = cf == ColumnFamily::Expiry;
+        let last_priority = if is_expiry { Priority::Spare } else { Priority::LastFilters };
+        let tree = Self { lsm, blobs, last_priority, cache: Arc::clone(cache), tables, refreshing };
         *tree.tables.write() = Arc::new(tree.snapshot(&TableList::default(), false));
         tree
     }
@@ -155,13 +164,15 @@ impl Tree {
 
     /// Lists the current SSTs, and reuses the readers of `previous`.
     fn snapshot(&self, previous: &TableList, loads_indexes: bool) -> TableList {
-        let list = |lsm: &AnyTree, known: &[Run], pins_level_0: bool| {
+        let list = |lsm: &AnyTree, known: &[Run], is_blobs: bool| {
             let version = lsm.current_version();
             let known: HashMap<TableId, _> =
                 tables_of(known).map(|it| (it.table.id(), it)).collect();
-            let entry = |table: &lsm_tree::Table, is_pinned| {
-                let reader = known.get(&table.id()).copied().cloned().unwrap_or_else(|| {
-                    let reader = TableReader::new(lsm.id(), table.clone(), is_pinned, &self.cache);
+            let entry = |table: &lsm_tree::Table, priority| {
+                // A table that has moved to another level may have another priority.
+                let reader = known.get(&table.id()).filter(|reader| reader.priority() == priority);
+                let reader = reader.copied().cloned().unwrap_or_else(|| {
+                    let reader = TableReader::new(lsm.id(), table.clone(), priority, &self.cache);
                     let _is_loaded = loads_indexes && reader.load_index();
                     Arc::new(reader)
                 });
@@ -169,15 +180,20 @@ impl Tree {
             };
             let mut runs = Vec::new();
             for (number, level) in version.iter_levels().enumerate() {
-                // Every lookup checks all of level 0, whose size is bounded.
-                let entry = |table| entry(table, pins_level_0 && number == 0);
+                let priority = match number {
+                    _ if is_blobs => Priority::Fences,
+                    0 => Priority::Level0,
+                    _ if number + 1 < version.level_count() => Priority::Middle,
+                    _ => self.last_priority,
+                };
+                let entry = |table| entry(table, priority);
                 runs.extend(level.iter().map(|run| Run(run.iter().map(entry).collect())));
             }
             (runs, version.id(), version.level(0).map_or(0, |level| level.run_count()))
         };
         // Blobs are registered before the references to them, so they must be listed afterwards.
-        let (runs, number, n_l0_runs) = list(&self.lsm, &previous.runs, true);
-        let blobs = self.blobs.as_ref().map(|lsm| list(lsm, previous.blob_runs(), false).0);
+        let (runs, number, n_l0_runs) = list(&self.lsm, &previous.runs, false);
+        let blobs = self.blobs.as_ref().map(|lsm| list(lsm, previous.blob_runs(), true).0);
         let size = |runs: &[Run]| tables_of(runs).map(|it| it.n_bytes()).sum();
         let (n_bytes, blob_bytes) = (size(&runs), blobs.as_deref().map_or(0, size));
         TableList { number, runs, blobs: blobs.map(Arc::from), n_l0_runs, n_bytes, blob_bytes }
@@ -259,7 +275,6 @@ mod tests {
     use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
 
     use super::*;
-    use crate::ColumnFamily;
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);
@@ -279,7 +294,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let counter = SequenceNumberCounter::default;
         let tree = Config::new(dir.path(), counter(), counter()).open().unwrap();
-        let tree = Arc::new(Tree::new(tree, None, &Arc::new(ReadCache::new(1 << 10, 8))));
+        let tree = Arc::new(Tree::new(
+            ColumnFamily::Records,
+            tree,
+            None,
+            &Arc::new(ReadCache::new(1 << 10, 8)),
+        ));
         assert_eq!(found(&tree), None);
         for (number, kind, newest) in [
             (1, ValueType::Value, Some(b"1".to_vec())),

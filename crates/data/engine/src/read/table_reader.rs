@@ -2,12 +2,14 @@
 //!
 //! lsm-tree's own lookup cannot tell beforehand whether it will wait for the disk, and passes the
 //! filter, the index and the data block through its cache. This one keeps the filter and a compact
-//! index in memory, and makes a single read, which can be restricted to the page cache.
+//! index in memory, and makes a single read, which can be restricted to the page cache. If memory
+//! is short, it does without the filter first.
 
 mod fences;
+mod part;
 
 use std::fs::File;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::coding::Decode as _;
@@ -21,11 +23,12 @@ use lsm_tree::{
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::cache::ReadCache;
+use super::cache::{Priority, ReadCache};
 use super::row_cache::Lookup;
 use crate::lsm_error::describe;
 use crate::{ReadMode, StoreError};
 use fences::Fences;
+use part::Part;
 
 /// The memory that [`Index`] usually needs for each data block.
 const INDEX_BYTES_PER_BLOCK: u64 = 12;
@@ -34,10 +37,8 @@ const INDEX_BYTES_PER_BLOCK: u64 = 12;
 pub(crate) struct TableReader {
     pub(crate) table: Table,
     id: GlobalTableId,
-    /// Whether the index is loaded even if the cache has no room for it.
-    is_pinned: bool,
-    /// `None` if the index is unreadable.
-    index: OnceLock<Option<Index>>,
+    index: Part<Index>,
+    filter: Part<Filter>,
     cache: Arc<ReadCache>,
     pub(crate) damage: Mutex<Option<Damage>>,
 }
@@ -54,16 +55,37 @@ struct Index {
     blocks: Fences,
     /// The offset of each data block, and then the end of the last one.
     offsets: Box<[u32]>,
-    /// The last key of each partition of the filter.
+}
+
+struct Filter {
+    /// The last key of each partition.
     partitions: Fences,
     /// Empty if the SST has no filter.
     filters: Box<[FilterBlock]>,
 }
 
 impl TableReader {
-    pub(crate) fn new(tree: TreeId, table: Table, is_pinned: bool, cache: &Arc<ReadCache>) -> Self {
-        let (id, cache) = ((tree, table.id()).into(), Arc::clone(cache));
-        Self { table, id, is_pinned, index: OnceLock::new(), cache, damage: Mutex::default() }
+    /// `priority` is that of the filter. The fences of the last level come before it.
+    pub(crate) fn new(
+        tree: TreeId,
+        table: Table,
+        priority: Priority,
+        cache: &Arc<ReadCache>,
+    ) -> Self {
+        let of_index = if priority == Priority::LastFilters { Priority::Fences } else { priority };
+        let index_bytes = table.metadata.data_block_count * INDEX_BYTES_PER_BLOCK;
+        Self {
+            id: (tree, table.id()).into(),
+            index: Part::new(of_index, index_bytes, cache),
+            filter: Part::new(priority, table.filter_size().into(), cache),
+            table,
+            cache: Arc::clone(cache),
+            damage: Mutex::default(),
+        }
+    }
+
+    pub(super) const fn priority(&self) -> Priority {
+        self.filter.priority
     }
 
     pub(crate) fn keys(&self) -> &KeyRange {
@@ -81,8 +103,10 @@ impl TableReader {
         lookup: Lookup<'_>,
         mode: ReadMode,
     ) -> Result<Option<Option<Bytes>>, StoreError> {
-        let Some(Some(index)) = self.index.get() else { return self.get_unindexed(lookup, mode) };
-        if !index.may_contain(lookup).map_err(|error| self.error(&error))? {
+        let Some(index) = self.index.get() else { return self.get_unindexed(lookup, mode) };
+        if let Some(filter) = self.filter.get()
+            && !filter.may_contain(lookup).map_err(|error| self.error(&error))?
+        {
             return Ok(None);
         }
         for block in index.blocks.candidates(lookup.key) {
@@ -119,15 +143,13 @@ impl TableReader {
     /// Whether the SST may have an entry for a key, according to its filter if that fits in memory.
     pub(super) fn may_contain(&self, lookup: Lookup<'_>) -> bool {
         self.load_index();
-        let Some(Some(index)) = self.index.get() else { return true };
-        index.may_contain(lookup).unwrap_or(true)
+        self.filter.get().is_none_or(|filter| filter.may_contain(lookup).unwrap_or(true))
     }
 
     /// The size of the data block that would hold a key, or the mean if the index does not fit.
     pub(super) fn block_bytes(&self, key: &[u8]) -> usize {
         self.load_index();
-        let index = self.index.get().and_then(Option::as_ref);
-        let exact = index.and_then(|index| {
+        let exact = self.index.get().and_then(|index| {
             let block = index.blocks.candidates(key).next()?;
             Some(u64::from(index.offsets[block + 1] - index.offsets[block]))
         });
@@ -137,20 +159,17 @@ impl TableReader {
 
     /// Whether non-blocking reads can succeed.
     pub(crate) fn has_index(&self) -> bool {
-        matches!(self.index.get(), Some(Some(_)))
+        self.index.get().is_some()
     }
 
-    /// Loads the index if there is room for it. Returns whether it is in memory.
+    /// Loads the index and then the filter, as far as there is room. Returns whether the index is
+    /// in memory.
     pub(crate) fn load_index(&self) -> bool {
-        let n_bytes = self.table.metadata.data_block_count * INDEX_BYTES_PER_BLOCK
-            + u64::from(self.table.filter_size());
-        let load = || {
-            let index = Index::load(&self.table).ok()?;
-            self.cache.add_index(index.n_bytes());
-            Some(index)
-        };
-        (self.index.get().is_some() || self.is_pinned || self.cache.has_room_for_index(n_bytes))
-            && self.index.get_or_init(load).is_some()
+        let is_loaded = self.index.load(|| Index::load(&self.table));
+        if is_loaded {
+            self.filter.load(|| Filter::load(&self.table));
+        }
+        is_loaded
     }
 
     /// The outer error is [`StoreError::WouldBlock`].
@@ -191,19 +210,27 @@ impl TableReader {
 impl Drop for TableReader {
     fn drop(&mut self) {
         self.cache.files.close(self.id);
-        if let Some(Some(index)) = self.index.get() {
-            self.cache.add_index(-index.n_bytes());
-        }
     }
 }
 
 impl Index {
-    fn load(table: &Table) -> lsm_tree::Result<Self> {
-        let (file, blocks) = (File::open(&*table.path)?, data_blocks(table)?);
+    /// Also returns the memory that it takes, in bytes.
+    fn load(table: &Table) -> lsm_tree::Result<(Self, usize)> {
+        let blocks = data_blocks(table)?;
         let end = blocks.last().map(|last| *last.offset() + u64::from(last.size()));
         let offsets = blocks.iter().map(|block| *block.offset()).chain(end).map(u32::try_from);
         let offsets: Option<Box<[u32]>> = offsets.map(Result::ok).collect();
         let offsets = offsets.filter(|it| it.is_sorted()).ok_or(lsm_tree::Error::Unrecoverable)?;
+        let blocks = fences_of(&blocks);
+        let n_bytes = blocks.n_bytes() + size_of_val(&*offsets);
+        Ok((Self { blocks, offsets }, n_bytes))
+    }
+}
+
+impl Filter {
+    /// Also returns the memory that it takes, in bytes.
+    fn load(table: &Table) -> lsm_tree::Result<(Self, usize)> {
+        let file = File::open(&*table.path)?;
         let partitions = match (table.regions.filter_tli, table.regions.filter) {
             (Some(top_level), _) => read_index(&file, top_level)?,
             (None, Some(whole)) => {
@@ -215,14 +242,9 @@ impl Index {
             Block::from_file(&file, *partition.as_ref(), CompressionType::None)
                 .map(FilterBlock::new)
         });
-        let fences = |of: &[KeyedBlockHandle]| Fences::new(of.iter().map(|it| &it.end_key()[..]));
-        let (blocks, filters) = (fences(&blocks), filters.collect::<Result<_, _>>()?);
-        Ok(Self { blocks, offsets, partitions: fences(&partitions), filters })
-    }
-
-    fn n_bytes(&self) -> i64 {
-        let filters: usize = self.filters.iter().map(FilterBlock::size).sum();
-        (self.blocks.n_bytes() + size_of_val(&*self.offsets) + filters) as i64
+        let filters: Box<[FilterBlock]> = filters.collect::<Result<_, _>>()?;
+        let n_bytes = filters.iter().map(FilterBlock::size).sum();
+        Ok((Self { partitions: fences_of(&partitions), filters }, n_bytes))
     }
 
     #[inline]
@@ -234,6 +256,10 @@ impl Index {
         }
         Ok(self.filters.is_empty())
     }
+}
+
+fn fences_of(blocks: &[KeyedBlockHandle]) -> Fences {
+    Fences::new(blocks.iter().map(|block| &block.end_key()[..]))
 }
 
 /// See [`TableReader::data_blocks`].

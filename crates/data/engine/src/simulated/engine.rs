@@ -99,6 +99,15 @@ impl ReplicaEngine for SimulatedEngine {
         self.volume.0.lock().lsm.first_retained_wal = first;
     }
 
+    fn hold_wals_from(&self, first: u64, _: bool) {
+        self.volume.0.lock().lsm.first_held_wal = Some(first);
+    }
+
+    /// The caller has to cope with files that vanish unannounced, so none is announced.
+    fn first_intact_wal(&self) -> u64 {
+        0
+    }
+
     fn flushed_position(&self) -> Result<Position, OpenError> {
         Ok(self.volume.0.lock().lsm.flushed.position)
     }
@@ -112,9 +121,9 @@ impl ReplicaEngine for SimulatedEngine {
         Ok(self.volume.0.lock().lsm.append(position, Bytes::copy_from_slice(body)))
     }
 
-    fn read_entry(&self, location: FrameLocation) -> Result<Bytes, StoreError> {
-        let body = self.volume.0.lock().lsm.read(location);
-        body.ok_or_else(|| StoreError::Io(io::ErrorKind::NotFound.into()))
+    fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError> {
+        let bodies = self.volume.0.lock().lsm.read(frames);
+        bodies.ok_or_else(|| StoreError::Io(io::ErrorKind::NotFound.into()))
     }
 
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {

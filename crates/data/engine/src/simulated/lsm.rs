@@ -13,7 +13,7 @@ use crate::{
 };
 
 const FRAME_HEADER_BYTES: u64 = 40;
-/// Few enough that an archiver can fall too far behind.
+/// Few enough that an archiver or a replica can fall too far behind.
 const MAX_RETAINED_FRAMES: usize = 400;
 
 /// The contents of all column families at a position of the log. It is cheap to clone.
@@ -59,11 +59,13 @@ pub(super) struct Lsm {
     memtable_bytes: u64,
     max_memtable_bytes: u64,
     frames: VecDeque<Frame>,
-    /// The frames of flushed files, which only an archiver reads.
+    /// The frames of flushed files, which only an archiver or a lagging replica reads.
     retained: VecDeque<Frame>,
     pub(super) last: Position,
     wal_number: u64,
     pub(super) first_retained_wal: u64,
+    /// A replica may read the retained frames from this file on.
+    pub(super) first_held_wal: Option<u64>,
     /// The offset of the next frame.
     pub(super) wal_end: u64,
     /// The frames before this offset are durable.
@@ -113,10 +115,16 @@ impl Lsm {
         location
     }
 
-    /// Returns `None` if the frame's file has been deleted.
-    pub(super) fn read(&self, location: FrameLocation) -> Option<Bytes> {
-        let found = self.frames.binary_search_by_key(&location.offset, |it| it.location.offset);
-        Some(self.frames[found.ok()?].body.clone())
+    /// Returns `None` if the first of the frames has been deleted.
+    pub(super) fn read(&self, frames: FrameLocation) -> Option<Vec<Bytes>> {
+        let is_held = self.first_held_wal.is_some_and(|first| frames.wal_number >= first);
+        let mut readable = std::iter::once(&self.frames).chain(is_held.then_some(&self.retained));
+        let (all, first) = readable.find_map(|all| {
+            Some((all, all.binary_search_by_key(&frames.offset, |it| it.location.offset).ok()?))
+        })?;
+        let end = frames.offset + frames.n_bytes;
+        let found = all.range(first..).take_while(|frame| frame.location.offset < end);
+        Some(found.map(|frame| frame.body.clone()).collect())
     }
 
     pub(super) fn read_log(&self, query: LogQuery) -> Option<LogPage> {

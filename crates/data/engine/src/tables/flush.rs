@@ -72,6 +72,8 @@ impl Tables {
                     self.cache.rows.apply_flush(rows);
                 });
             }
+            let n_records = memtable.with_entries(ColumnFamily::Records, Entries::len);
+            self.n_flushed_records.fetch_add(n_records as u64, Ordering::Relaxed);
             if let Some(ids) = self.unsettled_blobs.lock().take() {
                 self.next_blob.store(ids.end, Ordering::Release);
             }

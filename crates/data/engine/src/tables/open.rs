@@ -8,7 +8,7 @@ use lsm_tree::config::{
     RestartIntervalPolicy,
 };
 use lsm_tree::{AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use shell::open_files::{self, Purpose};
 
 use super::{HAS_BLOBS_KEY, HAS_SUMMARIES, Tables};
@@ -26,6 +26,14 @@ const MAX_OPEN_TABLES: usize = 4_096;
 /// reads of SSTs whose index does not fit in memory.
 const SCAN_SHARE_DIVISOR: u8 = 8;
 const MAX_BLOCK_CACHE_BYTES: u64 = 64 << 20;
+/// The filter and the interval between whole keys of an SST below level 0.
+pub(super) const SORTED_FILTER: BloomConstructionPolicy = BloomConstructionPolicy::BitsPerKey(10.0);
+pub(super) const SORTED_RESTART_INTERVAL: u8 = 16;
+
+/// The size of the whole cache that leaves `n_bytes` for point reads.
+pub(super) fn cache_bytes_with(n_bytes: u64) -> u64 {
+    n_bytes + MAX_BLOCK_CACHE_BYTES.min(n_bytes.div_ceil(u64::from(SCAN_SHARE_DIVISOR) - 1))
+}
 
 impl Tables {
     pub(in super::super) fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
@@ -48,7 +56,7 @@ impl Tables {
             configure(config).open().map_err(|error| files.blame(&dir, error))
         };
         let tree = |cf: ColumnFamily, blobs: Option<AnyTree>| {
-            Ok::<_, OpenError>(Tree::new(open(&cf.dir(), for_keys)?, blobs, &cache))
+            Ok::<_, OpenError>(Tree::new(cf, open(&cf.dir(), for_keys)?, blobs, &cache))
         };
         let meta = tree(ColumnFamily::Meta, None)?;
         let marker = Lookup::new(ColumnFamily::Meta, HAS_BLOBS_KEY);
@@ -86,6 +94,9 @@ impl Tables {
             target_table_bytes: config.memtable_bytes,
             writing: RwLock::default(),
             n_compactions: 0.into(),
+            n_flushed_records: 0.into(),
+            max_merge_bytes: u64::MAX.into(),
+            samples: Mutex::default(),
         };
         let highest = tables.lsm_trees().filter_map(AnyTree::get_highest_persisted_seqno).max();
         tables.seqnos.fetch_max(highest.map_or(1, |highest| highest + 1));
@@ -95,15 +106,15 @@ impl Tables {
 
 fn for_keys(config: Config) -> Config {
     // A read checks every filter in level 0, but only one filter in each deeper level.
-    let filters = [
-        BloomConstructionPolicy::FalsePositiveRate(0.000_1),
-        BloomConstructionPolicy::BitsPerKey(10.0),
-    ];
+    let filters = [BloomConstructionPolicy::FalsePositiveRate(0.000_1), SORTED_FILTER];
     // Partitions let lsm-tree read a small part of an index or filter that is not in memory.
     let partitioning = || PinningPolicy::new([false, false, true]);
     config
         .filter_policy(FilterPolicy::new(filters.map(FilterPolicyEntry::Bloom)))
-        .data_block_restart_interval_policy(RestartIntervalPolicy::new([10, 16]))
+        .data_block_restart_interval_policy(RestartIntervalPolicy::new([
+            10,
+            SORTED_RESTART_INTERVAL,
+        ]))
         .index_block_partitioning_policy(partitioning())
         .filter_block_partitioning_policy(partitioning())
 }

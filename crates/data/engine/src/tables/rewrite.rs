@@ -9,8 +9,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use lsm_tree::compaction::MoveDown;
+use lsm_tree::file::TABLES_FOLDER;
+use lsm_tree::table::Writer;
 use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table, UserKey};
 
+use super::open::{SORTED_FILTER, SORTED_RESTART_INTERVAL};
 use super::{NEWEST, Tables, Tree};
 use crate::read::table_reader::data_blocks;
 use crate::{ColumnFamily, StoreError};
@@ -25,7 +28,21 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 pub(in super::super) struct ReclaimPass {
     /// Whether the middle levels are being drained, between two passes over the last level.
     pub(super) is_draining: bool,
+    /// Whether they are left alone. They hold few bytes, and draining them rewrites the whole tree.
+    pub(super) skips_draining: bool,
     trees: [TreePass; ColumnFamily::ALL.len()],
+}
+
+impl ReclaimPass {
+    /// For the garbage that a trim has left in the last level.
+    pub(in super::super) fn after_trim() -> Self {
+        Self { skips_draining: true, ..Self::default() }
+    }
+
+    /// The number of complete passes over a tree.
+    pub(super) const fn n_finished(&self, cf: ColumnFamily) -> u64 {
+        self.trees[cf as usize].n_finished
+    }
 }
 
 /// One pass over the tables of a tree's last level.
@@ -36,6 +53,7 @@ struct TreePass {
     /// The manifest number at the start of the pass. If it differs at the end, another pass
     /// follows, because new deletions may affect SSTs that were already processed.
     start_manifest: Option<u64>,
+    n_finished: u64,
 }
 
 /// The result of processing one SST.
@@ -52,23 +70,15 @@ pub(super) enum RewriteOutcome {
 }
 
 impl Tables {
-    /// Continues the pass until an SST is replaced or needs a compaction, or the pass ends.
+    /// Continues the pass over a tree by one SST.
     pub(super) fn rewrite_next(
         &self,
+        cf: ColumnFamily,
         pass: &mut ReclaimPass,
     ) -> Result<RewriteOutcome, StoreError> {
-        for cf in ColumnFamily::ALL {
-            let (tree, pass) = (&self.trees[cf as usize], &mut pass.trees[cf as usize]);
-            loop {
-                // No flush may run between finding the dead entries and dropping them.
-                match self.compact_exclusively(tree, || rewrite_after(tree, pass))? {
-                    RewriteOutcome::Kept => {}
-                    RewriteOutcome::End => break,
-                    other => return Ok(other),
-                }
-            }
-        }
-        Ok(RewriteOutcome::End)
+        let tree = &self.trees[cf as usize];
+        // No flush may run between finding the dead entries and dropping them.
+        self.compact_exclusively(tree, || rewrite_after(tree, &mut pass.trees[cf as usize]))
     }
 }
 
@@ -90,6 +100,7 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     };
     let Some(old) = tables(last).flat_map(|run| run.iter()).find(is_next) else {
         pass.last_key = None;
+        pass.n_finished += 1;
         return Ok(RewriteOutcome::Kept);
     };
     let range = &old.metadata.key_range;
@@ -109,10 +120,10 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
         // Likewise, no key of an index or of metadata is another one followed by a zero.
         let beyond = [range.max().as_ref(), &[0]].concat();
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
-        let copy = tree.lsm.flush_to_tables(live.chain([Ok(end)]))?;
-        let copy = copy.map(|(tables, _)| tables).unwrap_or_default();
-        let [copy] = &copy[..] else { return Ok(RewriteOutcome::Kept) };
-        tree.lsm.register_tables(&[reopen_unpinned(&tree.lsm, copy)?], None, None, &[], NEWEST)?;
+        let Some(copy) = write_for_last_level(&tree.lsm, live.chain([Ok(end)]))? else {
+            return Ok(RewriteOutcome::Kept);
+        };
+        tree.lsm.register_tables(&[copy], None, None, &[], NEWEST)?;
     }
     tree.lsm.drop_range(range.min().clone()..=range.max().clone())?;
     // No newer SST has any of the copy's keys, so the copy can move below all of them. Even without
@@ -123,20 +134,39 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
     Ok(RewriteOutcome::Replaced)
 }
 
-/// lsm-tree pins the index of every SST that it flushes. That suits level 0, but the indexes of the
-/// last level would take memory without limit.
-fn reopen_unpinned(tree: &AnyTree, table: &Table) -> lsm_tree::Result<Table> {
-    let (config, pin_filter, pin_index) = (tree.tree_config(), false, false);
+/// Writes one SST as a compaction into the last level would. A flush would give it the filter of
+/// level 0, which is twice as large, and would pin its index.
+fn write_for_last_level(
+    tree: &AnyTree,
+    entries: impl Iterator<Item = lsm_tree::Result<InternalValue>>,
+) -> lsm_tree::Result<Option<Table>> {
+    let config = tree.tree_config();
+    let level = config.level_count - 1;
+    let id = tree.get_next_table_id();
+    let path = config.path.join(TABLES_FOLDER).join(id.to_string());
+    let mut writer = Writer::new(path.clone(), id, level)?
+        .use_partitioned_index()
+        .use_partitioned_filter()
+        .use_data_block_restart_interval(SORTED_RESTART_INTERVAL)
+        .use_bloom_policy(SORTED_FILTER);
+    for entry in entries {
+        writer.write(entry?)?;
+    }
+    let Some((_, checksum)) = writer.finish()? else { return Ok(None) };
+    let cache = Arc::clone(&config.cache);
+    let descriptors = config.descriptor_table.clone();
+    let (global_seqno, pin_filter, pin_index) = (0, false, false);
     Table::recover(
-        table.path.to_path_buf(),
-        table.checksum(),
-        table.global_seqno(),
+        path,
+        checksum,
+        global_seqno,
         tree.id(),
-        Arc::clone(&config.cache),
-        config.descriptor_table.clone(),
+        cache,
+        descriptors,
         pin_filter,
         pin_index,
     )
+    .map(Some)
 }
 
 /// Collects the keys of `tables` in `range`. Returns `None` if the range contains a whole SST.
@@ -194,15 +224,15 @@ mod tests {
     use crate::{Durability, StoreConfig};
 
     #[test]
-    fn a_reopened_table_keeps_its_file_but_not_its_index() {
+    fn a_copy_has_half_the_filter_of_a_flush_and_does_not_pin_its_index() {
         let dir = tempfile::tempdir().unwrap();
         let tables = Tables::open(dir.path(), StoreConfig::small(Durability::EverySec)).unwrap();
         let tree = &tables.trees[ColumnFamily::Records as usize].lsm;
-        let flushed = write_tables(tree, [entry(b"key", None, 1)]).unwrap().remove(0);
-        let reopened = reopen_unpinned(tree, &flushed).unwrap();
-        assert!(flushed.pinned_block_index_size() > 0);
-        drop(flushed);
-        assert_eq!(reopened.pinned_block_index_size(), 0);
-        assert_eq!(reopened.iter().map(Result::unwrap).count(), 1);
+        let entries = || (0..20_000_u32).map(|n| entry(&n.to_be_bytes(), None, 1));
+        let flushed = write_tables(tree, entries()).unwrap().remove(0);
+        let copy = write_for_last_level(tree, entries().map(Ok)).unwrap().unwrap();
+        assert!(copy.filter_size() < flushed.filter_size() * 6 / 10);
+        assert!(copy.pinned_block_index_size() < flushed.pinned_block_index_size() / 4);
+        assert_eq!(copy.iter().map(Result::unwrap).count(), 20_000);
     }
 }

@@ -84,7 +84,10 @@ proptest! {
             flush_memtable(&tables, &changes.collect::<Vec<_>>());
             match action {
                 0 => tables = { drop(tables); packing_tables(dir.path()) },
-                1 => while tables.collect(&mut ReclaimPass::default(), u64::MAX).unwrap() {},
+                1 => {
+                    let pass = &mut ReclaimPass::default();
+                    while tables.collect(ColumnFamily::Records, pass, u64::MAX).unwrap() {}
+                }
                 2 => drop(sweep(&tables, 67)),
                 3 => drop(sweep(&tables, 3)),
                 _ => drop(tables.compact(false).unwrap()),
@@ -130,7 +133,7 @@ fn compactions_do_not_rewrite_blobs() {
     let tables = packing_tables(dir.path());
     (0..10).for_each(|flush| flush_memtable(&tables, &large(4 * flush..4 * flush + 4, 0)));
     let files = blob_files(dir.path());
-    while tables.collect(&mut ReclaimPass::default(), u64::MAX).unwrap() {}
+    while tables.collect(ColumnFamily::Records, &mut ReclaimPass::default(), u64::MAX).unwrap() {}
     assert!(!sweep(&tables, 3));
     assert_eq!((blob_files(dir.path()), files.len()), (files, 10));
     assert!(disk_bytes(dir.path()) < LARGE_BYTES as u64);

@@ -160,13 +160,13 @@ fn the_estimate_weighs_entries_by_their_size() {
         &Vec::from_iter((0..2_000).map(|number| put_sized(number, size(number)))),
     );
     let percent = || {
-        let garbage = tables.garbage(|_, _| false).unwrap();
+        let garbage = tables.garbage(ColumnFamily::Records, |_| false).unwrap().0;
         garbage.dead_bytes * 100 / garbage.total_bytes
     };
     assert_eq!(percent(), 0);
     flush_memtable(&tables, &Vec::from_iter((0..4).map(|number| remove(&hashed(number)))));
     assert!((43..=55).contains(&percent()), "{}", percent());
-    assert!(!tables.collect(&mut ReclaimPass::default(), u64::MAX).unwrap());
+    assert!(!tables.collect(ColumnFamily::Records, &mut ReclaimPass::default(), u64::MAX).unwrap());
     assert_eq!(percent(), 0, "nothing is left to start another collection");
 }
 
@@ -187,11 +187,15 @@ fn incremental_collection_of_a_large_store_terminates() {
             &tables,
             &Vec::from_iter((0..n_deleted).map(|number| remove(&hashed(number)))),
         );
-        let n_steps = (0..5_000).position(|_| !tables.collect(&mut pass, 0).unwrap());
+        let n_steps =
+            (0..5_000).position(|_| !tables.collect(ColumnFamily::Records, &mut pass, 0).unwrap());
         assert!(n_steps.is_some_and(|n_steps| n_steps > 1), "{n_steps:?}");
         assert!(tables.n_bytes() <= before * percent / 100, "{} of {before}", tables.n_bytes());
         assert_eq!(all_of(&tables).count(), (N_KEYS - n_deleted) as usize);
-        assert!(!tables.collect(&mut pass, 0).unwrap(), "nothing is rewritten twice");
+        assert!(
+            !tables.collect(ColumnFamily::Records, &mut pass, 0).unwrap(),
+            "nothing is rewritten twice"
+        );
     }
 }
 
@@ -218,7 +222,7 @@ fn writes_and_restarts_between_the_steps_of_a_collection_lose_nothing() {
         flush_memtable(&tables, &changes);
         while tables.compact(false).unwrap() {}
         if round >= 40 {
-            (0..round % 25).all(|_| tables.collect(&mut pass, 0).unwrap());
+            (0..round % 25).all(|_| tables.collect(ColumnFamily::Records, &mut pass, 0).unwrap());
         }
         if round % 7 == 6 {
             drop(tables);
@@ -248,8 +252,8 @@ fn check_reclaiming(steps: &[Step]) {
         if *reclaims {
             match number % 3 {
                 0 => while tables.reclaim(&mut pass).unwrap() {},
-                1 => while tables.collect(&mut pass, 0).unwrap() {},
-                _ => while tables.collect(&mut pass, u64::MAX).unwrap() {},
+                1 => while tables.collect(ColumnFamily::Records, &mut pass, 0).unwrap() {},
+                _ => while tables.collect(ColumnFamily::Records, &mut pass, u64::MAX).unwrap() {},
             }
             let n_live: usize = model.values().map(Bytes::len).sum();
             assert!(tables.n_bytes() < 2 * n_live as u64 + 30_000, "{}", tables.n_bytes());

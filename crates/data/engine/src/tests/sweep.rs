@@ -14,7 +14,7 @@ fn a_damaged_blob_keeps_only_its_own_file_and_only_while_it_is_live() {
     let damaged = blob_files(dir.path()).remove(1);
     flip_bit(&damaged, FIRST_BLOB);
     flush_memtable(&tables, &[removals(0..4), removals(6..12)].concat());
-    while tables.collect(&mut ReclaimPass::default(), u64::MAX).unwrap() {}
+    while tables.collect(ColumnFamily::Records, &mut ReclaimPass::default(), u64::MAX).unwrap() {}
     assert!(tables.sweep_blobs(&mut None, 20, usize::MAX).is_err());
     assert!(sweep(&tables, 20));
     assert_eq!(blob_files(dir.path()), [damaged]);
@@ -34,7 +34,7 @@ fn a_file_with_a_damaged_index_is_rebuilt_from_its_blocks() {
     let expected: Vec<_> = all_of(&tables).collect();
     let index = tables.list(ColumnFamily::Records).blob_tables().next().unwrap().table.regions.tli;
     flip_bit(&blob_files(dir.path())[0], *index.offset() + u64::from(index.size()) - 1);
-    assert!(tables.garbage(|_, _| false).is_ok());
+    assert!(tables.garbage(ColumnFamily::Records, |_| false).is_ok());
     assert!(sweep(&tables, 67));
     assert!(damaged_files(&tables, &mut Verifier::default()).is_empty());
     assert!(all_of(&tables).eq(expected));

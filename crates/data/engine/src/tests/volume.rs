@@ -98,7 +98,10 @@ fn a_restart_keeps_the_log_in_write_order_but_only_flushed_changes() {
         assert_eq!(positions(&log), [at(1), at(2), at(3), at(4), replacement]);
         assert_eq!(log.marked, [at(3)]);
         assert_eq!(log.entries.last(), Some(&(engine.last_position(), location)));
-        assert_eq!(decode_changes(engine.read_entry(location).unwrap()).unwrap(), [put("c", "v")]);
+        assert_eq!(
+            decode_changes(engine.read_entries(location).unwrap().remove(0)).unwrap(),
+            [put("c", "v")]
+        );
         assert!(append(&*engine, replacement.next(), "d").wal_number > location.wal_number);
     });
 }
@@ -117,10 +120,10 @@ fn a_full_memtable_is_flushed_and_its_wal_file_is_kept_only_while_retained() {
             engine.manage_space(false).unwrap();
             engine.flushed_position().unwrap() == at(1)
         }));
-        assert!(engine.read_entry(first).is_ok());
+        assert!(engine.read_entries(first).is_ok());
         engine.retain_wals_from(third.wal_number);
         engine.checkpoint().unwrap();
-        assert!(engine.read_entry(first).is_err());
+        assert!(engine.read_entries(first).is_err());
         drop(engine);
         assert_eq!(positions(&start(volume).1), [at(3)]);
     });
@@ -136,7 +139,7 @@ fn only_a_complete_and_installed_checkpoint_replaces_the_tables_and_the_log() {
         leader.apply(&[put("b", "v")], at(2)).unwrap();
         let chunks: Vec<_> = std::iter::from_fn(|| checkpoint.next_chunk().unwrap()).collect();
         let stage = |chunks: &[CheckpointChunk]| {
-            let mut staged = volume.stage()?;
+            let mut staged = volume.stage(1)?;
             chunks.iter().try_for_each(|chunk| staged.add(chunk.clone()))?;
             staged.finish().map(|()| staged)
         };

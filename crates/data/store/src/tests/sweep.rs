@@ -1,7 +1,7 @@
 //! Tests of the expiry index and the sweeper.
 
 use super::*;
-use crate::{TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind};
+use crate::{Pruner, TRANSACTION_EXPIRY_MS, TransactionRecord, TransactionRecordKind};
 
 fn put(store: &Store, key: &RecordKey, expiry_ms: u64) {
     store.commit(&[Op::Put(key.clone(), expiring(1, "v", Some(expiry_ms)))]).unwrap();
@@ -61,8 +61,8 @@ fn pruning_does_not_hide_a_damaged_intent() {
     let intent = TransactionRecord { kind: TransactionRecordKind::Intent, id: 7, slot };
     put(&store, &intent.key(), TRANSACTION_EXPIRY_MS);
     engine.corrupt(intent.key().as_bytes(), b"?").unwrap();
-    let mut sweeper = Sweeper::new(store.clone());
-    while sweeper.prune(1_000).unwrap() {}
+    let mut pruner = Pruner::new(store.clone());
+    while pruner.prune(1_000).unwrap() {}
     assert_eq!(Vec::from_iter(store.transaction_records(slot.slot()).flatten()), [intent]);
 }
 
@@ -73,11 +73,11 @@ fn stale_entries_are_pruned_early_once_they_are_numerous() {
     let record = expiring(1, "v", Some(1 << 50));
     let puts: Vec<_> = keys.iter().map(|key| Op::Put(key.clone(), record.clone())).collect();
     store.commit(&puts).unwrap();
-    let mut sweeper = Sweeper::new(store.clone());
-    assert!(!sweeper.is_mostly_stale(10_002));
+    let mut pruner = Pruner::new(store.clone());
+    assert!(!pruner.is_mostly_stale(10_002));
     store.commit(&Vec::from_iter(keys[1..].iter().cloned().map(Op::Remove))).unwrap();
-    assert!(sweeper.is_mostly_stale(1) && !sweeper.is_mostly_stale(2));
-    while sweeper.prune(1_000).unwrap() {}
+    assert!(pruner.is_mostly_stale(1) && !pruner.is_mostly_stale(2));
+    while pruner.prune(1_000).unwrap() {}
     assert_eq!(due(&store, 1 << 50, 2), ExpiredKeys { keys: keys[..1].to_vec(), has_more: false });
 }
 

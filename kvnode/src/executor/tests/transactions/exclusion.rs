@@ -112,7 +112,11 @@ fn a_locked_key_does_not_expire() {
     let again = shard.grant(1, Lock { ticket: Some(first.ticket), ..lock_of([key("a")]) });
     assert_eq!(again.records, first.records);
     for next in [prepare(first.ticket, vec![(key("a"), Write::SetExpiry(None))]), finish("a")] {
-        shard.control(|removed| ControlRequest::Expire { keys: vec![key("a")], removed });
+        shard.control(|removed| ControlRequest::Expire {
+            keys: vec![key("a")],
+            may_wait: false,
+            removed,
+        });
         shard.call_as_router("RINGKV.ATTEMPT 1 1 PEEK BLPOP a 0");
         shard.step(1, &next);
     }

@@ -1,7 +1,9 @@
 //! Shell. The storage traits through which Raft reads and writes a replica's log.
 
 use std::io;
+use std::ops::Range;
 
+use bytes::Bytes;
 use consensus::{
     Entry, GetEntriesContext, HardState, Log, RaftError, RaftResult, RaftState, ReplicaId,
     Snapshot, Storage, StorageError,
@@ -10,9 +12,11 @@ use engine::{Position, fatal};
 use planted::Bug;
 use store::Durability;
 
+use super::retention::read_span;
 use super::{ReplicaStorage, to_io};
 use crate::replication::storage::entries::decode_entry;
 use crate::replication::storage::metadata::{Content, ReplicaMetadata};
+use crate::replication::storage::spans::Span;
 
 impl Log for ReplicaStorage {
     fn snapshot_index(&self) -> u64 {
@@ -85,27 +89,23 @@ impl Storage for ReplicaStorage {
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
         let mut n_bytes = 0;
         let mut entries = Vec::new();
-        for index in low..high {
-            let location = self.entries.location(index);
-            let (term, location) = location.ok_or(RaftError::Store(StorageError::Compacted))?;
-            if n_bytes + location.n_bytes > max_bytes && !entries.is_empty() {
+        while let Some(index) = Some(low + entries.len() as u64).filter(|index| *index < high) {
+            let frame_bytes = self.entries.location(index).map(|(_, frame)| frame.n_bytes);
+            // One span of flushed entries makes a message by itself.
+            if !entries.is_empty() && frame_bytes.is_none_or(|it| n_bytes + it > max_bytes) {
                 break;
             }
-            n_bytes += location.n_bytes;
             if let Some(entry) = self.entries.recent(index) {
+                n_bytes += frame_bytes.unwrap_or(0);
                 entries.push(entry.clone());
                 continue;
             }
-            let body = self.engine.read_entry(location).map_err(|error| {
-                // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on an I/O
-                // error.
-                if !is_for_sending {
-                    fatal(&error);
-                }
-                self.engine.read_failures().record(&error);
-                RaftError::Store(StorageError::Compacted)
-            })?;
-            entries.push(decode_entry(Position { index, term }, body));
+            let room = max_bytes.saturating_sub(n_bytes);
+            let (span, bodies) = self.read(index..high, room, is_for_sending)?;
+            n_bytes += span.frames.n_bytes;
+            let read = (span.first_index..high).zip(bodies).skip_while(|(at, _)| *at < index);
+            let term = span.last.term;
+            entries.extend(read.map(|(index, body)| decode_entry(Position { index, term }, body)));
         }
         if is_for_sending {
             self.sendable_bytes.update(|left| left.saturating_sub(n_bytes));
@@ -133,11 +133,38 @@ impl Storage for ReplicaStorage {
         if position.index < index {
             return Err(RaftError::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
-        self.snapshot_holds.borrow_mut().insert(to, position.index);
+        self.holds.borrow_mut().insert_for_snapshot(to, position.index);
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = (position.index, position.term);
         metadata.set_conf_state(members.clone());
         Ok(snapshot)
+    }
+}
+
+impl ReplicaStorage {
+    /// Returns a span that includes the first of these entries, and the bodies of all its entries.
+    fn read(
+        &self,
+        indexes: Range<u64>,
+        max_bytes: u64,
+        is_for_sending: bool,
+    ) -> RaftResult<(Span, Vec<Bytes>)> {
+        let compacted = || RaftError::Store(StorageError::Compacted);
+        let flushed = self.entries.first_index()..=self.entries.last_flushed_index();
+        if is_for_sending && flushed.contains(&indexes.start) {
+            let read = self.read_ahead.borrow_mut().take(&self.entries.flushed, indexes.start);
+            return read.ok_or(RaftError::Store(StorageError::LogTemporarilyUnavailable));
+        }
+        let span = self.entries.span(indexes, max_bytes).ok_or_else(compacted)?;
+        let bodies = read_span(&*self.engine, span).map_err(|error| {
+            // Return `Compacted`, so that the peer gets a snapshot. raft-rs panics on an I/O error.
+            if !is_for_sending {
+                fatal(&error);
+            }
+            self.engine.read_failures().record(&error);
+            compacted()
+        })?;
+        Ok((span, bodies))
     }
 }

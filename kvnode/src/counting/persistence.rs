@@ -1,0 +1,110 @@
+//! Shell. Stores the counts of a large shard, so that a restart or a failover does not scan it.
+//!
+//! A slice's count is stored as JSON, with the ranges that it covers. One more value maps each
+//! slice's number to the writes that its count lacks. All are absolute, because a log entry may be
+//! replayed. They are only estimates: the writes of the last seconds before a crash are unknown.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ring::{Feature, RangeSet};
+use serde::Serialize;
+use store::{Store, StoreError};
+
+use super::contents::Contents;
+use super::slices::Slices;
+use crate::ownership::stored_version;
+
+/// The least time between two commits.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A commit has at most this many counts, so that it does not delay those of clients.
+const MAX_COMMIT_SLICES: usize = 128;
+
+#[derive(Debug, Default)]
+pub(super) struct Persistence {
+    is_restored: bool,
+    /// Whether the store has counts. From then on they are kept up to date, even in a small shard.
+    is_active: bool,
+    /// Whether there have been writes or counts since the last commit.
+    is_outdated: bool,
+    since_commit: Duration,
+}
+
+impl Persistence {
+    /// The first call loads the stored counts. It returns the number of writes that they lack.
+    pub(super) fn restore(&mut self, store: &Store, slices: &mut Slices) -> u64 {
+        if std::mem::replace(&mut self.is_restored, true) {
+            return 0;
+        }
+        // A count that is unreadable or malformed is simply taken again.
+        let stored = store.tallies().map_err(log_or_exit).unwrap_or_default();
+        let writes = stored.iter().find(|(slice, _)| slice.is_none());
+        let writes = writes.and_then(|(_, json)| serde_json::from_slice(json).ok());
+        let Some::<BTreeMap<u16, u64>>(writes) = writes else { return 0 };
+        for (slice, json) in stored {
+            if let Some(slice) = slice
+                && let Ok((ranges, contents)) =
+                    serde_json::from_slice::<(RangeSet, Contents)>(&json)
+                && !ranges.is_empty()
+            {
+                slices.restore(
+                    slice,
+                    ranges,
+                    contents,
+                    writes.get(&slice.number()).copied().unwrap_or(0),
+                );
+            }
+        }
+        slices.end_restoring();
+        self.is_active = true;
+        slices.n_uncounted_writes()
+    }
+
+    /// Whether a later [`Self::save`] has something to store even if nothing else happens.
+    pub(super) const fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    /// Stores what has changed, if that is due. Call it after each round.
+    pub(super) fn save(
+        &mut self,
+        store: &Store,
+        slices: &mut Slices,
+        elapsed: Duration,
+        n_writes: u64,
+    ) {
+        let is_wanted = self.is_restored && (self.is_active || !slices.size().is_small());
+        self.is_outdated = is_wanted && (self.is_outdated || n_writes > 0 || slices.has_changed());
+        self.since_commit += elapsed;
+        if !self.is_outdated || self.since_commit < INTERVAL {
+            return;
+        }
+        self.since_commit = Duration::ZERO;
+        self.is_active = self.is_active || stored_version(store).allows(Feature::StoredCounts);
+        if self.is_active {
+            self.is_outdated = false;
+            let _ = commit(store, slices).map_err(log_or_exit);
+        }
+    }
+}
+
+fn commit(store: &Store, slices: &mut Slices) -> Result<(), StoreError> {
+    let changed = slices.take_changed().map(|(slice, count)| (Some(slice), count.and_then(json)));
+    for counts in changed.collect::<Vec<_>>().chunks(MAX_COMMIT_SLICES) {
+        store.put_tallies(counts.iter().cloned())?;
+    }
+    // This goes last. After a crash in between, a slice is merely counted once too often.
+    let writes = slices.uncounted_writes().map(|(slice, n_writes)| (slice.number(), n_writes));
+    store.put_tallies([(None, json(writes.collect::<BTreeMap<_, _>>()))])
+}
+
+fn json(value: impl Serialize) -> Option<Bytes> {
+    serde_json::to_vec(&value).ok().map(Bytes::from)
+}
+
+/// Exits on a fatal error. The store has already reported any other.
+fn log_or_exit(error: StoreError) {
+    let error = error.or_fatal();
+    tracing::debug!(%error, "cannot read or store the key counts");
+}

@@ -1,0 +1,122 @@
+//! Tests that counting a large shard costs in proportion to its writes, at two sizes.
+
+use bytes::Bytes;
+use ring::ClusterVersion;
+use store::{MetaKey, Slice};
+
+use super::*;
+
+/// The first is just too large to count as small.
+const SIZES: [u32; 2] = [17_000, 68_000];
+const RECORD_BYTES: usize = 4 << 10;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Keys that are spread evenly over 64 slices. All share one encoded record.
+struct Shard {
+    engine: Arc<MemoryEngine>,
+    counter: Counter,
+    record: Bytes,
+    owned: RangeSet,
+}
+
+impl Shard {
+    fn loaded(n_keys: u32, version: ClusterVersion) -> Self {
+        let value = Some(vec![0; RECORD_BYTES].into());
+        let record = Record { version: 1, expiry_ms: None, kind: Kind::String, value }.encode();
+        let owned = RingRange::new(Point::MIN, Point((64 << 116) - 1)).unwrap().into();
+        let engine = Arc::default();
+        let mut shard = Self { counter: counter_on(&engine), engine, record, owned };
+        let decisions = format!(r#"{{"version":{},"decisions":{{}}}}"#, version.number());
+        shard.counter.store.put_meta(MetaKey::Decisions, decisions.into()).unwrap();
+        shard.write(0..n_keys);
+        while shard.counter.has_work() && shard.round(10 * SECOND).0 > 0 {}
+        shard
+    }
+
+    /// Writes pages, because a page needs no name that hashes to its point.
+    fn write(&self, numbers: impl Iterator<Item = u32>) {
+        let key = |number: u32| {
+            let point = Point(u128::from(number.wrapping_mul(0x9e37_79b1)) << 90);
+            RecordKey::page(PageRange::new(point, 1), (number + 1).into())
+        };
+        let puts = numbers.map(|number| Op::Put(key(number), self.record.clone()));
+        self.counter.store.commit(&puts.collect::<Vec<_>>()).unwrap();
+    }
+
+    /// Returns the number of steps, each of which scans at most 1 MiB, and the reported bytes.
+    fn round(&mut self, elapsed: Duration) -> (usize, u64) {
+        let round =
+            Round { elapsed, n_commands: 0, owned: Some(self.owned.clone()), now_ms: NOW_MS };
+        let before = self.counter.slices.n_steps;
+        let report = self.counter.count(&round, || false);
+        (self.counter.slices.n_steps - before, report.stored.bytes)
+    }
+
+    fn restart(&mut self) {
+        self.counter = counter_on(&self.engine);
+    }
+}
+
+fn counter_on(engine: &Arc<MemoryEngine>) -> Counter {
+    Counter::new(Store::without_thread(engine.clone(), StoreConfig::small(Durability::EverySec)))
+}
+
+#[test]
+fn a_trickle_of_writes_scans_as_much_in_a_larger_shard() {
+    for n_keys in SIZES {
+        let mut shard = Shard::loaded(n_keys, ClusterVersion::NEWEST);
+        let n_steps = (0..20).map(|second| {
+            shard.write(second * 10..(second + 1) * 10);
+            shard.round(SECOND).0
+        });
+        // 200 writes pay for 3 MiB, and 8 are free. The last step of a slice is shorter.
+        let n_steps: usize = n_steps.sum();
+        assert!((8..=26).contains(&n_steps), "{n_steps} steps for {n_keys} keys");
+    }
+}
+
+#[test]
+fn a_restart_scans_nothing_once_the_upgrade_is_finalized() {
+    for n_keys in SIZES {
+        let mut shard = Shard::loaded(n_keys, ClusterVersion::NEWEST);
+        shard.restart();
+        assert_eq!(shard.round(SECOND), (0, u64::from(n_keys) * RECORD_BYTES as u64));
+        assert!(!shard.counter.has_work());
+    }
+    let mut shard = Shard::loaded(SIZES[0], ClusterVersion::V0_4);
+    assert_eq!(shard.counter.store.tallies().unwrap(), []);
+    shard.restart();
+    assert!(shard.round(SECOND).0 > 0);
+}
+
+#[test]
+fn the_next_leader_counts_the_writes_and_ranges_that_the_stored_counts_lack() {
+    let mut shard = Shard::loaded(SIZES[0], ClusterVersion::NEWEST);
+    shard.write(SIZES[0]..SIZES[0] + 1_000);
+    let round = Round { elapsed: 10 * SECOND, n_commands: 0, owned: None, now_ms: NOW_MS };
+    shard.counter.count(&round, || true);
+    shard.restart();
+    shard.owned = RingRange::new(Point(3 << 115), Point((64 << 116) - 1)).unwrap().into();
+    while shard.round(1_000 * SECOND).0 > 0 {}
+    let n_owned = shard.owned.iter().flat_map(|it| shard.counter.store.scan_lazy(it, None)).count();
+    assert_eq!(shard.round(SECOND).1, (n_owned * RECORD_BYTES) as u64);
+    assert_eq!(shard.counter.store.tallies().unwrap()[1].0, Slice::from_number(1));
+}
+
+#[test]
+fn the_counts_of_cluster_version_0_5_stay_readable() {
+    let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
+    let count = include_str!("fixtures/tally_0_5.json");
+    let stored = [(None, r#"{"1":2}"#), (Slice::from_number(0), count)];
+    shard
+        .counter
+        .store
+        .put_tallies(stored.map(|(slice, json)| (slice, Some(json.into()))))
+        .unwrap();
+    shard.restart();
+    let owned = RingRange::new(Point::MIN, Point((1 << 116) - 1)).map(RangeSet::from);
+    let round = Round { elapsed: SECOND, n_commands: 0, owned, now_ms: NOW_MS };
+    let Report { stored, large_keys, is_partial } = shard.counter.count(&round, || false);
+    assert_eq!((stored.databases[&0], stored.bytes), ((500_000, 7), 100_000_000));
+    assert_eq!((large_keys[0].name.key.as_str(), is_partial), ("big", false));
+}

@@ -1,0 +1,192 @@
+//! Shell. Runs the chunks of SCAN, KEYS and DBSIZE on another thread, because they wait for the
+//! disk.
+//!
+//! That thread sees only committed records, and checks neither ownership nor locks. The data thread
+//! therefore runs the command afterwards as usual, and takes the result of a chunk only if it would
+//! get the same itself: no record that the chunk has covered was written, flushed or has expired.
+
+use std::cell::Cell;
+
+use commands::{Chunk, ChunkKind};
+use resp::Command;
+use resp::commands::{Id, lookup};
+use ring::{KeyHash, Point, RingRange};
+use router_protocol::listing::ListRequest;
+use store::{Flushes, Kind, RecordHeader, RecordKey, Scope, Store, StoreError};
+
+use super::listing::{parse_list, visit_ranges};
+use super::range::{ChunkResult, ChunkSource, Entries, MAX_CHUNK_RECORDS, examine};
+use super::rehearsal::unwrap_database;
+use crate::executor::{Executor, NotRun};
+
+/// The tables of a smaller store stay in the page cache, and the change of threads would only cost.
+const MIN_TABLE_BYTES: u64 = 8 << 20;
+
+/// The chunks of one request, to be run by another thread.
+pub(crate) struct ScanJob {
+    request: ListRequest,
+    kind: ChunkKind,
+    hash: KeyHash,
+    /// The slot of a colocated database.
+    slot: Option<RingRange>,
+    now_ms: u64,
+}
+
+/// The result of a chunk on the committed records, and what it depends on.
+pub(crate) struct ScannedChunk {
+    database: u8,
+    chunk: Chunk,
+    result: ChunkResult,
+    /// The part of the chunk's range that it has read, and the writes that preceded that.
+    covered: RingRange,
+    n_writes: u64,
+    flushes: Flushes,
+    /// The times, in Unix milliseconds, between which none of its keys expires.
+    valid_ms: std::ops::Range<u64>,
+}
+
+impl ScanJob {
+    /// Waits for the disk. A chunk that fails is left to the data thread, which reports the error.
+    pub(crate) fn run(self, store: &Store) -> Vec<ScannedChunk> {
+        let mut scanned = Vec::new();
+        let _ = visit_ranges(&self.request, self.kind.clone(), self.hash, |chunk| {
+            let Some(range) = chunk.range.intersection(&self.slot.unwrap_or(chunk.range)) else {
+                return Ok(ChunkResult::default());
+            };
+            let done = self.scan(store, chunk, range)?;
+            let result = done.result.clone();
+            scanned.push(done);
+            Ok(result)
+        });
+        scanned
+    }
+
+    fn scan(&self, store: &Store, run: &Chunk, range: RingRange) -> Result<ScannedChunk, NotRun> {
+        // Matching uses up the budget of a pattern, so the data thread's has more of it left.
+        let chunk = Chunk { range, limit: run.limit, kind: self.kind.clone() };
+        let Self { hash: KeyHash { database, .. }, now_ms, .. } = *self;
+        let writes: Vec<u64> = store.write_counts().within(chunk.range).collect();
+        let valid_until_ms = Cell::new(u64::MAX);
+        let mut source = Committed { store, flushes: store.flushes()?, now_ms, valid_until_ms };
+        let (result, _) = examine(&mut source, database, range, run, now_ms)?;
+        let last = result.next.unwrap_or(Point::MAX).min(chunk.range.last());
+        let covered = RingRange::new(chunk.range.start(), last).unwrap_or(chunk.range);
+        let n_slices = store.write_counts().within(covered).count();
+        Ok(ScannedChunk {
+            database,
+            chunk,
+            result,
+            covered,
+            n_writes: writes.iter().take(n_slices).sum(),
+            valid_ms: now_ms..source.valid_until_ms.get(),
+            flushes: source.flushes,
+        })
+    }
+}
+
+/// The committed records, as a transaction would see them.
+struct Committed<'a> {
+    store: &'a Store,
+    flushes: Flushes,
+    now_ms: u64,
+    /// The earliest time at which a key that has been read will expire.
+    valid_until_ms: Cell<u64>,
+}
+
+impl Committed<'_> {
+    /// Hides a flushed key, and a hash whose last field has expired.
+    fn visible(&self, key: &RecordKey, mut header: RecordHeader) -> RecordHeader {
+        if header == RecordHeader::REMOVED {
+            return header;
+        }
+        if self.flushes.hides(key, header.version) {
+            return RecordHeader::FLUSHED;
+        }
+        let record = (header.kind == Kind::ExpiringHash).then(|| self.store.get(key).ok()?);
+        let last_field_ms = record.flatten().and_then(|it| Some(it.field_expiry(key)?.last_ms));
+        header.is_tombstone |= last_field_ms.is_some_and(|last_ms| last_ms <= self.now_ms);
+        for expiry_ms in [header.expiry_ms, last_field_ms].into_iter().flatten() {
+            if expiry_ms > self.now_ms {
+                self.valid_until_ms.update(|until_ms| until_ms.min(expiry_ms));
+            }
+        }
+        header
+    }
+}
+
+impl ChunkSource for Committed<'_> {
+    fn entries(
+        &mut self,
+        scope: Scope,
+        range: RingRange,
+        after: Option<&RecordKey>,
+    ) -> Result<Entries<'_>, StoreError> {
+        Ok(Box::new(self.store.scan_scope(scope, range, after).map(|entry| {
+            let (key, header) = entry?;
+            // How a damaged record is listed is up to the data thread.
+            let header = self.visible(&key, header?);
+            Ok((key, Ok(header)))
+        })))
+    }
+}
+
+impl Executor {
+    /// Whether the store is large enough that chunks are run by another thread first.
+    pub(super) const fn scans_elsewhere(&self) -> bool {
+        self.table_bytes >= MIN_TABLE_BYTES
+    }
+
+    /// Returns the job for a router's command, if that lists or counts keys.
+    pub(crate) fn plan_listing(&mut self, database: u8, command: &Command) -> Option<ScanJob> {
+        let (database, command) = unwrap_database(database, command);
+        lookup(command.name()).filter(|spec| spec.id == Id::RingkvList)?;
+        let (request, kind) = parse_list(&command).ok()?;
+        Some(self.plan(database, request, kind))
+    }
+
+    /// Returns the job for one chunk, if another thread should run it first.
+    pub(crate) fn plan_chunk(&mut self, database: u8, chunk: &Chunk) -> Option<ScanJob> {
+        let request = ListRequest {
+            ranges: vec![chunk.range],
+            max_examined: chunk.limit,
+            max_found: usize::MAX,
+        };
+        let is_wanted = self.scans_elsewhere() && !matches!(chunk.kind, ChunkKind::Flush { .. });
+        is_wanted.then(|| self.plan(database, request, chunk.kind.clone()))
+    }
+
+    fn plan(&mut self, database: u8, request: ListRequest, kind: ChunkKind) -> ScanJob {
+        let hash = self.range_table.key_hash(database);
+        let slot = self.range_table.slot_of(Scope::Database(database));
+        ScanJob { request, kind, hash, slot, now_ms: self.now_ms() }
+    }
+
+    /// Keeps the results of a job for its command, which should run next.
+    pub(crate) fn add_scanned(&mut self, scanned: Vec<ScannedChunk>) {
+        self.scanned.extend(scanned);
+    }
+
+    /// Returns the result of running `chunk` on `range`, if another thread has found it already.
+    pub(super) fn take_scanned(
+        &mut self,
+        database: u8,
+        range: RingRange,
+        chunk: &Chunk,
+        now_ms: u64,
+    ) -> Option<ChunkResult> {
+        let position = self.scanned.iter().position(|it| {
+            (it.database, it.chunk.range) == (database, range)
+                && it.chunk.limit == chunk.limit.min(MAX_CHUNK_RECORDS)
+                && it.chunk.kind == chunk.kind
+        })?;
+        let scanned = self.scanned.swap_remove(position);
+        let writer = &mut self.data.writer;
+        // A batch is counted before it is released, so in this order none is missed.
+        let depends_on = writer.committed_view(scanned.covered)?;
+        let is_current = writer.store().write_counts().within(scanned.covered).sum::<u64>()
+            == scanned.n_writes
+            && *writer.flushes() == scanned.flushes
+            && scanned.valid_ms.contains(&now_ms);
+        is_current.then_some(ChunkResult { depends_on, ..scanned.result })
+    }
+}

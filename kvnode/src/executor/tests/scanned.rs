@@ -1,0 +1,73 @@
+//! Tests of running the chunks of SCAN, KEYS and DBSIZE on another thread.
+
+use commands::{Chunk, ChunkKind};
+use router_protocol::listing::ListRequest;
+
+use super::*;
+
+const COUNT: Chunk = Chunk { range: RingRange::FULL, limit: 100, kind: ChunkKind::Count };
+
+fn large_shard() -> Fixture {
+    let mut shard = Fixture::new();
+    for line in ["SET a 1", "SET b 2 PX 10", "HSET h f v", "HPEXPIRE h 20 FIELDS 1 f"] {
+        shard.call(line);
+    }
+    shard.sync();
+    shard.executor.table_bytes = u64::MAX;
+    shard
+}
+
+/// Counts the keys after `meanwhile`. Also returns whether the other thread's result was used.
+fn count_after(meanwhile: impl FnOnce(&mut Fixture)) -> (u64, bool) {
+    let mut shard = large_shard();
+    let job = shard.executor.plan_chunk(0, &COUNT).unwrap();
+    shard.executor.add_scanned(job.run(&shard.store));
+    meanwhile(&mut shard);
+    let n_scans = shard.engine.faults().n_scans;
+    let done = shard.executor.run_chunk(&mut shard.client, &COUNT).unwrap();
+    (done.n_keys, shard.engine.faults().n_scans == n_scans)
+}
+
+#[test]
+fn the_result_of_another_thread_is_used_only_while_it_is_current() {
+    assert_eq!(count_after(|shard| shard.time.advance(9)), (3, true));
+    assert_eq!(count_after(|shard| shard.time.advance(10)), (2, false));
+    assert_eq!(count_after(|shard| shard.time.advance(20)), (1, false));
+    assert_eq!(count_after(|shard| drop(shard.call("SET uncommitted 1"))), (4, false));
+    let commit = |shard: &mut Fixture| {
+        shard.call("DEL a");
+        shard.sync();
+    };
+    assert_eq!(count_after(commit), (2, false));
+    let flush = |shard: &mut Fixture| {
+        let kind = ChunkKind::Flush { all_databases: true, more: RangeSet::default() };
+        shard.executor.run_chunk(&mut shard.client, &Chunk { kind, ..COUNT }).unwrap();
+    };
+    assert_eq!(count_after(flush), (0, false));
+}
+
+#[test]
+fn the_data_thread_of_a_large_shard_does_not_scan_for_a_router() {
+    let mut shard = large_shard();
+    let middle = Point(1 << 127);
+    let halves = [(Point::MIN, middle.previous().unwrap()), (middle, Point::MAX)];
+    let ranges = halves.map(|(start, last)| RingRange::new(start, last).unwrap()).to_vec();
+    let request = ListRequest { ranges, max_examined: 10, max_found: 10 };
+    let command = request.command(&["MATCH".into(), "[ah]".into()]);
+    let execute = |shard: &mut Fixture, prefetch| {
+        let n_scans = shard.engine.faults().n_scans;
+        let outcome =
+            shard.executor.execute(&mut shard.client, &command, prefetch, ServerInfo::default);
+        (outcome, shard.engine.faults().n_scans - n_scans)
+    };
+    let (expected, n_scans) = execute(&mut shard, Prefetch::AfterMiss);
+    assert_eq!(n_scans, 2);
+    assert!(matches!(
+        execute(&mut shard, Prefetch::NotStarted),
+        (CommandOutcome::Hold(Hold::Read), 0)
+    ));
+    let job = shard.executor.plan_listing(0, &command).unwrap();
+    shard.executor.add_scanned(job.run(&shard.store));
+    let (outcome, n_scans) = execute(&mut shard, Prefetch::AfterMiss);
+    assert_eq!((reply_of(outcome).0, n_scans), (reply_of(expected).0, 0));
+}
