@@ -14,6 +14,7 @@ pub(crate) mod etcd;
 mod eviction;
 mod features;
 pub(crate) mod headline;
+mod large;
 mod larger_than_memory;
 mod measurement;
 mod path;
@@ -87,6 +88,9 @@ pub(crate) enum Comparison {
     /// Data that is larger than memory: one shard of ringkv against Kvrocks, each under a memory
     /// limit; requires root
     Disk(larger_than_memory::DiskBenchmark),
+    /// The life of a large shard on a cloud disk: what each phase costs in disk requests, bytes,
+    /// CPU time and latency, at several sizes and beside Kvrocks; requires root and cgroup v1
+    Large(large::LargeBenchmark),
     /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
     /// many keys
     Eviction(eviction::EvictionBenchmark),
@@ -145,21 +149,20 @@ pub(crate) struct Report {
     failures: Vec<String>,
 }
 
-/// Runs a comparison and prints its result tables.
-///
-/// # Errors
-/// Fails if setup or any measurement fails. A missed goal is not an error.
-pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
+fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
         Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
+        Comparison::Large(_) => large::PROGRAMS.to_vec(),
         _ => PROGRAMS.to_vec(),
     };
     packages::ensure_installed(&required, options.install)?;
-    if matches!(
-        comparison,
-        Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_)
-    ) {
+    let needs_kvrocks = match comparison {
+        Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_) => true,
+        Comparison::Large(large) => !large.alone,
+        _ => false,
+    };
+    if needs_kvrocks {
         programs::kvrocks_environment().install(options.install)?;
     }
     if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd()) {
@@ -168,6 +171,15 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
     if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_) | Comparison::Eviction(_)) {
         conda::test_servers().install(options.install)?;
     }
+    Ok(())
+}
+
+/// Runs a comparison and prints its result tables.
+///
+/// # Errors
+/// Fails if setup or any measurement fails. A missed goal is not an error.
+pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::Result<()> {
+    install_programs(comparison, options)?;
     let program = release::given_or_built(options.program.as_deref())?;
     let directory = data_directory("compare")?;
     let throttle =
@@ -208,6 +220,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
         Comparison::Eviction(eviction) => eviction.run(&setup, &mut report),
         Comparison::Features(features) => features.run(&setup, &mut report),
+        Comparison::Large(large) => large.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();

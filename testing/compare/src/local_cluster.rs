@@ -36,6 +36,8 @@ pub(crate) struct Status {
 pub(crate) struct ShardStatus {
     pub(crate) name: String,
     pub(crate) keys: u64,
+    #[serde(default)]
+    usage: serde_json::Value,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -142,6 +144,12 @@ impl LocalCluster {
 }
 
 impl Status {
+    /// Returns the age of the first shard's expiry backlog, which is 0 in releases without it.
+    pub(crate) fn expiry_backlog_seconds(&self) -> anyhow::Result<f64> {
+        let usage = &self.shards.first().context("the cluster has no shard")?.usage;
+        Ok(usage["storage"]["expiry_backlog_seconds"].as_f64().unwrap_or(0.0))
+    }
+
     /// Returns the last completed rebalance and the write pause statistics.
     pub(crate) fn rebalance(&self) -> anyhow::Result<(Rebalance, WritePause)> {
         let last = self.last_rebalance.context("ringkv reports no completed rebalance")?;

@@ -1,7 +1,7 @@
 //! Shell. The benchmark of data that is larger than memory: one shard of ringkv against Kvrocks.
 //! Each runs under the same memory limit, and `ringkv bench` is the client of both.
 
-mod limits;
+pub(super) mod limits;
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::Path;
@@ -29,7 +29,7 @@ const MAX_RESTART_SECONDS: f64 = 2.0;
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Kvrocks gets the block size, the write buffers and the separation of large values that ringkv
 /// has. It keeps no old logs for replicas, and does not limit the rate of its compactions.
-const KVROCKS_SETTINGS: &str = "--workers 8 --rocksdb.block_size 4096 \
+pub(super) const KVROCKS_SETTINGS: &str = "--workers 8 --rocksdb.block_size 4096 \
     --rocksdb.write_buffer_size 16 --rocksdb.enable_blob_files yes --rocksdb.wal_ttl_seconds 0 \
     --rocksdb.wal_size_limit_mb 0 --rocksdb.rate_limiter_auto_tuned no";
 

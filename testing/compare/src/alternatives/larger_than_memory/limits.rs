@@ -20,7 +20,7 @@ pub(super) const SLOW_DISK_PROGRAMS: [(&str, &str); 4] = [
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes a script into `directory` that runs `program` in `cgroup`, and returns its path.
-pub(super) fn wrap(cgroup: &Cgroup, program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn wrap(cgroup: &Cgroup, program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
     let path = directory.join(cgroup.path().file_name().context("the cgroup has no name")?);
     let (cgroup, program) = (cgroup.path().display(), program.display());
     let script =
