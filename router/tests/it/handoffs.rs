@@ -147,7 +147,8 @@ fn move_keys_during_mset(world: &World) {
     assert_eq!(client.call(&format!("MGET {}", keys.join(" "))), expected);
     let moved = keys.iter().filter(|key| half.contains(Point::of(key.as_bytes()))).count();
     assert!(moved > 0);
-    assert_eq!(world.shards[1].shard.count(half), moved as u64);
+    // A participant stores the values after the transaction has been decided and answered.
+    until("the values are stored", || world.shards[1].shard.count(half) == moved as u64);
     assert_eq!(world.shards[0].shard.count(half), 0);
 }
 
