@@ -205,7 +205,7 @@ impl Counter {
         let is_due = |(request, since): &mut Waiting| {
             !request.is_fresh
                 || !self.slices.has_due_slices()
-                || !self.may_scan()
+                || !(self.credit.is_positive() || self.scans_for_free())
                 || is_busy && *since <= previous_round
                 || since.elapsed() >= MAX_PROFILE_WAIT
         };
@@ -220,9 +220,9 @@ impl Counter {
         }
     }
 
-    /// Whether another step is paid for. A small shard keeps exact counts whatever that costs.
-    fn may_scan(&self) -> bool {
-        self.credit.is_positive() || !self.slices.is_complete() || self.slices.size().is_small()
+    /// Whether scans need no credit. A small shard keeps exact counts whatever that costs.
+    fn scans_for_free(&self) -> bool {
+        !self.slices.is_complete() || self.slices.size().is_small()
     }
 
     fn has_work(&self) -> bool {
@@ -233,10 +233,9 @@ impl Counter {
 
     /// Counts outdated slices for as long as the budget allows, or until `should_stop` is true.
     fn count(&mut self, round: &Round, should_stop: impl FnMut() -> bool) -> Report {
-        let mut n_restored_writes = 0;
         if let Some(owned) = &round.owned {
-            if !owned.is_empty() {
-                n_restored_writes = self.persistence.restore(&self.store, &mut self.slices);
+            if !owned.is_empty() && self.persistence.restore(&self.store, &mut self.slices) {
+                self.credit = Credit::restored(self.slices.uncounted(), self.slices.size());
             }
             self.slices.set_owned(owned);
         }
@@ -254,20 +253,21 @@ impl Counter {
         self.pace = pace;
         self.budget.refill(round.elapsed);
         self.credit.refill(round.elapsed);
-        self.credit.earn(n_owned_writes + n_restored_writes, self.slices.size());
+        self.credit.earn(n_owned_writes, self.slices.size());
         self.scan_slices(round.now_ms, should_stop);
 
         let (stored, large_keys) = self.slices.end_round();
         let is_moving = n_owned_writes < n_writes;
-        self.is_settled = self.slices.is_exact() && !is_moving;
-        self.credit.limit_to(self.slices.n_uncounted_writes(), self.slices.size());
+        let needs_writes = self.credit.is_exhausted() && !self.scans_for_free();
+        self.is_settled = (self.slices.is_exact() || needs_writes) && !is_moving;
+        self.credit.limit_to(self.slices.uncounted(), self.slices.size());
         self.persistence.save(&self.store, &mut self.slices, round.elapsed, n_owned_writes);
         Report { stored, large_keys, is_partial: is_moving || !self.slices.is_complete() }
     }
 
     fn scan_slices(&mut self, now_ms: u64, mut should_stop: impl FnMut() -> bool) {
         let is_first_count = !self.slices.is_complete();
-        let is_free = is_first_count || self.slices.size().is_small();
+        let is_free = self.scans_for_free();
         let available = self.budget.available(self.pace);
         let started = Instant::now();
         let cpu_before = thread_time();
@@ -288,9 +288,7 @@ impl Counter {
             let charged_bytes = if is_first_count { n_bytes / FIRST_COUNT_SPEED } else { n_bytes };
             self.paused_until = Instant::now() + self.store.charge_background_read(charged_bytes);
             let step = step.unwrap_or_else(|error| {
-                // The store has already reported the error.
-                let error = error.or_fatal();
-                tracing::debug!(%error, "cannot count keys");
+                error.log_or_exit("cannot count keys");
                 Step::Failed
             });
             self.slices.end_step(recount, step);

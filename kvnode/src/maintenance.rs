@@ -9,7 +9,7 @@ use std::time::Duration;
 use ring::RangeSet;
 use shard_api::view::Replication;
 use shell::drain::{Drain, DrainToken};
-use store::{HybridClock, Pruner, Store, StoreError};
+use store::{HybridClock, Pruner, Store};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
@@ -146,7 +146,7 @@ async fn manage_space(store: Store, drain: DrainToken) {
         let managed = store.clone();
         match shell::blocking::run(move || managed.manage_space()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => log_or_exit(error, "cannot manage disk space"),
+            Ok(Err(error)) => error.log_or_exit("cannot manage disk space"),
             Err(_) => return,
         }
         if !sleep_unless_draining(&drain, SPACE_INTERVAL).await {
@@ -168,7 +168,7 @@ async fn report_abandoned(store: Store, requests: ControlSender, drain: DrainTok
             let store = store.clone();
             match shell::blocking::run(move || store.prune_index_from(INTENTS_EXPIRY_MS)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => log_or_exit(error, "cannot prune the rename index"),
+                Ok(Err(error)) => error.log_or_exit("cannot prune the rename index"),
                 Err(_) => return,
             }
         }
@@ -213,16 +213,10 @@ pub(crate) async fn prune(mut pruner: Pruner, pause_factor: u32, drain: &DrainTo
         pruner = match chunk.await {
             Ok((Ok(true), pruner)) => pruner,
             Ok((Ok(false), _)) | Err(_) => return,
-            Ok((Err(error), _)) => return log_or_exit(error, "cannot prune the expiry index"),
+            Ok((Err(error), _)) => return error.log_or_exit("cannot prune the expiry index"),
         };
         if !sleep_unless_draining(drain, started.elapsed() * pause_factor).await {
             return;
         }
     }
-}
-
-/// Exits on a fatal error. Logs any other at debug level, since the store has already reported it.
-fn log_or_exit(error: StoreError, what: &str) {
-    let error = error.or_fatal();
-    tracing::debug!(%error, "{what}");
 }

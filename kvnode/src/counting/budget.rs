@@ -16,6 +16,8 @@ const RECORDS_PER_WRITE: u64 = 4;
 /// What may be scanned without writes, so that a few new keys show soon even in a large shard.
 const FREE_BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
 const MAX_FREE_BYTES: f64 = 8.0 * 1024.0 * 1024.0;
+/// The most that evenly spread writes save up. So large a sample estimates the other slices well.
+const MAX_SAVED_BYTES: f64 = 256.0 * 1024.0 * 1024.0;
 
 /// The records that a scan passes, and the bytes that it reads.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -28,6 +30,17 @@ impl ScanSize {
     pub(super) fn add_record(&mut self, n_bytes: usize) {
         self.n_records += 1;
         self.n_bytes += n_bytes.min(MAX_RECORD_BYTES) as u64;
+    }
+
+    /// Extrapolates to at least this many records.
+    pub(super) fn grown_to(self, n_records: u64) -> Self {
+        let n_more = n_records.saturating_sub(self.n_records);
+        let n_bytes = self.n_bytes.saturating_add((n_more as f64 * self.record_bytes()) as u64);
+        Self { n_records: self.n_records + n_more, n_bytes }
+    }
+
+    fn record_bytes(self) -> f64 {
+        self.n_bytes as f64 / self.n_records.max(1) as f64
     }
 
     pub(super) const fn is_small(self) -> bool {
@@ -44,38 +57,64 @@ impl Sum for ScanSize {
     }
 }
 
+/// The writes that the counts lack.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Uncounted {
+    pub(super) n_writes: u64,
+    /// Those to slices that have unusually many, and cannot be estimated from other slices.
+    pub(super) n_concentrated: u64,
+}
+
 /// The bytes that a large shard may scan, which keeps that cost in proportion to its writes.
 #[derive(Debug, Default)]
-pub(super) struct Credit(f64);
+pub(super) struct Credit {
+    n_bytes: f64,
+    /// Whether it has run out since the last write. An idle shard then reads nothing more.
+    is_exhausted: bool,
+}
 
 impl Credit {
+    /// The credit of a process that has restored the counts of an earlier one.
+    pub(super) fn restored(uncounted: Uncounted, shard: ScanSize) -> Self {
+        let n_bytes = MAX_FREE_BYTES + Self::of_writes(uncounted.n_concentrated, shard);
+        Self { n_bytes, is_exhausted: false }
+    }
+
     pub(super) fn refill(&mut self, elapsed: Duration) {
-        let refilled = self.0 + FREE_BYTES_PER_SECOND * elapsed.as_secs_f64();
-        self.0 = refilled.min(MAX_FREE_BYTES).max(self.0);
+        let refilled = self.n_bytes + FREE_BYTES_PER_SECOND * elapsed.as_secs_f64();
+        self.n_bytes = refilled.min(MAX_FREE_BYTES).max(self.n_bytes);
     }
 
     /// Adds the credit for writes to a shard of this size.
     pub(super) fn earn(&mut self, n_writes: u64, shard: ScanSize) {
-        self.0 += Self::of_writes(n_writes, shard);
+        self.n_bytes += Self::of_writes(n_writes, shard);
+        self.is_exhausted &= n_writes == 0;
     }
 
     fn of_writes(n_writes: u64, shard: ScanSize) -> f64 {
-        let record_bytes = shard.n_bytes as f64 / shard.n_records.max(1) as f64;
-        n_writes as f64 * RECORDS_PER_WRITE as f64 * record_bytes
+        n_writes as f64 * RECORDS_PER_WRITE as f64 * shard.record_bytes()
     }
 
     pub(super) fn spend(&mut self, n_bytes: u64) {
-        self.0 -= n_bytes as f64;
+        self.n_bytes -= n_bytes as f64;
+        self.is_exhausted = self.n_bytes <= 0.0;
     }
 
-    /// Gives up the credit of writes that have been counted. What a bulk load has left would
-    /// otherwise pay for scanning the whole shard again and again.
-    pub(super) fn limit_to(&mut self, n_uncounted_writes: u64, shard: ScanSize) {
-        self.0 = self.0.min(MAX_FREE_BYTES + Self::of_writes(n_uncounted_writes, shard));
+    /// Gives up the credit of writes that have been counted, and what a sample does not need. A
+    /// bulk load would otherwise pay for scanning the whole shard again and again.
+    pub(super) fn limit_to(&mut self, uncounted: Uncounted, shard: ScanSize) {
+        let earned = MAX_FREE_BYTES + Self::of_writes(uncounted.n_writes, shard);
+        let needed = MAX_SAVED_BYTES + Self::of_writes(uncounted.n_concentrated, shard);
+        self.n_bytes = self.n_bytes.min(earned).min(needed);
     }
 
     pub(super) fn is_positive(&self) -> bool {
-        self.0 > 0.0
+        self.n_bytes > 0.0 && !self.is_exhausted
+    }
+
+    /// Whether only another write can make it positive.
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.is_exhausted
     }
 }
 

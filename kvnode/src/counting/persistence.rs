@@ -1,25 +1,34 @@
 //! Shell. Stores the counts of a large shard, so that a restart or a failover does not scan it.
 //!
-//! A slice's count is stored as JSON, with the ranges that it covers. One more value maps each
-//! slice's number to the writes that its count lacks. All are absolute, because a log entry may be
-//! replayed. They are only estimates: the writes of the last seconds before a crash are unknown.
+//! A slice's count is stored as JSON, with the ranges that it covers. One more value, the
+//! [`Summary`], has what these lack. All are absolute, because a log entry may be replayed. They are
+//! only estimates: the writes of the last seconds before a crash are unknown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ring::{Feature, RangeSet};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use store::{Store, StoreError};
 
 use super::contents::Contents;
 use super::slices::Slices;
+use super::tally::Tally;
 use crate::ownership::stored_version;
 
 /// The least time between two commits.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A commit has at most this many counts, so that it does not delay those of clients.
 const MAX_COMMIT_SLICES: usize = 128;
+
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    /// The writes that each slice's count lacks, by the slice's number.
+    writes: BTreeMap<u16, u64>,
+    /// The estimate for all slices, including those writes.
+    totals: Tally,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Persistence {
@@ -32,16 +41,17 @@ pub(super) struct Persistence {
 }
 
 impl Persistence {
-    /// The first call loads the stored counts. It returns the number of writes that they lack.
-    pub(super) fn restore(&mut self, store: &Store, slices: &mut Slices) -> u64 {
+    /// The first call loads the stored counts. It returns whether there are any.
+    pub(super) fn restore(&mut self, store: &Store, slices: &mut Slices) -> bool {
         if std::mem::replace(&mut self.is_restored, true) {
-            return 0;
+            return false;
         }
         // A count that is unreadable or malformed is simply taken again.
-        let stored = store.tallies().map_err(log_or_exit).unwrap_or_default();
-        let writes = stored.iter().find(|(slice, _)| slice.is_none());
-        let writes = writes.and_then(|(_, json)| serde_json::from_slice(json).ok());
-        let Some::<BTreeMap<u16, u64>>(writes) = writes else { return 0 };
+        let stored = store.tallies().map_err(|error| error.log_or_exit("cannot read key counts"));
+        let stored = stored.unwrap_or_default();
+        let summary = stored.iter().find(|(slice, _)| slice.is_none());
+        let summary = summary.and_then(|(_, json)| serde_json::from_slice(json).ok());
+        let Some(Summary { writes, totals }) = summary else { return false };
         for (slice, json) in stored {
             if let Some(slice) = slice
                 && let Ok((ranges, contents)) =
@@ -56,9 +66,9 @@ impl Persistence {
                 );
             }
         }
-        slices.end_restoring();
+        slices.end_restoring(totals);
         self.is_active = true;
-        slices.n_uncounted_writes()
+        true
     }
 
     /// Whether a later [`Self::save`] has something to store even if nothing else happens.
@@ -84,7 +94,8 @@ impl Persistence {
         self.is_active = self.is_active || stored_version(store).allows(Feature::StoredCounts);
         if self.is_active {
             self.is_outdated = false;
-            let _ = commit(store, slices).map_err(log_or_exit);
+            commit(store, slices)
+                .unwrap_or_else(|error| error.log_or_exit("cannot store key counts"));
         }
     }
 }
@@ -96,15 +107,10 @@ fn commit(store: &Store, slices: &mut Slices) -> Result<(), StoreError> {
     }
     // This goes last. After a crash in between, a slice is merely counted once too often.
     let writes = slices.uncounted_writes().map(|(slice, n_writes)| (slice.number(), n_writes));
-    store.put_tallies([(None, json(writes.collect::<BTreeMap<_, _>>()))])
+    let summary = Summary { writes: writes.collect(), totals: slices.totals().clone() };
+    store.put_tallies([(None, json(summary))])
 }
 
 fn json(value: impl Serialize) -> Option<Bytes> {
     serde_json::to_vec(&value).ok().map(Bytes::from)
-}
-
-/// Exits on a fatal error. The store has already reported any other.
-fn log_or_exit(error: StoreError) {
-    let error = error.or_fatal();
-    tracing::debug!(%error, "cannot read or store the key counts");
 }

@@ -11,7 +11,7 @@ use shard_api::view::Stored;
 use shard_api::{LargeKey, MAX_LISTED_KEYS, Weights};
 use store::{RecordKey, Scope, Slice, Writes};
 
-use super::budget::ScanSize;
+use super::budget::{ScanSize, Uncounted};
 use super::contents::Contents;
 use super::slots::LargestSlots;
 use super::tally::Tally;
@@ -95,6 +95,8 @@ impl SliceState {
         if kept != self.counted {
             self.contents.tally.scale(kept.share() / self.counted.share());
             self.contents.stored_bytes *= kept.share() / self.counted.share();
+            let n_kept = self.n_earlier_writes as f64 * kept.share() / self.counted.share();
+            self.n_earlier_writes = n_kept.ceil() as u64;
             self.contents.large_keys.retain(|(point, _)| kept.contains(*point));
         }
         (self.owned, self.counted, self.is_complete) = (owned, kept, false);
@@ -124,6 +126,10 @@ pub(super) struct Slices {
     /// The samples of this round.
     samples: Vec<Sample>,
     trend: Trend,
+    /// What each write of an earlier process has added to the totals, by that process's estimate.
+    earlier_write: Tally,
+    /// The totals as of the last round.
+    totals: Tally,
     /// The slices of the keys that the last round listed.
     listed: BTreeSet<Slice>,
     /// The slices that have been counted or resized since [`Self::take_changed`].
@@ -174,18 +180,26 @@ impl Slices {
         self.slices.insert(slice, state);
     }
 
-    /// Treats the restored counts as the first samples of the ring.
-    pub(super) fn end_restoring(&mut self) {
-        let mut density = Tally::default();
-        let share = self.ring_share();
-        self.slices.values().for_each(|it| density.add_scaled(&it.contents.tally, 1.0 / share));
+    /// Continues from the totals that the process of the restored counts had estimated.
+    pub(super) fn end_restoring(&mut self, totals: Tally) {
+        self.earlier_write = totals.clone();
+        self.slices.values().for_each(|it| self.earlier_write.add_scaled(&it.contents.tally, -1.0));
+        self.earlier_write.scale(1.0 / self.uncounted().n_writes.max(1) as f64);
+        let mut density = totals.clone();
+        density.scale(1.0 / self.ring_share());
         self.trend.density = Arc::new(density);
+        self.totals = totals;
         let is_small = self.size().is_small();
         for state in self.slices.values_mut() {
             state.density = Arc::clone(&self.trend.density);
             // The last writes before a crash are unknown, and a small shard has exact counts.
             state.is_complete = !is_small;
         }
+    }
+
+    /// The estimated totals as of the last round.
+    pub(super) const fn totals(&self) -> &Tally {
+        &self.totals
     }
 
     /// Returns the slices whose count has changed, each with that count unless it has none now.
@@ -208,13 +222,18 @@ impl Slices {
         writes.filter(|(_, n_writes)| *n_writes > 0)
     }
 
-    pub(super) fn n_uncounted_writes(&self) -> u64 {
-        self.uncounted_writes().map(|(_, n_writes)| n_writes).fold(0, u64::saturating_add)
+    pub(super) fn uncounted(&self) -> Uncounted {
+        let each = || self.uncounted_writes().map(|(_, n_writes)| n_writes);
+        let n_writes = each().fold(0, u64::saturating_add);
+        let n_average = n_writes.div_ceil(self.slices.len().max(1) as u64);
+        let concentrated = each().filter(|it| *it / URGENT_WRITES_FACTOR > n_average);
+        Uncounted { n_writes, n_concentrated: concentrated.fold(0, u64::saturating_add) }
     }
 
-    /// What a scan of all slices took when they were last counted.
+    /// What a scan of all slices would take. A busy shard grows faster than it is counted.
     pub(super) fn size(&self) -> ScanSize {
-        self.slices.values().map(|state| state.contents.size).sum()
+        let counted: ScanSize = self.slices.values().map(|state| state.contents.size).sum();
+        counted.grown_to(self.totals.n_keys() as u64)
     }
 
     /// Whether every owned range has been counted at least once, or cannot be read.
@@ -245,7 +264,7 @@ impl Slices {
     /// Returns the bytes in all slots, and in the largest ones.
     pub(super) fn bytes_by_slot(&self) -> Weights {
         let slots = self.slices.values().flat_map(|it| it.contents.slots.within(&it.counted));
-        Weights::new(self.estimate().to_stored().bytes as f64, slots.collect())
+        Weights::new(self.totals.to_stored().bytes as f64, slots.collect())
     }
 
     /// Like [`Self::bytes_by_slot`], for the bytes on disk.
@@ -254,7 +273,7 @@ impl Slices {
         let stored: f64 = all().map(|state| state.contents.stored_bytes).sum();
         let counted: f64 = all().map(|state| state.contents.tally.n_bytes()).sum();
         let slots = all().flat_map(|state| state.contents.stored_slots.within(&state.counted));
-        Weights::new(self.estimate().n_bytes() * stored / counted.max(1.0), slots.collect())
+        Weights::new(self.totals.n_bytes() * stored / counted.max(1.0), slots.collect())
     }
 
     /// Forgets the stored bytes of each slice in which a flush has hidden most keys. Deleting those
@@ -368,28 +387,32 @@ impl Slices {
         if self.is_exact() {
             self.trend.reset();
         }
-        (self.estimate().to_stored(), self.list_large_keys())
+        self.totals = self.estimate();
+        (self.totals.to_stored(), self.list_large_keys())
     }
 
     fn estimate(&self) -> Tally {
         let mut total = Tally::default();
         // Slices that were counted in the same round share their density, and so its change.
-        let mut changes = BTreeMap::new();
+        let mut rounds = BTreeMap::new();
         for state in self.slices.values() {
             total.add_scaled(&state.contents.tally, 1.0);
             if !state.is_outdated() {
                 continue;
             }
-            let share = state.counted.share();
+            total.add_scaled(&self.earlier_write, state.n_earlier_writes as f64);
             if !state.is_complete {
-                total.add_scaled(&self.trend.density, state.owned.share() - share);
+                total.add_scaled(&self.trend.density, state.owned.share() - state.counted.share());
             }
-            let change = changes
-                .entry(state.counted_in)
-                .or_insert_with(|| self.trend.change_since(&state.density));
+            let (_, share, n_writes) =
+                rounds.entry(state.counted_in).or_insert((&state.density, 0.0, 0.0));
+            *share += state.counted.share();
+            *n_writes += (state.writes.all - state.counted_writes.all) as f64;
+        }
+        for (density, share, n_writes) in rounds.into_values() {
+            let change = self.trend.change_since(density);
             // A write adds or removes at most one key.
-            let max_share = state.n_new_writes() as f64 / change.max_keys().max(1.0);
-            total.add_scaled(change, share.min(max_share));
+            total.add_scaled(&change, f64::min(share, n_writes / change.max_keys().max(1.0)));
         }
         total
     }

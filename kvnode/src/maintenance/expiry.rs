@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shell::drain::DrainToken;
-use store::{ExpiredKeys, HybridClock, RecordKey, Store, StoreError, SweepCost, Sweeper};
+use store::{ExpiredKeys, HybridClock, RecordKey, Store, SweepCost, Sweeper};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -111,11 +111,10 @@ impl Expiry {
     }
 }
 
-/// The store has already reported any error that is not fatal.
 fn step(sweeper: &mut Sweeper, now_ms: u64) -> ExpiredKeys {
     let expired = sweeper.consider_lap(now_ms).and_then(|()| sweeper.next(now_ms, STEP_KEYS));
-    expired.map_err(StoreError::or_fatal).unwrap_or_else(|error| {
-        tracing::debug!(%error, "cannot scan for expired records");
+    expired.unwrap_or_else(|error| {
+        error.log_or_exit("cannot scan for expired records");
         ExpiredKeys::default()
     })
 }

@@ -186,6 +186,13 @@ impl StoreError {
         }
         self
     }
+
+    /// Handles the error of background work that will be repeated. Exits the process if it is
+    /// fatal. The store has already reported any other, so that is logged at debug level.
+    pub fn log_or_exit(self, message: &str) {
+        let error = self.or_fatal();
+        tracing::debug!(%error, "{message}");
+    }
 }
 
 /// Returns a failure callback that logs the store's directory and exits the process.

@@ -80,28 +80,27 @@ impl Store {
         entries.filter_map(move |entry| entry.map(key_of).transpose())
     }
 
-    /// Drops those of the index entries that are stale, in one commit. It stops early after
-    /// [`MAX_PRUNE_TIME`]. Returns those that it has found to be current.
-    fn drop_stale(
-        &self,
-        entries: &mut impl Iterator<Item = Entry>,
-    ) -> Result<Vec<Entry>, StoreError> {
+    /// Drops those of the index entries that are stale, and returns the others.
+    fn drop_stale(&self, entries: Vec<Entry>) -> Result<Vec<Entry>, StoreError> {
+        let mut entries = entries.into_iter();
         let mut current = Vec::new();
-        // Check under the commit lock, because a commit could give a key the same expiry again.
-        self.commit_with(|_| {
-            let mut stale = Vec::new();
-            let started = Instant::now();
-            for entry in entries {
-                match self.current_key(&entry, ReadMode::Blocking)? {
-                    Some(_) => current.push(entry),
-                    None => stale.push(Change::Remove(ColumnFamily::Expiry, entry.0)),
+        while !entries.as_slice().is_empty() {
+            // Check under the commit lock, because a commit could give a key the same expiry again.
+            self.commit_with(|_| {
+                let mut stale = Vec::new();
+                let started = Instant::now();
+                for entry in entries.by_ref() {
+                    match self.current_key(&entry, ReadMode::Blocking)? {
+                        Some(_) => current.push(entry),
+                        None => stale.push(Change::Remove(ColumnFamily::Expiry, entry.0)),
+                    }
+                    if started.elapsed() > MAX_PRUNE_TIME {
+                        break;
+                    }
                 }
-                if started.elapsed() > MAX_PRUNE_TIME {
-                    break;
-                }
-            }
-            Ok(stale)
-        })?;
+                Ok(stale)
+            })?;
+        }
         Ok(current)
     }
 
@@ -378,11 +377,8 @@ impl Sweeper {
 
     /// Leaves the entries that are current to the next round.
     fn drop_all_stale(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
-        let mut entries = entries.into_iter();
-        while !entries.as_slice().is_empty() {
-            let kept = self.store.drop_stale(&mut entries)?;
-            self.floor_ms = kept.iter().map(|(key, _)| time_of(key)).fold(self.floor_ms, u64::min);
-        }
+        let kept = self.store.drop_stale(entries)?;
+        self.floor_ms = kept.iter().map(|(key, _)| time_of(key)).fold(self.floor_ms, u64::min);
         Ok(())
     }
 }

@@ -1,7 +1,10 @@
 //! Tests that counting a large shard costs in proportion to its writes, at two sizes.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use ring::ClusterVersion;
+use shell::rng::SplitMix64;
 use store::{MetaKey, Slice};
 
 use super::*;
@@ -21,16 +24,47 @@ struct Shard {
 
 impl Shard {
     fn loaded(n_keys: u32, version: ClusterVersion) -> Self {
+        let mut shard = Self::empty(version);
+        shard.write(0..n_keys);
+        shard.settle();
+        shard
+    }
+
+    fn empty(version: ClusterVersion) -> Self {
         let value = Some(vec![0; RECORD_BYTES].into());
         let record = Record { version: 1, expiry_ms: None, kind: Kind::String, value }.encode();
         let owned = RingRange::new(Point::MIN, Point((64 << 116) - 1)).unwrap().into();
         let engine = Arc::default();
-        let mut shard = Self { counter: counter_on(&engine), engine, record, owned };
+        let shard = Self { counter: counter_on(&engine), engine, record, owned };
         let decisions = format!(r#"{{"version":{},"decisions":{{}}}}"#, version.number());
         shard.counter.store.put_meta(MetaKey::Decisions, decisions.into()).unwrap();
-        shard.write(0..n_keys);
-        while shard.counter.has_work() && shard.round(10 * SECOND).0 > 0 {}
         shard
+    }
+
+    /// Counts until a round scans nothing. Returns the number of steps.
+    fn settle(&mut self) -> usize {
+        let rounds = std::iter::repeat_with(|| self.round(10 * SECOND).0);
+        rounds.take_while(|n_steps| *n_steps > 0).sum()
+    }
+
+    /// Spreads keys randomly over the first `n_slices`, and runs a round in which nothing is
+    /// scanned, as in a busy shard.
+    fn write_keys(&mut self, n_keys: u32, n_slices: u16) {
+        let hash = KeyHash { hash_tags: HashTags::On, ..KeyHash::default() };
+        let key =
+            |tag: u32, number: u32| RecordKey::of(hash, format!("{{{tag}}}{number}").as_bytes());
+        let tags = (0..60_000).map(|tag| (Slice::of(key(tag, 0).point()).number(), tag));
+        let tags = BTreeMap::from_iter(tags);
+        let mut random = SplitMix64::new(1);
+        let keys = (0..n_keys).map(|it| key(tags[&(random.next_u64() as u16 % n_slices)], it));
+        let puts = keys.map(|key| Op::Put(key, self.record.clone()));
+        self.counter.store.commit(&puts.collect::<Vec<_>>()).unwrap();
+        let round = Round { elapsed: 10 * SECOND, n_commands: 0, owned: None, now_ms: NOW_MS };
+        self.counter.count(&round, || true);
+    }
+
+    fn n_keys(&self) -> f64 {
+        self.counter.slices.totals().n_keys()
     }
 
     /// Writes pages, because a page needs no name that hashes to its point.
@@ -69,9 +103,9 @@ fn a_trickle_of_writes_scans_as_much_in_a_larger_shard() {
             shard.write(second * 10..(second + 1) * 10);
             shard.round(SECOND).0
         });
-        // 200 writes pay for 3 MiB, and 8 are free. The last step of a slice is shorter.
+        // 200 writes pay for 3 MiB, and up to 8 are free. The last step of a slice is shorter.
         let n_steps: usize = n_steps.sum();
-        assert!((8..=26).contains(&n_steps), "{n_steps} steps for {n_keys} keys");
+        assert!((3..=26).contains(&n_steps), "{n_steps} steps for {n_keys} keys");
     }
 }
 
@@ -90,9 +124,46 @@ fn a_restart_scans_nothing_once_the_upgrade_is_finalized() {
 }
 
 #[test]
+fn a_bulk_load_is_sampled_and_its_estimate_survives_a_restart() {
+    for n_keys in [100_000, 200_000] {
+        let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
+        shard.write_keys(n_keys, 64);
+        let is_close = |shard: &Shard| (shard.n_keys() / f64::from(n_keys) - 1.0).abs() < 0.05;
+        // The load pays for 256 MiB. The last step of a slice is shorter than the others.
+        let n_steps = shard.settle();
+        assert!(n_steps < 370 && !shard.counter.has_work(), "{n_steps} steps for {n_keys} keys");
+        assert!(is_close(&shard), "{} of {n_keys}", shard.n_keys());
+        shard.restart();
+        let n_steps = shard.settle();
+        assert!(n_steps <= 12 && !shard.counter.has_work(), "{n_steps} steps for {n_keys} keys");
+        assert!(is_close(&shard), "{} of {n_keys}", shard.n_keys());
+    }
+}
+
+#[test]
+fn a_bulk_load_into_one_slice_is_counted_exactly_even_after_a_restart() {
+    let mut shard = Shard::loaded(SIZES[0], ClusterVersion::NEWEST);
+    shard.write_keys(20_000, 1);
+    shard.restart();
+    shard.settle();
+    assert_eq!(shard.counter.slices.totals().to_stored().databases[&0].0, 20_000);
+}
+
+#[test]
+fn a_shard_that_outgrows_its_counts_is_not_taken_for_small() {
+    let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
+    shard.write_keys(40_000, 64);
+    let round = Round { elapsed: 10 * SECOND, n_commands: 0, owned: None, now_ms: NOW_MS };
+    let mut steps = 0..6;
+    shard.counter.count(&round, || steps.next().is_none());
+    shard.restart();
+    assert!(shard.settle() <= 12 && shard.n_keys() > 36_000.0, "{}", shard.n_keys());
+}
+
+#[test]
 fn the_next_leader_counts_the_writes_and_ranges_that_the_stored_counts_lack() {
     let mut shard = Shard::loaded(SIZES[0], ClusterVersion::NEWEST);
-    shard.write(SIZES[0]..SIZES[0] + 1_000);
+    shard.write(SIZES[0]..SIZES[0] + 3);
     let round = Round { elapsed: 10 * SECOND, n_commands: 0, owned: None, now_ms: NOW_MS };
     shard.counter.count(&round, || true);
     shard.restart();
@@ -107,7 +178,8 @@ fn the_next_leader_counts_the_writes_and_ranges_that_the_stored_counts_lack() {
 fn the_counts_of_cluster_version_0_5_stay_readable() {
     let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
     let count = include_str!("fixtures/tally_0_5.json");
-    let stored = [(None, r#"{"1":2}"#), (Slice::from_number(0), count)];
+    let summary = r#"{"writes":{"0":2},"totals":[100000400.0,500002.0,7.0,100000400.0]}"#;
+    let stored = [(None, summary), (Slice::from_number(0), count)];
     shard
         .counter
         .store
@@ -116,7 +188,7 @@ fn the_counts_of_cluster_version_0_5_stay_readable() {
     shard.restart();
     let owned = RingRange::new(Point::MIN, Point((1 << 116) - 1)).map(RangeSet::from);
     let round = Round { elapsed: SECOND, n_commands: 0, owned, now_ms: NOW_MS };
-    let Report { stored, large_keys, is_partial } = shard.counter.count(&round, || false);
-    assert_eq!((stored.databases[&0], stored.bytes), ((500_000, 7), 100_000_000));
+    let Report { stored, large_keys, is_partial } = shard.counter.count(&round, || true);
+    assert_eq!((stored.databases[&0], stored.bytes), ((500_002, 7), 100_000_400));
     assert_eq!((large_keys[0].name.key.as_str(), is_partial), ("big", false));
 }

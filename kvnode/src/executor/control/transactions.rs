@@ -130,6 +130,5 @@ impl Executor {
 }
 
 fn log_failure(error: StoreError) {
-    let error = error.or_fatal();
-    tracing::debug!(%error, "cannot read an unfinished transaction");
+    error.log_or_exit("cannot read an unfinished transaction");
 }

@@ -70,8 +70,7 @@ impl Lap {
             Phase::Scanning(after) => {
                 let due_ms = now_ms.max(self.started_ms);
                 if let Err(error) = scan(store, after, due_ms, limit, &mut self.returned, cost) {
-                    let error = error.or_fatal();
-                    tracing::debug!(%error, "cannot scan for expired records");
+                    error.log_or_exit("cannot scan for expired records");
                     let point = after.as_ref().map_or(Point::MIN, RecordKey::point);
                     store.records.late_entries.keep_slice_of(point);
                     *after = Slice::of(point).end().map(|end| RecordKey::with_point(end, &[]));
@@ -84,8 +83,7 @@ impl Lap {
             Phase::Dropping(after) => {
                 let after = after.clone();
                 let last = self.drop_entries(store, &after).unwrap_or_else(|error| {
-                    let error = error.or_fatal();
-                    tracing::debug!(%error, "cannot drop expiry entries");
+                    error.log_or_exit("cannot drop expiry entries");
                     self.first_kept_ms = self.first_kept_ms.min(time_of(&after));
                     None
                 });

@@ -58,10 +58,7 @@ impl Pruner {
                 stale.push(entry);
             }
         }
-        let mut stale = stale.into_iter();
-        while !stale.as_slice().is_empty() {
-            self.store.drop_stale(&mut stale)?;
-        }
+        self.store.drop_stale(stale)?;
         self.after = last;
         Ok(self.after.is_some())
     }
