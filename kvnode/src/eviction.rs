@@ -46,6 +46,8 @@ const MAX_EVICTED_SHARE: f64 = 0.5;
 const MIN_ALLOWANCE_DIVISOR: u64 = 16;
 /// Writes may get ahead of the scan by a size divided by this.
 const SLACK_DIVISOR: u64 = 8;
+/// After a start, the scan hurries only once writes exceed the limit divided by this.
+const UNHURRIED_WRITES_DIVISOR: u64 = 64;
 /// The other databases get one of this many steps even if they have not grown, to notice deletions.
 const STEPS_PER_MEASUREMENT: u64 = 16;
 /// If the disk stays short of space for this long, it is not for want of eviction or compaction, so
@@ -316,6 +318,16 @@ impl Evictor {
         } else {
             ScanScope::Caches
         })
+    }
+
+    /// Whether the scan only measures the data that it has found at the start, and nothing waits
+    /// for it. It then shares the budget of reads with other housekeeping.
+    pub(crate) fn can_wait(&self) -> bool {
+        let bounds = [&self.caches, &self.others];
+        bounds.iter().all(|bound| bound.is_valid_after_first_lap())
+            && self.shortage.is_none()
+            && self.written.total() <= self.allowance() / UNHURRIED_WRITES_DIVISOR
+            && self.caches.found().evictable <= self.allowance()
     }
 
     /// The running total of the writes that a scan will see, if `pending_bytes` are uncommitted.

@@ -98,6 +98,11 @@ impl SizeBound {
         self.position >= self.valid_from
     }
 
+    /// Whether nothing has come or gone without writes since the scan's first step.
+    pub(super) fn is_valid_after_first_lap(&self) -> bool {
+        self.valid_from == (1, Point::MIN)
+    }
+
     /// Asks for a whole lap, because records have come or gone without writes.
     pub(super) const fn invalidate(&mut self) {
         self.valid_from = (self.lap() + 1, self.position.1);

@@ -308,3 +308,24 @@ fn a_ttl_that_follows_its_key_counts_for_its_index_entry() {
         assert_eq!(shard.evictor.written.evictable, record_bytes(&key, 1, true));
     }
 }
+
+#[test]
+fn the_first_lap_can_wait_until_writes_or_ranges_arrive() {
+    let started = || {
+        let mut shard = Shard::new("allkeys-lru");
+        shard.evictor.measure_again();
+        shard.write(key(CACHE, 0), None);
+        shard.step(ScanScope::Caches);
+        assert!(shard.evictor.can_wait());
+        shard
+    };
+    let mut shard = started();
+    (0..CAPACITY / UNHURRIED_WRITES_DIVISOR).for_each(|it| shard.write(key(CACHE, it), None));
+    assert!(!shard.evictor.can_wait());
+    let mut shard = started();
+    shard.evictor.measure_again();
+    assert!(!shard.evictor.can_wait());
+    let mut shard = started();
+    shard.evictor.observe_disk(true, Duration::ZERO);
+    assert!(!shard.evictor.can_wait());
+}

@@ -26,6 +26,8 @@ pub(crate) struct ScanStep {
     pub(crate) extents: Vec<RingRange>,
     /// The running total of the writes that the step will see.
     pub(crate) written: Sizes,
+    /// See [`Evictor::can_wait`].
+    pub(crate) can_wait: bool,
 }
 
 /// The result of a [`ScanStep`].
@@ -85,7 +87,9 @@ impl EvictionDriver {
             let slots = (0..DATABASES).map(|database| table.slot_of(Scope::Database(database)));
             let extents = slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect();
             let written = data.evictor.visible_writes(data.writer.pending_bytes() as u64);
-            let _ = step.send(ScanStep { scope, owned: table.ranges.ranges(), extents, written });
+            let owned = table.ranges.ranges();
+            let can_wait = data.evictor.can_wait();
+            let _ = step.send(ScanStep { scope, owned, extents, written, can_wait });
         }
     }
 }
@@ -119,8 +123,7 @@ pub(super) fn evict_selected(
         let selected = found.candidate.as_ref().filter(|key| context.data.evictor.selects(key));
         let outcome = selected.map(|candidate| {
             evict(context, candidate, now_ms).unwrap_or_else(|error| {
-                let error = error.or_fatal();
-                tracing::debug!(%error, "cannot read a record to evict it");
+                error.log_or_exit("cannot read a record to evict it");
                 Outcome::Blocked
             })
         });
