@@ -95,7 +95,8 @@ impl Shared {
             // A store that evicts has nothing to spare, and would lose its log at every flush.
             share.min(spare_bytes).max(self.headroom_bytes() / 2)
         } else if is_held && self.retention.is_held_for_snapshot() {
-            free_bytes - needed_bytes
+            // A replica must be rebuilt even on a tight volume, so a smaller margin suffices.
+            spare_bytes.max((free_bytes - needed_bytes) / 2)
         } else {
             share.min(spare_bytes) / REPLICAS_PER_VOLUME
         })
