@@ -120,7 +120,7 @@ mod tests {
     fn an_invalid_pin_lists_the_choices() {
         assert_eq!(
             "0.3.0".parse::<Pin>().unwrap_err(),
-            "use 0.3 or 0.4 or 0.5, or auto to remove the pin"
+            "use one of 0.3, 0.4, 0.5, or auto to remove the pin"
         );
     }
 }

@@ -160,8 +160,8 @@ impl FromStr for ClusterVersion {
 /// The text does not name a version that can be pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "use {}",
-    ClusterVersion::pinnable().map(|version| version.to_string()).collect::<Vec<_>>().join(" or ")
+    "use one of {}",
+    ClusterVersion::pinnable().map(|version| version.to_string()).collect::<Vec<_>>().join(", ")
 )]
 pub struct InvalidPin;
 
@@ -197,7 +197,7 @@ mod tests {
         for text in ["0.2", "0.3-pre1", "0.3.0", "13", "0.6", ""] {
             assert_eq!(
                 text.parse::<ClusterVersion>().unwrap_err().to_string(),
-                "use 0.3 or 0.4 or 0.5"
+                "use one of 0.3, 0.4, 0.5"
             );
         }
     }
