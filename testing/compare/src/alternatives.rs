@@ -91,6 +91,8 @@ pub(crate) enum Comparison {
     /// The life of a large shard on a cloud disk: what each phase costs in disk requests, bytes,
     /// CPU time and latency, at several sizes and beside Kvrocks; requires root and cgroup v1
     Large(large::LargeBenchmark),
+    /// A rolling restart of large shards, or the space that one more shard frees. Needs root
+    LargeCluster(large::LargeClusterBenchmark),
     /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
     /// many keys
     Eviction(eviction::EvictionBenchmark),
@@ -153,7 +155,7 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
         Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
-        Comparison::Large(_) => large::PROGRAMS.to_vec(),
+        Comparison::Large(_) | Comparison::LargeCluster(_) => large::PROGRAMS.to_vec(),
         _ => PROGRAMS.to_vec(),
     };
     packages::ensure_installed(&required, options.install)?;
@@ -221,6 +223,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Eviction(eviction) => eviction.run(&setup, &mut report),
         Comparison::Features(features) => features.run(&setup, &mut report),
         Comparison::Large(large) => large.run(&setup, &mut report),
+        Comparison::LargeCluster(large) => large.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();

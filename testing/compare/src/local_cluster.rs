@@ -38,6 +38,8 @@ pub(crate) struct ShardStatus {
     pub(crate) keys: u64,
     #[serde(default)]
     usage: serde_json::Value,
+    #[serde(default, rename = "copies")]
+    replicas: serde_json::Value,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -144,6 +146,15 @@ impl LocalCluster {
 }
 
 impl Status {
+    /// Whether every shard has all its replicas, and none of them lags by a second.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.shards.iter().all(|ShardStatus { replicas, .. }| {
+            let mut lags = replicas["lag_ms"].as_object().into_iter().flat_map(|it| it.values());
+            replicas["complete"] == replicas["wanted"]
+                && lags.all(|lag_ms| lag_ms.as_u64().is_some_and(|lag_ms| lag_ms < 1_000))
+        })
+    }
+
     /// Returns the age of the first shard's expiry backlog, which is 0 in releases without it.
     pub(crate) fn expiry_backlog_seconds(&self) -> anyhow::Result<f64> {
         let usage = &self.shards.first().context("the cluster has no shard")?.usage;

@@ -2,6 +2,7 @@
 //! store on a cloud disk. The servers run one after the other, because they share the real disk.
 
 mod clients;
+mod cluster;
 mod costs;
 mod disk;
 mod server;
@@ -19,6 +20,7 @@ use crate::goals::{Figure, Goal};
 use crate::processes::{command, output_of};
 use crate::redis_client::{Connection, protocol};
 use clients::{SESSION_BYTES, prepare_probe, scan, send, session_key, set, set_session};
+pub(super) use cluster::LargeClusterBenchmark;
 use costs::{Cost, Phase};
 use server::{Product, Server};
 
@@ -70,7 +72,7 @@ impl LargeBenchmark {
                     let directory = tempfile::tempdir_in(setup.directory)?;
                     let server =
                         Server::new(*product, program, directory.path(), *gib, self.memory_mib)?;
-                    let n_keys = (gib * f64::from(1 << 30)) as u64 / SESSION_BYTES;
+                    let n_keys = bytes_of(*gib) / SESSION_BYTES;
                     let mut life = Life { server, n_keys, costs: &mut costs };
                     life.load_and_restart()?;
                     life.light_phases(self.seconds)?;
@@ -88,6 +90,10 @@ impl LargeBenchmark {
         report.figures.extend(costs::goals(&costs));
         result
     }
+}
+
+fn bytes_of(gib: f64) -> u64 {
+    (gib * f64::from(1 << 30)) as u64
 }
 
 /// The phases of one server at one size.
@@ -117,8 +123,7 @@ impl Life<'_> {
         let n_keys = self.n_keys;
         prepare_probe(self.server.port())?;
         self.measure(Phase::Load, |server| {
-            send(server.port(), 0..n_keys, None, |number| set_session(number, DAY_MS))?;
-            server.settle()
+            send(server.port(), 0..n_keys, None, |number| set_session(number, DAY_MS))
         })?;
         let cost = self.server.measure_restart(RESTART_TIME)?;
         self.record(cost);
@@ -145,7 +150,7 @@ impl Life<'_> {
             let limit = |number| set(&format!("rate:{number}"), "1", 1_000);
             send(server.port(), 0..N_SMALL_KEYS, None, limit)?;
             sleep(Duration::from_secs(seconds / 2));
-            server.settle()
+            Ok(())
         })
     }
 
@@ -175,12 +180,14 @@ impl Life<'_> {
 
     /// Gives old sessions the TTLs with which they expire at the rate of the new ones.
     fn churn(&mut self, seconds: u64) -> anyhow::Result<Vec<Figure>> {
-        let n_churned = (CHURN_RATE * seconds).min(self.n_keys);
+        let n_churned = CHURN_RATE * seconds;
         let n_keys = self.n_keys;
+        let n_old = n_churned.min(n_keys);
+        let lifetime_ms = n_keys * 1_000 / CHURN_RATE;
         // This leaves time to write 20,000 of them a second.
-        let lead = Duration::from_millis(n_churned / 20);
+        let lead = Duration::from_millis(n_old / 20);
         let first_due = Instant::now() + lead;
-        send(self.server.port(), 0..n_churned, None, |number| {
+        send(self.server.port(), 0..n_old, None, |number| {
             let due = first_due + Duration::from_millis(number * 1_000 / CHURN_RATE);
             let ttl = due.saturating_duration_since(Instant::now());
             set_session(number, (ttl.as_millis() as u64).max(1))
@@ -191,9 +198,14 @@ impl Life<'_> {
         self.measure(Phase::Churn, |server| {
             for first in (n_keys..n_keys + n_churned).step_by(10 * CHURN_RATE as usize) {
                 let numbers = first..(first + 10 * CHURN_RATE).min(n_keys + n_churned);
-                send(server.port(), numbers, Some(CHURN_RATE), |it| set_session(it, DAY_MS))?;
+                send(server.port(), numbers, Some(CHURN_RATE), |it| set_session(it, lifetime_ms))?;
                 if let Some(cluster) = server.cluster() {
-                    max_backlog = max_backlog.max(cluster.status()?.expiry_backlog_seconds()?);
+                    let backlog = cluster.status()?.expiry_backlog_seconds()?;
+                    max_backlog = max_backlog.max(backlog);
+                    if (first - n_keys).is_multiple_of(60 * CHURN_RATE) {
+                        let used_mb = server.disk.used_bytes()? / 1e6;
+                        println!("churn: a backlog of {backlog} s, and {used_mb:.0} MB on disk");
+                    }
                 }
             }
             Ok(())

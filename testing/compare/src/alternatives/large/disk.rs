@@ -41,8 +41,9 @@ pub(super) struct DiskCounts {
 }
 
 impl CloudDisk {
-    pub(super) fn new(directory: &Path, n_bytes: u64) -> anyhow::Result<Self> {
-        let image = directory.join("image");
+    /// Creates the directory `mount`, and the disk's image beside it.
+    pub(super) fn new(mount: &Path, n_bytes: u64) -> anyhow::Result<Self> {
+        let image = mount.with_extension("image");
         File::create(&image)?.set_len(n_bytes)?;
         let format = ["-q", "-m0", "-N65536", "-Enodiscard,lazy_itable_init=0,lazy_journal_init=0"];
         output_of(command("mkfs.ext4", TIMEOUT).args(format).arg(&image))?;
@@ -50,8 +51,7 @@ impl CloudDisk {
         let device = output_of(command("losetup", TIMEOUT).args(attach).arg(&image))?;
         let device = PathBuf::from(device.trim());
         let system = Path::new("/sys/block").join(device.file_name().context("no loop device")?);
-        let mut disk =
-            Self { mount: directory.join("mount"), device, system, settings: Vec::new() };
+        let mut disk = Self { mount: mount.to_owned(), device, system, settings: Vec::new() };
         fs::create_dir(&disk.mount)?;
         output_of(command("mount", TIMEOUT).arg("-onoatime").arg(&disk.device).arg(&disk.mount))?;
         for (name, value) in QUEUE_SETTINGS {

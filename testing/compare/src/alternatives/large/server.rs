@@ -1,6 +1,7 @@
 //! Shell. One server on its disk and under its memory limit, and the meters around each phase.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,6 +11,7 @@ use anyhow::{Context as _, anyhow};
 use testkit::cgroup::Cgroup;
 use testkit::try_until;
 
+use super::bytes_of;
 use super::clients::probe;
 use super::costs::{Cost, Phase};
 use super::disk::{CloudDisk, DiskCounts};
@@ -50,7 +52,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts a server on a new disk in `directory`, which has room for four times the data.
+    /// Starts a server on a new disk in `directory`, which the data fills to about half.
     pub(super) fn new(
         product: Product,
         program: &Path,
@@ -58,9 +60,9 @@ impl Server {
         gib: f64,
         memory_mib: u64,
     ) -> anyhow::Result<Self> {
-        let disk = CloudDisk::new(directory, ((4.0 * gib + 4.0) * f64::from(1 << 30)) as u64)?;
+        let disk = CloudDisk::new(&directory.join("mount"), bytes_of(2.5 * gib + 2.0))?;
         let cgroup = Cgroup::create("large", memory_mib).context("a memory limit needs root")?;
-        let launcher = wrap(&cgroup, program, directory)?;
+        let launcher = wrap(&cgroup, &as_in_a_pod(program, directory)?, directory)?;
         let mut server =
             Self { running: None, _cgroup: cgroup, disk, product, launcher, memory_mib, gib };
         server.start()?;
@@ -178,6 +180,10 @@ impl Server {
             is_done.store(true, Ordering::Relaxed);
             worked.and(prober.join().map_err(|_| anyhow!("the client panicked"))?)
         })?;
+        if matches!(phase, Phase::Load | Phase::SmallKeysExpire) {
+            // Without the client, because a busy shard spreads its counting over many minutes.
+            self.settle()?;
+        }
         let seconds = started.elapsed().as_secs_f64();
         self.disk.sync()?;
         let after = self.counts()?;
@@ -197,4 +203,13 @@ impl Server {
             used_bytes: self.disk.used_bytes()?,
         })
     }
+}
+
+/// Returns a script that runs the program with a nice value. That keeps `ringkv local` from choosing
+/// batch scheduling, which pods do not have, and with which a request never preempts a scan.
+fn as_in_a_pod(program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
+    let path = directory.join("niced");
+    fs::write(&path, format!("#!/bin/sh\nexec nice -n1 '{}' \"$@\"\n", program.display()))?;
+    fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+    Ok(path)
 }
