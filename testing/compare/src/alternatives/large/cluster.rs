@@ -65,7 +65,7 @@ struct PlannedVolume {
 /// The fields are dropped in this order.
 struct Hosts {
     cluster: LocalCluster,
-    _disks: Vec<CloudDisk>,
+    disks: Vec<CloudDisk>,
     directory: TempDir,
     n_documents: u64,
 }
@@ -100,20 +100,17 @@ impl LargeClusterBenchmark {
             "--separate-processes --replication-factor {n_replicas} --durability everysec \
              --cache-bytes 128m"
         );
-        let cluster = LocalCluster::start(
-            setup.program,
-            directory.path(),
-            "data",
-            n_shards.into(),
-            &options,
-        )?;
+        let cluster =
+            LocalCluster::start(setup.program, directory.path(), "", n_shards.into(), &options)?;
         let n_documents = bytes_of(self.gib) * u64::from(n_shards) / DOCUMENT_BYTES;
-        let hosts = Hosts { cluster, _disks: disks, directory, n_documents };
+        let hosts = Hosts { cluster, disks, directory, n_documents };
         hosts.wait_until_in_sync()?;
         let started = Instant::now();
         send(hosts.cluster.port, 0..n_documents, None, set_document)?;
         hosts.wait_until_in_sync()?;
-        println!("loaded {n_documents} documents in {:.0?}", started.elapsed());
+        let used_mb = hosts.disks.first().context("no disk")?.used_bytes()? / 1e6;
+        let took = started.elapsed();
+        println!("loaded {n_documents} documents in {took:.0?}; kv-0 uses {used_mb:.0} MB");
         Ok(hosts)
     }
 }

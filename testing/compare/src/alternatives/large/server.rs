@@ -205,8 +205,8 @@ impl Server {
     }
 }
 
-/// Returns a script that runs the program with a nice value. That keeps `ringkv local` from choosing
-/// batch scheduling, which pods do not have, and with which a request never preempts a scan.
+/// Returns a script that runs the program with a nice value. That keeps `ringkv local` from
+/// choosing batch scheduling, which pods do not have, and with which no request preempts a scan.
 fn as_in_a_pod(program: &Path, directory: &Path) -> anyhow::Result<PathBuf> {
     let path = directory.join("niced");
     fs::write(&path, format!("#!/bin/sh\nexec nice -n1 '{}' \"$@\"\n", program.display()))?;
