@@ -21,8 +21,8 @@ use crate::maintenance::sleep_unless_draining;
 /// A step ends after this many records, including removed ones that await compaction. The data
 /// thread judges them all between two commands.
 const MAX_STEP_RECORDS: usize = 512;
-/// A record counts for at most this in the budget of reads, because a longer value is not read.
-const MAX_READ_BYTES: u64 = 4 << 10;
+/// A step counts for at most this in the budget of reads, because large values are not read.
+const MAX_STEP_BYTES: u64 = 2 << 20;
 /// Pause after a step that has met keys that cannot be evicted now, or records that cannot be read.
 const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 /// Pause after a lap during which no write was committed. Uncommitted writes count against the
@@ -60,13 +60,13 @@ impl EvictionScan {
             let ((scanned, has_failed), last) = shell::blocking::run(work).await.ok()?;
             cursors = last;
             let written_at_lap = scanned.ends_lap.then_some(scanned.written);
-            let n_bytes = scanned.found.iter().map(|it| it.n_bytes.min(MAX_READ_BYTES)).sum();
+            let n_bytes = scanned.found.iter().map(|it| it.n_bytes).sum();
             let evict = |is_blocked| EvictionRequest::Evict { scanned, is_blocked };
             if self.request(evict).await? || has_failed {
                 tokio::time::sleep(BLOCKED_PAUSE).await;
             }
             if can_wait {
-                let pause = self.store.charge_background_read(n_bytes);
+                let pause = self.store.charge_background_read(MAX_STEP_BYTES.min(n_bytes));
                 if !pause.is_zero() {
                     sleep_unless_draining(&drain, pause).await.then_some(())?;
                 }
