@@ -173,8 +173,9 @@ struct Counter {
     flushes: Flushes,
     /// When the store's budget for background reads allows the next step.
     paused_until: Instant,
-    /// The store's total writes at the start of the last round.
+    /// The store's total writes and removals at the start of the last round.
     n_writes: u64,
+    n_removals: u64,
     /// Whether the last report holds until the next write or change of ownership.
     is_settled: bool,
     /// The pace of the last round.
@@ -193,6 +194,7 @@ impl Counter {
             flushes: Flushes::default(),
             paused_until: Instant::now(),
             n_writes: 0,
+            n_removals: 0,
             is_settled: true,
             pace: Pace::Quiet,
         }
@@ -234,8 +236,10 @@ impl Counter {
     /// Counts outdated slices for as long as the budget allows, or until `should_stop` is true.
     fn count(&mut self, round: &Round, should_stop: impl FnMut() -> bool) -> Report {
         if let Some(owned) = &round.owned {
-            if !owned.is_empty() && self.persistence.restore(&self.store, &mut self.slices) {
-                self.credit = Credit::restored(self.slices.uncounted(), self.slices.size());
+            if !owned.is_empty()
+                && let Some(credit) = self.persistence.restore(&self.store, &mut self.slices)
+            {
+                self.credit = credit;
             }
             self.slices.set_owned(owned);
         }
@@ -253,15 +257,26 @@ impl Counter {
         self.pace = pace;
         self.budget.refill(round.elapsed);
         self.credit.refill(round.elapsed);
-        self.credit.earn(n_owned_writes, self.slices.size());
+        let n_earlier = mem::replace(&mut self.n_removals, writes.removals());
+        let n_removals = n_owned_writes.min(self.n_removals - n_earlier);
+        self.credit.earn(n_owned_writes, n_removals, self.slices.size());
         self.scan_slices(round.now_ms, should_stop);
 
         let (stored, large_keys) = self.slices.end_round();
         let is_moving = n_owned_writes < n_writes;
+        if self.slices.has_new_large_keys() {
+            self.credit.resume();
+        }
         let needs_writes = self.credit.is_exhausted() && !self.scans_for_free();
         self.is_settled = (self.slices.is_exact() || needs_writes) && !is_moving;
         self.credit.limit_to(self.slices.uncounted(), self.slices.size());
-        self.persistence.save(&self.store, &mut self.slices, round.elapsed, n_owned_writes);
+        self.persistence.save(
+            &self.store,
+            &mut self.slices,
+            self.credit,
+            round.elapsed,
+            n_owned_writes,
+        );
         Report { stored, large_keys, is_partial: is_moving || !self.slices.is_complete() }
     }
 
@@ -286,7 +301,12 @@ impl Counter {
                 self.credit.spend(n_bytes);
             }
             let charged_bytes = if is_first_count { n_bytes / FIRST_COUNT_SPEED } else { n_bytes };
-            self.paused_until = Instant::now() + self.store.charge_background_read(charged_bytes);
+            let pause = self.store.charge_background_read(charged_bytes);
+            // If every pause ended the round, any other reader would take nearly all of the budget.
+            match started.elapsed() + pause < MAX_ROUND_TIME {
+                true => shell::blocking::sleep(pause),
+                false => self.paused_until = Instant::now() + pause,
+            }
             let step = step.unwrap_or_else(|error| {
                 error.log_or_exit("cannot count keys");
                 Step::Failed
@@ -341,7 +361,7 @@ fn scan(store: &Store, recount: &mut Recount, now_ms: u64) -> Result<Step, Store
     Ok(Step::Finished)
 }
 
-/// Estimates what a record takes on disk. A TTL stores its key again, in the expiry index.
+/// Estimates what a record takes in uncompressed blocks. A TTL stores its key again, in the index.
 fn stored_bytes(key: &RecordKey, record: &LazyRecord, has_ttl: bool) -> u64 {
     let entry_bytes = key.as_bytes().len() + ENTRY_OVERHEAD_BYTES;
     ((1 + usize::from(has_ttl)) * entry_bytes + record.stored_bytes()) as u64

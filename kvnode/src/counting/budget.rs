@@ -16,7 +16,7 @@ const RECORDS_PER_WRITE: u64 = 4;
 /// What may be scanned without writes, so that a few new keys show soon even in a large shard.
 const FREE_BYTES_PER_SECOND: f64 = 16.0 * 1024.0;
 const MAX_FREE_BYTES: f64 = 8.0 * 1024.0 * 1024.0;
-/// The most that evenly spread writes save up. So large a sample estimates the other slices well.
+/// The most that writes save up for a sample, unless [`Uncounted::n_sampled_bytes`] is more.
 const MAX_SAVED_BYTES: f64 = 256.0 * 1024.0 * 1024.0;
 
 /// The records that a scan passes, and the bytes that it reads.
@@ -61,32 +61,31 @@ impl Sum for ScanSize {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Uncounted {
     pub(super) n_writes: u64,
-    /// Those to slices that have unusually many, and cannot be estimated from other slices.
+    /// Those to slices that have unusually many, and cannot be estimated from a sample of others.
     pub(super) n_concentrated: u64,
+    /// The size of enough slices for such a sample.
+    pub(super) n_sampled_bytes: u64,
 }
 
 /// The bytes that a large shard may scan, which keeps that cost in proportion to its writes.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Credit {
     n_bytes: f64,
+    /// The part that removals have paid for. A sample would leave an emptied database some keys.
+    n_removal_bytes: f64,
     /// Whether it has run out since the last write. An idle shard then reads nothing more.
     is_exhausted: bool,
 }
 
 impl Credit {
-    /// The credit of a process that has restored the counts of an earlier one.
-    pub(super) fn restored(uncounted: Uncounted, shard: ScanSize) -> Self {
-        let n_bytes = MAX_FREE_BYTES + Self::of_writes(uncounted.n_concentrated, shard);
-        Self { n_bytes, is_exhausted: false }
-    }
-
     pub(super) fn refill(&mut self, elapsed: Duration) {
         let refilled = self.n_bytes + FREE_BYTES_PER_SECOND * elapsed.as_secs_f64();
         self.n_bytes = refilled.min(MAX_FREE_BYTES).max(self.n_bytes);
     }
 
-    /// Adds the credit for writes to a shard of this size.
-    pub(super) fn earn(&mut self, n_writes: u64, shard: ScanSize) {
+    /// Adds the credit for writes, which include the removals, to a shard of this size.
+    pub(super) fn earn(&mut self, n_writes: u64, n_removals: u64, shard: ScanSize) {
+        self.n_removal_bytes += Self::of_writes(n_removals, shard);
         self.n_bytes += Self::of_writes(n_writes, shard);
         self.is_exhausted &= n_writes == 0;
     }
@@ -97,6 +96,7 @@ impl Credit {
 
     pub(super) fn spend(&mut self, n_bytes: u64) {
         self.n_bytes -= n_bytes as f64;
+        self.n_removal_bytes -= n_bytes as f64;
         self.is_exhausted = self.n_bytes <= 0.0;
     }
 
@@ -104,12 +104,19 @@ impl Credit {
     /// bulk load would otherwise pay for scanning the whole shard again and again.
     pub(super) fn limit_to(&mut self, uncounted: Uncounted, shard: ScanSize) {
         let earned = MAX_FREE_BYTES + Self::of_writes(uncounted.n_writes, shard);
-        let needed = MAX_SAVED_BYTES + Self::of_writes(uncounted.n_concentrated, shard);
-        self.n_bytes = self.n_bytes.min(earned).min(needed);
+        let for_sample = MAX_SAVED_BYTES.max(uncounted.n_sampled_bytes as f64);
+        let needed = for_sample + Self::of_writes(uncounted.n_concentrated, shard);
+        self.n_removal_bytes = self.n_removal_bytes.clamp(0.0, earned);
+        self.n_bytes = self.n_bytes.min(earned).min(needed + self.n_removal_bytes);
     }
 
     pub(super) fn is_positive(&self) -> bool {
         self.n_bytes > 0.0 && !self.is_exhausted
+    }
+
+    /// Lets the free credit be used again without a write.
+    pub(super) const fn resume(&mut self) {
+        self.is_exhausted = false;
     }
 
     /// Whether only another write can make it positive.

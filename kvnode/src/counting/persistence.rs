@@ -1,8 +1,8 @@
 //! Shell. Stores the counts of a large shard, so that a restart or a failover does not scan it.
 //!
 //! A slice's count is stored as JSON, with the ranges that it covers. One more value, the
-//! [`Summary`], has what these lack. All are absolute, because a log entry may be replayed. They are
-//! only estimates: the writes of the last seconds before a crash are unknown.
+//! [`Summary`], has what these lack. All are absolute, because a log entry may be replayed. They
+//! are only estimates: the writes of the last seconds before a crash are unknown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use ring::{Feature, RangeSet};
 use serde::{Deserialize, Serialize};
 use store::{Store, StoreError};
 
+use super::budget::Credit;
 use super::contents::Contents;
 use super::slices::Slices;
 use super::tally::Tally;
@@ -26,8 +27,10 @@ const MAX_COMMIT_SLICES: usize = 128;
 struct Summary {
     /// The writes that each slice's count lacks, by the slice's number.
     writes: BTreeMap<u16, u64>,
-    /// The estimate for all slices, including those writes.
+    /// The estimate for the stored slices, including those writes.
     totals: Tally,
+    /// What those writes have paid for, and has yet to be scanned.
+    credit: Credit,
 }
 
 #[derive(Debug, Default)]
@@ -41,17 +44,17 @@ pub(super) struct Persistence {
 }
 
 impl Persistence {
-    /// The first call loads the stored counts. It returns whether there are any.
-    pub(super) fn restore(&mut self, store: &Store, slices: &mut Slices) -> bool {
+    /// The first call loads the stored counts. If there are any, it returns their credit.
+    pub(super) fn restore(&mut self, store: &Store, slices: &mut Slices) -> Option<Credit> {
         if std::mem::replace(&mut self.is_restored, true) {
-            return false;
+            return None;
         }
         // A count that is unreadable or malformed is simply taken again.
         let stored = store.tallies().map_err(|error| error.log_or_exit("cannot read key counts"));
         let stored = stored.unwrap_or_default();
         let summary = stored.iter().find(|(slice, _)| slice.is_none());
         let summary = summary.and_then(|(_, json)| serde_json::from_slice(json).ok());
-        let Some(Summary { writes, totals }) = summary else { return false };
+        let Summary { writes, totals, credit } = summary?;
         for (slice, json) in stored {
             if let Some(slice) = slice
                 && let Ok((ranges, contents)) =
@@ -68,7 +71,7 @@ impl Persistence {
         }
         slices.end_restoring(totals);
         self.is_active = true;
-        true
+        Some(credit)
     }
 
     /// Whether a later [`Self::save`] has something to store even if nothing else happens.
@@ -81,6 +84,7 @@ impl Persistence {
         &mut self,
         store: &Store,
         slices: &mut Slices,
+        credit: Credit,
         elapsed: Duration,
         n_writes: u64,
     ) {
@@ -94,20 +98,21 @@ impl Persistence {
         self.is_active = self.is_active || stored_version(store).allows(Feature::StoredCounts);
         if self.is_active {
             self.is_outdated = false;
-            commit(store, slices)
+            commit(store, slices, credit)
                 .unwrap_or_else(|error| error.log_or_exit("cannot store key counts"));
         }
     }
 }
 
-fn commit(store: &Store, slices: &mut Slices) -> Result<(), StoreError> {
+fn commit(store: &Store, slices: &mut Slices, credit: Credit) -> Result<(), StoreError> {
     let changed = slices.take_changed().map(|(slice, count)| (Some(slice), count.and_then(json)));
     for counts in changed.collect::<Vec<_>>().chunks(MAX_COMMIT_SLICES) {
         store.put_tallies(counts.iter().cloned())?;
     }
     // This goes last. After a crash in between, a slice is merely counted once too often.
     let writes = slices.uncounted_writes().map(|(slice, n_writes)| (slice.number(), n_writes));
-    let summary = Summary { writes: writes.collect(), totals: slices.totals().clone() };
+    let summary =
+        Summary { writes: writes.collect(), totals: slices.estimate_of_complete(), credit };
     store.put_tallies([(None, json(summary))])
 }
 

@@ -15,7 +15,7 @@ use super::budget::{ScanSize, Uncounted};
 use super::contents::Contents;
 use super::slots::LargestSlots;
 use super::tally::Tally;
-use super::trend::{Sample, Trend};
+use super::trend::{MIN_SAMPLES, Sample, Trend};
 
 /// A slice is urgent if it has this many times the average number of uncounted writes.
 const URGENT_WRITES_FACTOR: u64 = 4;
@@ -197,9 +197,9 @@ impl Slices {
         }
     }
 
-    /// The estimated totals as of the last round.
-    pub(super) const fn totals(&self) -> &Tally {
-        &self.totals
+    /// The estimate for the slices whose counts can be stored.
+    pub(super) fn estimate_of_complete(&self) -> Tally {
+        self.estimate(|state| state.is_complete)
     }
 
     /// Returns the slices whose count has changed, each with that count unless it has none now.
@@ -225,9 +225,20 @@ impl Slices {
     pub(super) fn uncounted(&self) -> Uncounted {
         let each = || self.uncounted_writes().map(|(_, n_writes)| n_writes);
         let n_writes = each().fold(0, u64::saturating_add);
-        let n_average = n_writes.div_ceil(self.slices.len().max(1) as u64);
-        let concentrated = each().filter(|it| *it / URGENT_WRITES_FACTOR > n_average);
-        Uncounted { n_writes, n_concentrated: concentrated.fold(0, u64::saturating_add) }
+        let n_slices = self.slices.len().max(1) as u64;
+        let concentrated =
+            each().filter(|it| *it / URGENT_WRITES_FACTOR > n_writes.div_ceil(n_slices));
+        Uncounted {
+            n_writes,
+            n_concentrated: concentrated.fold(0, u64::saturating_add),
+            n_sampled_bytes: (self.size().n_bytes / n_slices)
+                .saturating_mul(2 * MIN_SAMPLES as u64),
+        }
+    }
+
+    /// Whether a large key may have been added since its slice was counted.
+    pub(super) fn has_new_large_keys(&self) -> bool {
+        self.slices.values().any(|state| state.writes.large != state.counted_writes.large)
     }
 
     /// What a scan of all slices would take. A busy shard grows faster than it is counted.
@@ -387,15 +398,15 @@ impl Slices {
         if self.is_exact() {
             self.trend.reset();
         }
-        self.totals = self.estimate();
+        self.totals = self.estimate(|_| true);
         (self.totals.to_stored(), self.list_large_keys())
     }
 
-    fn estimate(&self) -> Tally {
+    fn estimate(&self, is_included: impl Fn(&SliceState) -> bool) -> Tally {
         let mut total = Tally::default();
         // Slices that were counted in the same round share their density, and so its change.
         let mut rounds = BTreeMap::new();
-        for state in self.slices.values() {
+        for state in self.slices.values().filter(|state| is_included(state)) {
             total.add_scaled(&state.contents.tally, 1.0);
             if !state.is_outdated() {
                 continue;
@@ -407,7 +418,7 @@ impl Slices {
             let (_, share, n_writes) =
                 rounds.entry(state.counted_in).or_insert((&state.density, 0.0, 0.0));
             *share += state.counted.share();
-            *n_writes += (state.writes.all - state.counted_writes.all) as f64;
+            *n_writes += state.n_new_writes() as f64;
         }
         for (density, share, n_writes) in rounds.into_values() {
             let change = self.trend.change_since(density);

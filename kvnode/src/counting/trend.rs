@@ -10,7 +10,7 @@ use store::Slice;
 use super::tally::Tally;
 
 /// If a round yields fewer samples, those of earlier rounds make up the difference.
-const MIN_SAMPLES: usize = 24;
+pub(super) const MIN_SAMPLES: usize = 24;
 /// If the samples have changed by this fraction, the change in density is applied in full. Smaller
 /// changes are damped, because they are comparable to the sampling error of the density.
 const SIGNIFICANT_CHANGE: f64 = 0.05;

@@ -65,6 +65,7 @@ pub struct Writes {
 /// a scan sees every write that was counted before the scan began.
 pub struct WriteCounts {
     total: AtomicU64,
+    removals: AtomicU64,
     slices: Box<[SliceCounts]>,
 }
 
@@ -77,12 +78,17 @@ struct SliceCounts {
 impl WriteCounts {
     pub(super) fn new() -> Self {
         let slices = (0..Slice::COUNT).map(|_| SliceCounts::default()).collect();
-        Self { total: AtomicU64::new(0), slices }
+        Self { total: AtomicU64::new(0), removals: AtomicU64::new(0), slices }
     }
 
     /// Returns the writes to all slices. Later calls of [`Self::of`] include them.
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Acquire)
+    }
+
+    /// Returns how many of the writes to all slices were removals.
+    pub fn removals(&self) -> u64 {
+        self.removals.load(Ordering::Acquire)
     }
 
     /// Returns the writes to one slice.
@@ -123,6 +129,9 @@ impl WriteCounts {
         let counts = &self.slices[Slice::of(point).0];
         if (key.len() + n_record_bytes) as u64 >= MIN_LARGE_KEY_BYTES {
             increment(&counts.large);
+        }
+        if n_record_bytes == 0 {
+            increment(&self.removals);
         }
         increment(&counts.all);
         increment(&self.total);

@@ -64,7 +64,7 @@ impl Shard {
     }
 
     fn n_keys(&self) -> f64 {
-        self.counter.slices.totals().n_keys()
+        self.counter.slices.estimate_of_complete().n_keys()
     }
 
     /// Writes pages, because a page needs no name that hashes to its point.
@@ -135,7 +135,8 @@ fn a_bulk_load_is_sampled_and_its_estimate_survives_a_restart() {
         assert!(is_close(&shard), "{} of {n_keys}", shard.n_keys());
         shard.restart();
         let n_steps = shard.settle();
-        assert!(n_steps <= 12 && !shard.counter.has_work(), "{n_steps} steps for {n_keys} keys");
+        // At most the slice that was being counted is started again.
+        assert!(n_steps <= 14 && !shard.counter.has_work(), "{n_steps} steps for {n_keys} keys");
         assert!(is_close(&shard), "{} of {n_keys}", shard.n_keys());
     }
 }
@@ -146,7 +147,7 @@ fn a_bulk_load_into_one_slice_is_counted_exactly_even_after_a_restart() {
     shard.write_keys(20_000, 1);
     shard.restart();
     shard.settle();
-    assert_eq!(shard.counter.slices.totals().to_stored().databases[&0].0, 20_000);
+    assert_eq!(shard.n_keys().round() as u64, 20_000);
 }
 
 #[test]
@@ -157,7 +158,38 @@ fn a_shard_that_outgrows_its_counts_is_not_taken_for_small() {
     let mut steps = 0..6;
     shard.counter.count(&round, || steps.next().is_none());
     shard.restart();
-    assert!(shard.settle() <= 12 && shard.n_keys() > 36_000.0, "{}", shard.n_keys());
+    shard.counter.count(&Round { owned: Some(shard.owned.clone()), ..round }, || true);
+    assert!(shard.counter.slices.is_complete() && shard.n_keys() > 36_000.0, "{}", shard.n_keys());
+}
+
+#[test]
+fn a_failover_during_a_first_count_does_not_count_the_new_ranges_twice() {
+    let mut shard = Shard::empty(ClusterVersion::NEWEST);
+    let half = RingRange::new(Point::MIN, Point((32 << 116) - 1)).unwrap().into();
+    let all = std::mem::replace(&mut shard.owned, half);
+    shard.settle();
+    shard.write_keys(200_000, 64);
+    shard.settle();
+    let round =
+        Round { elapsed: 10 * SECOND, n_commands: 0, owned: Some(all.clone()), now_ms: NOW_MS };
+    shard.counter.count(&round, || true);
+    shard.owned = all;
+    shard.restart();
+    shard.settle();
+    assert!((shard.n_keys() / 200_000.0 - 1.0).abs() < 0.05, "{}", shard.n_keys());
+}
+
+#[test]
+fn a_mass_deletion_is_counted_exactly() {
+    let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
+    shard.write(0..80_000);
+    shard.write_keys(60_000, 64);
+    shard.settle();
+    let records = shard.counter.store.scan_lazy(RingRange::FULL, None).map(|it| it.unwrap().0);
+    let removals = records.filter(|key| key.as_page().is_none()).map(Op::Remove);
+    shard.counter.store.commit(&removals.collect::<Vec<_>>()).unwrap();
+    shard.settle();
+    assert!(shard.counter.slices.is_exact(), "{} keys", shard.n_keys());
 }
 
 #[test]
@@ -178,7 +210,8 @@ fn the_next_leader_counts_the_writes_and_ranges_that_the_stored_counts_lack() {
 fn the_counts_of_cluster_version_0_5_stay_readable() {
     let mut shard = Shard::loaded(0, ClusterVersion::NEWEST);
     let count = include_str!("fixtures/tally_0_5.json");
-    let summary = r#"{"writes":{"0":2},"totals":[100000400.0,500002.0,7.0,100000400.0]}"#;
+    let summary = r#"{"writes":{"0":2},"totals":[100000400.0,500002.0,7.0,100000400.0],
+        "credit":{"n_bytes":-5.0,"n_removal_bytes":0.0,"is_exhausted":true}}"#;
     let stored = [(None, summary), (Slice::from_number(0), count)];
     shard
         .counter
