@@ -48,7 +48,11 @@ impl CacheSpace {
                 None => explicit,
                 Some(room) => {
                     let may_not_fit = Some(limit_bytes(explicit, room, 1.0)) < explicit;
-                    let compression = if may_not_fit { self.compression().await? } else { 1.0 };
+                    // The counts can lag, so a derived limit relies on the tables alone.
+                    let compression = match may_not_fit {
+                        true => self.compression().await?,
+                        false => self.store.table_statistics().compression(),
+                    };
                     Some(limit_bytes(explicit, room, compression))
                 }
             };
@@ -99,7 +103,7 @@ impl CacheSpace {
 
     fn is_prune_due(&self, n_new_writes: u64) -> bool {
         let tables = self.store.table_statistics();
-        self.metrics.eviction().is_some_and(|usage| tables.n_bytes > usage.limit_bytes)
+        self.metrics.eviction().is_some_and(|usage| tables.uncompressed_bytes > usage.limit_bytes)
             && n_new_writes * MAX_CHECKS_PER_WRITE >= tables.n_expiry_entries
     }
 }

@@ -212,10 +212,11 @@ impl Counter {
                 || since.elapsed() >= MAX_PROFILE_WAIT
         };
         for (request, _) in waiting.extract_if(.., is_due) {
+            let compression = self.store.table_statistics().compression();
             let _ = request.reply.send(Profile {
                 ring_share: self.slices.ring_share(),
                 bytes: self.slices.bytes_by_slot(),
-                stored: Some(self.slices.stored_bytes_by_slot()),
+                stored: Some(self.slices.stored_bytes_by_slot(compression)),
                 is_counted: self.slices.is_complete(),
                 ..Profile::default()
             });

@@ -196,7 +196,8 @@ impl Snapshots {
             tracing::info!(%id, pause_us, "took a snapshot");
         }
         self.shared.metrics.pause_seconds.observe(pause.as_secs_f64());
-        Ok(Confirmation { ranges, pause_us, table_bytes: self.store.table_statistics().n_bytes })
+        let table_bytes = self.store.table_statistics().uncompressed_bytes;
+        Ok(Confirmation { ranges, pause_us, table_bytes })
     }
 
     async fn await_marker(&self, pending: PendingCommit) -> Result<(), Problem> {

@@ -1,5 +1,6 @@
 //! Shell. Measures a shard's disk, memory and archiving, for its state and for its metrics.
 
+use engine::TableStatistics;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -61,6 +62,8 @@ impl UsageMeter {
             storage: Some(StorageUsage {
                 tables: tables.n_tables,
                 table_bytes: tables.n_bytes,
+                uncompressed_table_bytes: tables.uncompressed_bytes,
+                bytes_to_compress: tables.bytes_to_compress,
                 tombstones: tables.n_tombstones,
                 garbage_bytes: tables.garbage_bytes,
                 level0_runs: tables.n_l0_runs,
@@ -89,6 +92,41 @@ impl fmt::Debug for UsageMeter {
     }
 }
 
+/// The name, the description and the value of each gauge of the table files.
+fn table_gauges(tables: &TableStatistics) -> [(&'static str, &'static str, u64); 9] {
+    [
+        ("ringkv_tables", "Table files of the store.", tables.n_tables),
+        ("ringkv_table_bytes", "Size of the table files.", tables.n_bytes),
+        (
+            "ringkv_table_uncompressed_bytes",
+            "Size that the table files would have without compressed blocks.",
+            tables.uncompressed_bytes,
+        ),
+        (
+            "ringkv_table_bytes_to_compress",
+            "Size of the table files that are waiting for compression after an upgrade.",
+            tables.bytes_to_compress,
+        ),
+        ("ringkv_table_tombstones", "Deletions in the table files.", tables.n_tombstones),
+        (
+            "ringkv_garbage_bytes",
+            "Estimated space that compaction would free.",
+            tables.garbage_bytes,
+        ),
+        ("ringkv_level0_runs", "Flushes that are waiting for compaction.", tables.n_l0_runs),
+        (
+            "ringkv_index_bytes",
+            "Memory that the indexes of the table files need.",
+            tables.index_bytes,
+        ),
+        (
+            "ringkv_needed_cache_bytes",
+            "Cache size that would hold those indexes; 0 while they fit.",
+            tables.needed_cache_bytes.unwrap_or(0),
+        ),
+    ]
+}
+
 impl Collector for UsageMeter {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "1 while writes that add data are refused because the disk is full.";
@@ -98,26 +136,7 @@ impl Collector for UsageMeter {
         let tables = self.store.table_statistics();
         let log = self.store.retained_log();
         let usage = self.usage();
-        for (name, help, value) in [
-            ("ringkv_tables", "Table files of the store.", tables.n_tables),
-            ("ringkv_table_bytes", "Size of the table files.", tables.n_bytes),
-            ("ringkv_table_tombstones", "Deletions in the table files.", tables.n_tombstones),
-            (
-                "ringkv_garbage_bytes",
-                "Estimated space that compaction would free.",
-                tables.garbage_bytes,
-            ),
-            ("ringkv_level0_runs", "Flushes that are waiting for compaction.", tables.n_l0_runs),
-            (
-                "ringkv_index_bytes",
-                "Memory that the indexes of the table files need.",
-                tables.index_bytes,
-            ),
-            (
-                "ringkv_needed_cache_bytes",
-                "Cache size that would hold those indexes; 0 while they fit.",
-                tables.needed_cache_bytes.unwrap_or(0),
-            ),
+        for (name, help, value) in table_gauges(&tables).into_iter().chain([
             (
                 "ringkv_retained_log_bytes",
                 "Flushed log that is kept for an archiver or a lagging replica.",
@@ -138,7 +157,7 @@ impl Collector for UsageMeter {
                 "Time of the newest restore point; 0 if no archiver has reported one for a day.",
                 usage.and_then(|usage| usage.restorable_ms).unwrap_or(0) / 1_000,
             ),
-        ] {
+        ]) {
             encoder
                 .encode_descriptor(name, help, None, MetricType::Gauge)?
                 .encode_gauge(&value.cast_signed())?;

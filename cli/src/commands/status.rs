@@ -180,6 +180,7 @@ fn text(status: &Status) -> String {
         caveat,
     );
     text.extend(status.version.iter().map(|version| format!("{version}\n")));
+    text.extend(usage::compression_progress(status));
     for ColocatedDatabase { database, shard } in &status.colocated_databases {
         let shard = shard.as_deref().unwrap_or("an unreachable shard");
         text.push_str(&format!("database {database} is colocated on {shard}\n"));

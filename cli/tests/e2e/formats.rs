@@ -99,6 +99,22 @@ fn the_replicas_and_saved_options_of_0_4_0_open_whole() -> anyhow::Result<()> {
     })
 }
 
+/// These fixtures are those of 0.4.0, after cluster version 0.5 has compressed their tables.
+#[test]
+fn compressed_tables_open_whole_and_can_move() -> anyhow::Result<()> {
+    scenario(async {
+        for (fixture, before, after) in [("store-format-15", 2, 1), ("store-format-16", 3, 4)] {
+            let mut cluster = open(fixture, before).await?;
+            require_contents_of_0_3_0(&cluster).await?;
+            cluster.change("/scale", json!({ "servers": after })).await?;
+            cluster.wait_settled(after).await?;
+            require_contents_of_0_3_0(&cluster).await?;
+            cluster.stop().await?;
+        }
+        Ok(())
+    })
+}
+
 async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
     let mut cluster = LocalCluster::prepare(Options::shards(shards))?;
     fs::create_dir(&cluster.data)?;

@@ -278,13 +278,14 @@ impl Slices {
         Weights::new(self.totals.to_stored().bytes as f64, slots.collect())
     }
 
-    /// Like [`Self::bytes_by_slot`], for the bytes on disk.
-    pub(super) fn stored_bytes_by_slot(&self) -> Weights {
+    /// Like [`Self::bytes_by_slot`], for tables that shrink by the factor `compression`.
+    pub(super) fn stored_bytes_by_slot(&self, compression: f64) -> Weights {
         let all = || self.slices.values();
         let stored: f64 = all().map(|state| state.contents.stored_bytes).sum();
         let counted: f64 = all().map(|state| state.contents.tally.n_bytes()).sum();
         let slots = all().flat_map(|state| state.contents.stored_slots.within(&state.counted));
-        Weights::new(self.totals.n_bytes() * stored / counted.max(1.0), slots.collect())
+        let slots = slots.map(|(slot, n_bytes)| (slot, n_bytes / compression)).collect();
+        Weights::new(self.totals.n_bytes() * stored / counted.max(1.0) / compression, slots)
     }
 
     /// Forgets the stored bytes of each slice in which a flush has hidden most keys. Deleting those

@@ -11,6 +11,11 @@ const UNIT_BYTES: u64 = 1 << 20;
 const DEFAULT_SHARE: f64 = 0.5;
 /// The part that they may use under an explicit limit.
 const MAX_SHARE: f64 = 0.7;
+/// Compressed blocks raise a derived limit by at most this factor. Even if new data does not
+/// shrink at all, it then fits until the limit has followed.
+const MAX_COMPRESSION: f64 = 1.75;
+/// The factor changes in steps of this size, so that the limit rarely does.
+const COMPRESSION_STEP: f64 = 1.0 / 16.0;
 /// A volume that has no room for the cache divided by this is beyond the help of eviction.
 const FLOOR_DIVISOR: u64 = 16;
 /// The number of measurements for which a loss of room must last.
@@ -52,7 +57,9 @@ fn room_bytes(shard: &str, volumes: &Volumes) -> Option<u64> {
 /// only if it would fill a volume, and evicting can prevent that.
 pub(crate) fn limit_bytes(explicit: Option<u64>, room_bytes: u64, compression: f64) -> u64 {
     let part = |share: f64| ((share * room_bytes as f64) as u64 / UNIT_BYTES).max(1) * UNIT_BYTES;
-    explicit.map_or(part(DEFAULT_SHARE), |explicit| {
+    let gain =
+        (compression.clamp(1.0, MAX_COMPRESSION) / COMPRESSION_STEP).floor() * COMPRESSION_STEP;
+    explicit.map_or(part(DEFAULT_SHARE * gain), |explicit| {
         if room_bytes == 0 {
             explicit
         } else {

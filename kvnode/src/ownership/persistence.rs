@@ -98,7 +98,9 @@ pub(crate) fn raise_format(dir: &Path, stored: Result<Option<Bytes>, StoreError>
 }
 
 const fn generation_of(version: ClusterVersion) -> Generation {
-    if version.allows(Feature::Summaries) {
+    if version.allows(Feature::CompressedTables) {
+        Generation::Compressed
+    } else if version.allows(Feature::Summaries) {
         Generation::Summaries
     } else if version.allows(Feature::Collections) {
         Generation::Collections

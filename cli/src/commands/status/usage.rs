@@ -1,4 +1,4 @@
-//! Pure. The tables of `ringkv status` that show what the databases and the hosts use.
+//! Pure. The parts of `ringkv status` that show what the databases and the hosts use.
 
 use std::collections::BTreeMap;
 
@@ -48,14 +48,24 @@ pub(super) fn host_table(status: &Status) -> Option<String> {
     (!rows.is_empty()).then(|| humanize::table(&header, &rows))
 }
 
+/// Says how much the leaders have left to compress after an upgrade, if anything.
+pub(super) fn compression_progress(status: &Status) -> Option<String> {
+    let stores = || status.shards.iter().filter_map(|shard| shard.usage?.storage);
+    let left_bytes: u64 = stores().map(|store| store.bytes_to_compress).sum();
+    let total_bytes: u64 = stores().map(|store| store.uncompressed_table_bytes).sum();
+    let percent = (total_bytes.saturating_sub(left_bytes) * 100).checked_div(total_bytes)?;
+    let left = humanize::bytes(left_bytes);
+    (left_bytes > 0).then(|| format!("compressing older tables: {percent} %, {left} left\n"))
+}
+
 fn cell(figure: Option<u64>, format: fn(u64) -> String) -> String {
     figure.map_or_else(|| "-".to_owned(), format)
 }
 
 #[cfg(test)]
 mod tests {
-    use rebalance::{DatabaseStatus, VolumeStatus};
-    use shard_api::{MemoryUsage, Usage};
+    use rebalance::{DatabaseStatus, ShardStatus, VolumeStatus};
+    use shard_api::{MemoryUsage, StorageUsage, Usage};
 
     use super::*;
 
@@ -90,6 +100,26 @@ database   keys    bytes  commands/s     eviction  evicted  colocated
         let mut json = serde_json::to_value(Status::default()).unwrap();
         json.as_object_mut().unwrap().remove("databases").unwrap();
         assert_eq!(database_table(&serde_json::from_value(json).unwrap()), None);
+    }
+
+    #[test]
+    fn the_progress_of_compression_is_shown_until_it_is_complete() {
+        let progress = |left_mib: [u64; 2]| {
+            let shards = left_mib.map(|mib| {
+                let storage = Some(StorageUsage {
+                    uncompressed_table_bytes: 10 << 20,
+                    bytes_to_compress: mib << 20,
+                    ..StorageUsage::default()
+                });
+                ShardStatus {
+                    usage: Some(Usage { storage, ..Usage::default() }),
+                    ..ShardStatus::default()
+                }
+            });
+            compression_progress(&Status { shards: shards.into(), ..Status::default() })
+        };
+        assert_eq!(progress([5, 0]).unwrap(), "compressing older tables: 75 %, 5.0 MiB left\n");
+        assert_eq!(progress([0, 0]), None);
     }
 
     #[test]

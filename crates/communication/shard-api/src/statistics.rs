@@ -168,7 +168,11 @@ pub struct StorageUsage {
     pub tables: u64,
     /// Their size on disk.
     pub table_bytes: u64,
-    /// The number of deletions in them.
+    /// The size that they would have without compressed blocks.
+    pub uncompressed_table_bytes: u64,
+    /// The size of those that an earlier release has written, and that are waiting for compression.
+    pub bytes_to_compress: u64,
+    /// The number of deletions in the table files.
     pub tombstones: u64,
     /// The estimated space that compaction would free.
     pub garbage_bytes: u64,

@@ -29,6 +29,8 @@ const REVOKED: &str = "the sender's volume is nearly full; enlarge it";
 /// [`Generation::Summaries`]. Earlier releases refuse that file name. They would otherwise fail to
 /// recognize the references to blobs, and free the blobs.
 const SUMMARIES_FORMAT: &[u8] = b"14";
+/// The same for [`Generation::Compressed`].
+const COMPRESSED_FORMAT: &[u8] = b"16";
 
 /// A chunk of one file of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,8 +106,8 @@ impl UnreadTables {
 impl Checkpoint {
     /// Takes each tree with the name of its directory. The caller must ensure that no flush or
     /// compaction is running.
-    pub(crate) fn of<'a>(
-        trees: impl Iterator<Item = (String, &'a AnyTree)>,
+    pub(crate) fn of(
+        trees: impl Iterator<Item = (String, AnyTree)>,
         generation: Generation,
     ) -> io::Result<Self> {
         let (mut manifests, mut tables) = (Vec::new(), Vec::new());
@@ -119,10 +121,13 @@ impl Checkpoint {
             tables.extend(list.iter_tables().map(|table| (path(table), table.clone())));
         }
         let n_bytes = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
-        let format = (generation >= Generation::Summaries).then(|| CheckpointChunk {
-            path: FORMAT_FILE.to_owned(),
-            bytes: SUMMARIES_FORMAT.into(),
-        });
+        let format = match generation {
+            Generation::Plain | Generation::Collections => None,
+            Generation::Summaries => Some(SUMMARIES_FORMAT),
+            Generation::Compressed => Some(COMPRESSED_FORMAT),
+        };
+        let format =
+            format.map(|it| CheckpointChunk { path: FORMAT_FILE.to_owned(), bytes: it.into() });
         let tables = Arc::new(UnreadTables(Mutex::new(Some(tables))));
         Ok(Self { n_bytes, format, manifests, tables, reading: None })
     }
@@ -208,7 +213,8 @@ impl StagedCheckpoint for CheckpointStaging {
     fn add(&mut self, chunk: CheckpointChunk) -> io::Result<()> {
         if chunk.path == FORMAT_FILE {
             let unknown = || io::Error::other("the checkpoint has a newer format; upgrade ringkv");
-            return (chunk.bytes == SUMMARIES_FORMAT).then_some(()).ok_or_else(unknown);
+            let is_known = [SUMMARIES_FORMAT, COMPRESSED_FORMAT].contains(&&chunk.bytes[..]);
+            return is_known.then_some(()).ok_or_else(unknown);
         }
         if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != chunk.path) {
             file.sync_all()?;

@@ -47,11 +47,13 @@ pub enum Generation {
     Collections,
     /// Formats 13 and 14 add a [`Summary`](crate::Summary) to the reference to a blob.
     Summaries,
+    /// Formats 15 and 16 add SSTs with compressed blocks.
+    Compressed,
 }
 
 impl Generation {
     /// The newest generation that this release reads.
-    pub const NEWEST: Self = Self::Summaries;
+    pub const NEWEST: Self = Self::Compressed;
 
     /// A replica has a format of its own, because its WAL may contain uncommitted entries. The two
     /// numbers of a generation are more than one bit flip apart.
@@ -63,12 +65,14 @@ impl Generation {
             (Self::Collections, StoreMode::Replicated) => 12,
             (Self::Summaries, StoreMode::Unreplicated) => 13,
             (Self::Summaries, StoreMode::Replicated) => 14,
+            (Self::Compressed, StoreMode::Unreplicated) => 15,
+            (Self::Compressed, StoreMode::Replicated) => 16,
         }
     }
 
     /// Reverses [`Generation::format`].
     fn of(format: u32) -> Option<(Self, StoreMode)> {
-        [Self::Plain, Self::Collections, Self::Summaries]
+        [Self::Plain, Self::Collections, Self::Summaries, Self::Compressed]
             .into_iter()
             .flat_map(|it| [(it, StoreMode::Unreplicated), (it, StoreMode::Replicated)])
             .find(|(generation, mode)| generation.format(*mode) == format)

@@ -28,7 +28,11 @@ pub struct TableStatistics {
     pub n_tables: u64,
     /// Their size.
     pub n_bytes: u64,
-    /// The part of that size which a scan of all records reads.
+    /// The size that they would have without compressed blocks.
+    pub uncompressed_bytes: u64,
+    /// The size of those that have yet to be compressed. It is 0 until the format allows that.
+    pub bytes_to_compress: u64,
+    /// The part of their size which a scan of all records reads.
     pub scanned_bytes: u64,
     /// The number of tombstones in them.
     pub n_tombstones: u64,
@@ -44,6 +48,14 @@ pub struct TableStatistics {
     pub index_bytes: u64,
     /// The [`StoreConfig::cache_bytes`] that would hold them, if the present size does not.
     pub needed_cache_bytes: Option<u64>,
+}
+
+impl TableStatistics {
+    /// The factor by which compressed blocks shrink the SSTs, which is at least 1.
+    #[must_use]
+    pub fn compression(&self) -> f64 {
+        (self.uncompressed_bytes as f64 / self.n_bytes.max(1) as f64).max(1.0)
+    }
 }
 
 /// How much garbage a store puts up with.

@@ -38,6 +38,14 @@ impl LevelPolicy {
         Self { table_bytes, l0_trigger, ratios }
     }
 
+    /// The policy under which only the middle level at this position is due, down to one SST.
+    pub(crate) fn draining(table_bytes: u64, position: usize) -> Self {
+        let n_tables = f32::from(u8::MAX);
+        let mut ratios = vec![1.0; position.saturating_sub(1)];
+        ratios.extend([1.0 / n_tables, n_tables * n_tables, GROWTH_PER_LEVEL]);
+        Self { table_bytes, l0_trigger: u8::MAX, ratios }
+    }
+
     /// Lowers the first level's size to `l0_trigger` tables of `table_bytes`, and keeps the others.
     pub(crate) fn with_first_level(mut self, table_bytes: u64, l0_trigger: u8) -> Self {
         let before = self.targets().next().unwrap_or_default();
@@ -103,6 +111,17 @@ mod tests {
         for (n_levels, expected) in [(2, [48, 1_280, 12_800]), (3, [48, 512, 12_800])] {
             let policy = policy(8, n_levels, 4_096).with_first_level(3 * TABLE_BYTES, 1);
             assert_eq!(targets_mib(&policy, 3), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_chosen_level_is_drained() {
+        let sizes = [128, 670, 3_700, 30_720].map(|mib| mib << 20);
+        for position in [1, 2] {
+            assert_eq!(
+                LevelPolicy::draining(TABLE_BYTES, position).fullest(&sizes),
+                Some(position)
+            );
         }
     }
 

@@ -103,14 +103,20 @@ pub(super) fn unpack(stored: Bytes) -> Result<Bytes, Malformed> {
         [MARKER, VERBATIM, ..] => Ok(stored.slice(2..)),
         [MARKER, LZ4, rest @ ..] => {
             let (length, block) = rest.split_first_chunk().ok_or(Malformed)?;
-            let length = usize::try_from(u32::from_be_bytes(*length)).ok();
-            let length = length.filter(|it| it / MAX_EXPANSION <= block.len()).ok_or(Malformed)?;
-            let value = decompress(block, length).ok().filter(|value| value.len() == length);
-            value.map(Bytes::from).ok_or(Malformed)
+            decompress_exactly(block, u32::from_be_bytes(*length))
         }
         [MARKER, ..] => Err(Malformed),
         _ => Ok(stored),
     }
+}
+
+/// Decompresses an LZ4 block that must yield `length` bytes.
+#[inline]
+pub(super) fn decompress_exactly(block: &[u8], length: u32) -> Result<Bytes, Malformed> {
+    let length = usize::try_from(length).ok();
+    let length = length.filter(|it| it / MAX_EXPANSION <= block.len()).ok_or(Malformed)?;
+    let value = decompress(block, length).ok().filter(|value| value.len() == length);
+    value.map(Bytes::from).ok_or(Malformed)
 }
 
 /// Returns what is stored in place of a value that is in the blob tree.

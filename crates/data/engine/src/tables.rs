@@ -4,6 +4,7 @@
 //! The library's memtables stay empty, because the engine flushes its own directly to SSTs.
 
 mod compact;
+mod compress;
 mod estimate;
 mod flush;
 mod migrate;
@@ -32,6 +33,7 @@ use super::read::table_list::{NEWEST, TableList, Tree};
 use super::tree_files::{BLOBS_DIR, is_current_manifest};
 use super::{ColumnFamily, ReadMode, Summary};
 use crate::StoreError;
+pub(super) use compress::CompressionPass;
 use estimate::Samples;
 pub(super) use rewrite::ReclaimPass;
 pub(super) use sweep::Swept;
@@ -78,9 +80,18 @@ impl Tables {
         *self.generation.lock()
     }
 
+    /// A tree that is in use starts to compress only at a later call.
     pub(super) fn raise_generation(&self, generation: Generation) {
         let mut current = self.generation.lock();
         *current = generation.max(*current);
+        if *current >= Generation::Compressed {
+            self.trees.iter().for_each(Tree::try_to_compress);
+        }
+    }
+
+    /// Whether all trees write the newest generation.
+    pub(super) fn is_newest(&self) -> bool {
+        self.trees.iter().all(Tree::compresses)
     }
 
     pub(super) fn read(
@@ -151,8 +162,8 @@ impl Tables {
     }
 
     /// All trees, with the blob tree last.
-    fn lsm_trees(&self) -> impl Iterator<Item = &AnyTree> {
-        self.trees.iter().map(|tree| &tree.lsm).chain([&self.blobs])
+    fn lsm_trees(&self) -> impl Iterator<Item = AnyTree> {
+        self.trees.iter().map(Tree::lsm).chain([self.blobs.clone()])
     }
 
     /// Runs an operation that writes SSTs. If it fails, deletes the files that it left behind,
@@ -195,7 +206,7 @@ impl Tables {
     /// references. No other thread may be writing SSTs.
     fn check_manifests(&self, failure: &dyn Display) -> Result<(), StoreError> {
         let is_on_disk =
-            |tree: &AnyTree| is_current_manifest(path_of(tree), tree.current_version().id());
+            |tree: AnyTree| is_current_manifest(path_of(&tree), tree.current_version().id());
         if self.lsm_trees().all(is_on_disk) {
             return Ok(());
         }
@@ -203,7 +214,7 @@ impl Tables {
     }
 
     fn next_table_ids(&self) -> Vec<TableId> {
-        self.lsm_trees().map(AnyTree::next_table_id).collect()
+        self.lsm_trees().map(|tree| tree.next_table_id()).collect()
     }
 
     /// Deletes the SST files with IDs from `first` on that the current manifest does not reference.
@@ -217,7 +228,7 @@ impl Tables {
             let is_listed = |id| list.iter_tables().any(|table| table.id() == id);
             for id in (first..tree.next_table_id()).filter(|id| !is_listed(*id)) {
                 let _ =
-                    std::fs::remove_file(path_of(tree).join(TABLES_FOLDER).join(id.to_string()));
+                    std::fs::remove_file(path_of(&tree).join(TABLES_FOLDER).join(id.to_string()));
             }
         }
     }
@@ -249,12 +260,12 @@ fn path_of(tree: &AnyTree) -> &Path {
 /// later. It cannot if it had started to write a new manifest, because either the old or the new
 /// manifest may then be current. No other thread may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
-    let next_manifest = format!("v{}", tree.lsm.current_version().id() + 1);
-    if error.is_no_space() || path_of(&tree.lsm).join(next_manifest).exists() {
+    let next_manifest = format!("v{}", tree.lsm().current_version().id() + 1);
+    if error.is_no_space() || path_of(&tree.lsm()).join(next_manifest).exists() {
         return error;
     }
     let detail = format!("compaction failed: {error}");
-    StoreError::Unreadable { path: path_of(&tree.lsm).to_owned(), detail }
+    StoreError::Unreadable { path: path_of(&tree.lsm()).to_owned(), detail }
 }
 
 #[cfg(test)]
@@ -272,7 +283,7 @@ mod tests {
         tables.flush_memtable(&memtable, false, || Ok(())).unwrap();
         let n_files = || std::fs::read_dir(dir.path().join("1/tables")).unwrap().count();
         let fail = |meanwhile: &dyn Fn()| {
-            let tree = &tables.trees[0].lsm;
+            let tree = &tables.trees[0].lsm();
             let failed = tables.write(|| {
                 flush::write_tables(tree, [flush::entry(b"key", None, 9)])?;
                 assert_eq!(n_files(), 2);

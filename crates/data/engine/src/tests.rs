@@ -2,6 +2,7 @@
 
 mod archive;
 mod blobs;
+mod compression;
 mod failure;
 mod frame;
 mod large;

@@ -29,6 +29,8 @@ pub enum Feature {
     ConfinedRoles,
     /// Key counts that are stored with a shard.
     StoredCounts,
+    /// Store formats 15 and 16: tables with compressed blocks.
+    CompressedTables,
 }
 
 impl Feature {
@@ -42,7 +44,7 @@ impl Feature {
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
             Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
-            Self::StoredCounts => ClusterVersion::V0_5,
+            Self::StoredCounts | Self::CompressedTables => ClusterVersion::V0_5,
         }
     }
 }

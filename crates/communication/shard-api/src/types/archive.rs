@@ -34,7 +34,7 @@ pub struct ClusterCut {
     pub instant: ClusterSnapshot,
     /// The IDs of the transactions whose intents count as applied.
     pub committed: BTreeSet<u64>,
-    /// The size of each shard's table files.
+    /// The size of each shard's table files without compressed blocks, as a restore writes them.
     pub table_bytes: BTreeMap<String, u64>,
 }
 

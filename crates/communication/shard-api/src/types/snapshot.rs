@@ -176,7 +176,7 @@ pub struct Confirmation {
     pub ranges: RangeSet,
     /// How long commands were held, in microseconds.
     pub pause_us: u64,
-    /// The size of the shard's table files.
+    /// The size of the shard's table files without compressed blocks.
     #[serde(default)]
     pub table_bytes: u64,
 }

@@ -22,7 +22,7 @@ const PAUSE_FACTOR: u32 = 50;
 const MAX_WAL_LOCK_WAIT: Duration = Duration::from_millis(100);
 /// A step may use one of this many equal shares of the free space. Replicas on the same volume
 /// collect at the same time, and must not fill the volume between them.
-const FREE_SPACE_SHARES: u64 = 12;
+pub(super) const FREE_SPACE_SHARES: u64 = 12;
 /// Intervals to skip after a collection that failed or may have left garbage behind.
 const BACKOFF_INTERVALS: u32 = 12;
 

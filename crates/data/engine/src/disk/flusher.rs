@@ -70,7 +70,7 @@ impl Shared {
 
     /// Packs values as the format of the enclosing store allows.
     pub(super) fn follow_format(&self) {
-        if self.tables.generation() < format::Generation::NEWEST
+        if !self.tables.is_newest()
             && let Some(Ok(generation)) = self.dir.parent().map(format::generation)
         {
             self.tables.raise_generation(generation);

@@ -13,7 +13,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, TableId};
+use lsm_tree::config::CompressionPolicy;
+use lsm_tree::{AbstractTree as _, AnyTree, CompressionType, SeqNo, TableId};
 use parking_lot::{Mutex, RwLock};
 
 use super::cache::{Priority, ReadCache};
@@ -34,7 +35,7 @@ const READER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::refresh`].
 pub(crate) struct Tree {
-    pub(crate) lsm: AnyTree,
+    lsm: Mutex<AnyTree>,
     /// The blob tree, if this tree's values are [packed](crate::packing).
     blobs: Option<AnyTree>,
     /// The priority of the last level's filters.
@@ -70,9 +71,30 @@ impl Tree {
         let (tables, refreshing) = (RwLock::default(), Mutex::default());
         let is_expiry = cf == ColumnFamily::Expiry;
         let last_priority = if is_expiry { Priority::Spare } else { Priority::LastFilters };
+        let lsm = Mutex::new(lsm);
         let tree = Self { lsm, blobs, last_priority, cache: Arc::clone(cache), tables, refreshing };
         *tree.tables.write() = Arc::new(tree.snapshot(&TableList::default(), false));
         tree
+    }
+
+    pub(crate) fn lsm(&self) -> AnyTree {
+        self.lsm.lock().clone()
+    }
+
+    /// Whether new SSTs get compressed blocks.
+    pub(crate) fn compresses(&self) -> bool {
+        block_compression(&self.lsm.lock()) != CompressionType::None
+    }
+
+    /// Compresses the blocks of later SSTs. lsm-tree's configuration can be changed only through
+    /// its last handle, so this does nothing while another thread has one from [`Tree::lsm`].
+    pub(crate) fn try_to_compress(&self) {
+        if let AnyTree::Standard(tree) = &mut *self.lsm.lock()
+            && let Some(config) =
+                Arc::get_mut(&mut tree.0).and_then(|it| Arc::get_mut(&mut it.config))
+        {
+            config.data_block_compression_policy = CompressionPolicy::all(CompressionType::Lz4);
+        }
     }
 
     /// Updates the snapshot after the tree or its blob tree has changed.
@@ -192,12 +214,18 @@ impl Tree {
             (runs, version.id(), version.level(0).map_or(0, |level| level.run_count()))
         };
         // Blobs are registered before the references to them, so they must be listed afterwards.
-        let (runs, number, n_l0_runs) = list(&self.lsm, &previous.runs, false);
+        let (runs, number, n_l0_runs) = list(&self.lsm(), &previous.runs, false);
         let blobs = self.blobs.as_ref().map(|lsm| list(lsm, previous.blob_runs(), true).0);
         let size = |runs: &[Run]| tables_of(runs).map(|it| it.n_bytes()).sum();
         let (n_bytes, blob_bytes) = (size(&runs), blobs.as_deref().map_or(0, size));
         TableList { number, runs, blobs: blobs.map(Arc::from), n_l0_runs, n_bytes, blob_bytes }
     }
+}
+
+/// How a tree compresses the data blocks of new SSTs, which is the same in all levels.
+pub(crate) fn block_compression(tree: &AnyTree) -> CompressionType {
+    let policy = &tree.tree_config().data_block_compression_policy;
+    policy.first().copied().unwrap_or(CompressionType::None)
 }
 
 impl TableList {
@@ -278,8 +306,8 @@ mod tests {
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);
-        let (tables, _) = tree.lsm.flush_to_tables([Ok(entry)].into_iter()).unwrap().unwrap();
-        tree.lsm.register_tables(&tables, None, None, &[], NEWEST).unwrap();
+        let (tables, _) = tree.lsm().flush_to_tables([Ok(entry)].into_iter()).unwrap().unwrap();
+        tree.lsm().register_tables(&tables, None, None, &[], NEWEST).unwrap();
         tree.refresh();
         tree.cache.rows.apply_flush([(Lookup::new(ColumnFamily::Records, b"key"), None)]);
     }
@@ -307,7 +335,8 @@ mod tests {
             (3, ValueType::Tombstone, None),
         ] {
             add(&tree, number, kind);
-            let locked = tree.lsm.get_version_history_lock();
+            let lsm = tree.lsm();
+            let locked = lsm.get_version_history_lock();
             let (sender, answer) = mpsc::channel();
             let reader = Arc::clone(&tree);
             thread::spawn(move || sender.send(found(&reader)));

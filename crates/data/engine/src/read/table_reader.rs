@@ -5,6 +5,7 @@
 //! index in memory, and makes a single read, which can be restricted to the page cache. If memory
 //! is short, it does without the filter first.
 
+mod block;
 mod fences;
 mod part;
 
@@ -12,21 +13,19 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lsm_tree::coding::Decode as _;
 use lsm_tree::table::block::decoder::ParsedItem as _;
-use lsm_tree::table::block::{BlockType, Header};
 use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::{Block, BlockHandle, DataBlock, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{
     CompressionType, GlobalTableId, InternalValue, KeyRange, SeqNo, Table, TreeId, UserKey,
 };
 use parking_lot::Mutex;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::cache::{Priority, ReadCache};
 use super::row_cache::Lookup;
 use crate::lsm_error::describe;
 use crate::{ReadMode, StoreError};
+use block::parse_data_block;
 use fences::Fences;
 use part::Part;
 
@@ -37,6 +36,8 @@ const INDEX_BYTES_PER_BLOCK: u64 = 12;
 pub(crate) struct TableReader {
     pub(crate) table: Table,
     id: GlobalTableId,
+    /// The size that the SST would have without compressed blocks.
+    pub(crate) uncompressed_bytes: u64,
     index: Part<Index>,
     filter: Part<Filter>,
     cache: Arc<ReadCache>,
@@ -76,6 +77,7 @@ impl TableReader {
         let index_bytes = table.metadata.data_block_count * INDEX_BYTES_PER_BLOCK;
         Self {
             id: (tree, table.id()).into(),
+            uncompressed_bytes: uncompressed_bytes(&table).unwrap_or(table.metadata.file_size),
             index: Part::new(of_index, index_bytes, cache),
             filter: Part::new(priority, table.filter_size().into(), cache),
             table,
@@ -96,6 +98,10 @@ impl TableReader {
         self.table.metadata.file_size
     }
 
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.table.metadata.data_block_compression != CompressionType::None
+    }
+
     /// Returns the SST's entry for a key, in which `None` is a tombstone.
     #[inline]
     pub(crate) fn get(
@@ -114,7 +120,7 @@ impl TableReader {
             let block = self.read_block(start.into(), (end - start) as usize, mode)?;
             let block = block.map_err(|error| self.error(&error))?;
             if let Some(entry) = block.point_read(lookup.key, SeqNo::MAX) {
-                return Ok(Some(value_of(entry, (end - start) as usize)));
+                return Ok(Some(value_of(entry, block.inner.size())));
             }
         }
         Ok(None)
@@ -182,7 +188,9 @@ impl TableReader {
         let files = &self.cache.files;
         let file = files.open(self.id, &self.table.path);
         match file.and_then(|file| files.read(&file, offset, n_bytes, mode)) {
-            Ok(Some(block)) => Ok(parse_data_block(&block.into())),
+            Ok(Some(block)) => {
+                Ok(parse_data_block(&block.into(), self.table.metadata.data_block_compression))
+            }
             Ok(None) => Err(StoreError::WouldBlock),
             Err(error) => Ok(Err(error.into())),
         }
@@ -277,23 +285,20 @@ pub(crate) fn data_blocks(table: &Table) -> lsm_tree::Result<Vec<KeyedBlockHandl
     Ok(blocks)
 }
 
+/// Reads a field of a compressed SST's metadata that lsm-tree writes, but does not parse.
+fn uncompressed_bytes(table: &Table) -> Option<u64> {
+    if table.metadata.data_block_compression == CompressionType::None {
+        return None;
+    }
+    let file = File::open(&*table.path).ok()?;
+    let metadata = Block::from_file(&file, table.regions.metadata, CompressionType::None).ok()?;
+    let field = DataBlock::new(metadata).point_read(b"user_data_size", SeqNo::MAX)?;
+    Some(u64::from_le_bytes(*field.value.first_chunk()?))
+}
+
 fn read_index(file: &File, handle: BlockHandle) -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
     let index = IndexBlock::new(Block::from_file(file, handle, CompressionType::None)?);
     Ok(index.iter().map(|item| item.materialize(index.as_slice())).collect())
-}
-
-/// Verifies a block as [`Block::from_file`] does. No SST has compressed blocks.
-fn parse_data_block(bytes: &Bytes) -> lsm_tree::Result<DataBlock> {
-    let mut rest = &bytes[..];
-    let header = Header::decode_from(&mut rest)?;
-    let (got, expected) = (lsm_tree::Checksum::from_raw(xxh3_128(rest)), header.checksum);
-    if got != expected {
-        return Err(lsm_tree::Error::ChecksumMismatch { got, expected });
-    }
-    if header.block_type != BlockType::Data {
-        return Err(lsm_tree::Error::InvalidHeader("Block"));
-    }
-    Ok(DataBlock::new(Block { header, data: bytes.slice_ref(rest).into() }))
 }
 
 /// Copies a value that would otherwise keep a much larger block in memory.

@@ -60,18 +60,11 @@ impl Tables {
     }
 
     fn reclaim_in(&self, cfs: &[ColumnFamily], pass: &mut ReclaimPass) -> Result<bool, StoreError> {
-        // Compact level 0 first, even if it has a single SST. The larger target size makes the next
-        // level score low in comparison.
-        let table_bytes = self.target_table_bytes;
-        let new_tables = |sizes: &[u64]| {
-            LevelPolicy::following(table_bytes, L0_TRIGGER, sizes)
-                .with_first_level(u64::from(RECLAIMED_TABLE_FACTOR) * table_bytes, 1)
-        };
-        let manifest = |cf: &ColumnFamily| self.trees[*cf as usize].lsm.current_version().id();
+        let manifest = |cf: &ColumnFamily| self.trees[*cf as usize].lsm().current_version().id();
         let manifests = Vec::from_iter(cfs.iter().map(manifest));
         let mut has_changed = false;
         for cf in cfs {
-            has_changed |= self.merge(&self.trees[*cf as usize], new_tables)?;
+            has_changed |= self.merge_new_tables(&self.trees[*cf as usize])?;
         }
         if has_changed {
             return Ok(true);
@@ -81,9 +74,7 @@ impl Tables {
         for cf in cfs {
             let outcome = self.rewrite_next(*cf, pass)?;
             if outcome == RewriteOutcome::Mergeable {
-                // With a threshold of 0, even the smallest level is merged into the next one.
-                let all = |_: &[u64]| LevelPolicy { table_bytes, l0_trigger: 0, ratios: vec![1.0] };
-                self.merge(&self.trees[*cf as usize], all)?;
+                self.merge_any_level(&self.trees[*cf as usize])?;
             }
             has_more |= outcome != RewriteOutcome::End;
         }
@@ -101,11 +92,7 @@ impl Tables {
     ) -> Result<bool, StoreError> {
         let tree = &self.trees[cf as usize];
         let table_bytes = self.target_table_bytes;
-        if tree.tables().n_bytes <= max_bytes.min(MAX_MERGED_MEMTABLES * table_bytes) {
-            self.change(tree, |tree| match tree.table_count() {
-                0 => Ok(()),
-                _ => tree.major_compact(table_bytes, NEWEST),
-            })?;
+        if self.merge_whole(tree, max_bytes)? {
             return Ok(false);
         }
         if !pass.is_draining && self.reclaim_in(&[cf], pass)? {
@@ -122,6 +109,44 @@ impl Tables {
         let was_draining = pass.is_draining;
         pass.is_draining = self.merge(tree, drain)?;
         Ok(was_draining || pass.is_draining)
+    }
+
+    /// Compacts level 0 even if it has a single SST, or else a level that is due. Returns whether
+    /// the tree changed.
+    pub(super) fn merge_new_tables(&self, tree: &Tree) -> Result<bool, StoreError> {
+        let table_bytes = self.target_table_bytes;
+        // The larger target size makes the next level score low in comparison.
+        self.merge(tree, |sizes| {
+            LevelPolicy::following(table_bytes, L0_TRIGGER, sizes)
+                .with_first_level(u64::from(RECLAIMED_TABLE_FACTOR) * table_bytes, 1)
+        })
+    }
+
+    /// Merges part of a level into the next, however small it is. Returns whether the tree changed.
+    pub(super) fn merge_any_level(&self, tree: &Tree) -> Result<bool, StoreError> {
+        let table_bytes = self.target_table_bytes;
+        self.merge(tree, |_| LevelPolicy { table_bytes, l0_trigger: 0, ratios: vec![1.0] })
+    }
+
+    /// Merges part of a middle level into the next, unless it is down to the size of one SST.
+    /// `position` counts from the first sorted level. Returns whether the tree changed.
+    pub(super) fn drain_level(&self, tree: &Tree, position: usize) -> Result<bool, StoreError> {
+        self.merge(tree, |_| LevelPolicy::draining(self.target_table_bytes, position))
+    }
+
+    /// Merges a sorted level with itself.
+    pub(super) fn rewrite_level(&self, tree: &Tree, number: u8) -> Result<bool, StoreError> {
+        self.change(tree, |tree| tree.compact(Arc::new(PullDown(number, number)), NEWEST))
+    }
+
+    /// Merges all SSTs of a tree if it is small, and has at most `max_bytes`. Returns whether so.
+    pub(super) fn merge_whole(&self, tree: &Tree, max_bytes: u64) -> Result<bool, StoreError> {
+        let table_bytes = self.target_table_bytes;
+        let is_small = tree.tables().n_bytes <= max_bytes.min(MAX_MERGED_MEMTABLES * table_bytes);
+        if is_small && tree.lsm().table_count() > 0 {
+            self.change(tree, |tree| tree.major_compact(table_bytes, NEWEST))?;
+        }
+        Ok(is_small)
     }
 
     /// Runs one leveled compaction if one is due and has room. `policy` gets the sizes of the
@@ -178,11 +203,11 @@ impl Tables {
         tree: &Tree,
         compact: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>,
     ) -> Result<bool, StoreError> {
-        let before = tree.lsm.current_version().id();
+        let before = tree.lsm().current_version().id();
         let compacted = self.write(|| {
-            compact(&tree.lsm)?;
+            compact(&tree.lsm())?;
             // Count it under the lock, for which a failed write may be waiting to clean up.
-            let is_new = tree.lsm.current_version().id() != before;
+            let is_new = tree.lsm().current_version().id() != before;
             self.n_compactions.fetch_add(u64::from(is_new), Ordering::Relaxed);
             Ok(())
         });
@@ -190,7 +215,7 @@ impl Tables {
             let _exclusive = self.writing.write();
             compaction_error(tree, error)
         })?;
-        let has_changed = tree.lsm.current_version().id() != before;
+        let has_changed = tree.lsm().current_version().id() != before;
         if has_changed {
             tree.refresh();
         }
@@ -208,7 +233,7 @@ impl Tables {
         for tree in self.trees.iter().filter(|tree| is_due(&tree.tables())) {
             // Exclude flushes, whose output would be ordered as older than the merged run.
             self.compact_exclusively(tree, || {
-                tree.lsm.compact(Arc::new(PullDown(0, 0)), NEWEST)?;
+                tree.lsm().compact(Arc::new(PullDown(0, 0)), NEWEST)?;
                 self.n_compactions.fetch_add(1, Ordering::Relaxed);
                 Ok(())
             })?;
@@ -220,7 +245,7 @@ impl Tables {
 }
 
 /// The number and the SSTs of each sorted level that has any, from the first to the last.
-fn sorted_levels(tree: &AnyTree) -> Vec<(u8, Vec<Table>)> {
+pub(super) fn sorted_levels(tree: &AnyTree) -> Vec<(u8, Vec<Table>)> {
     let version = tree.current_version();
     let levels = (0..).zip(version.iter_levels()).skip(1).filter(|(_, level)| !level.is_empty());
     let levels = levels.map(|(number, level)| {
@@ -229,7 +254,7 @@ fn sorted_levels(tree: &AnyTree) -> Vec<(u8, Vec<Table>)> {
     levels.collect()
 }
 
-fn n_bytes(tables: &[Table]) -> u64 {
+pub(super) fn n_bytes(tables: &[Table]) -> u64 {
     tables.iter().map(|table| table.metadata.file_size).sum()
 }
 

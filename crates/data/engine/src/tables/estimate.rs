@@ -34,16 +34,19 @@ pub(super) struct Samples {
 impl Tables {
     /// Sums up the metadata of the SSTs.
     pub(in super::super) fn statistics(&self, garbage_bytes: u64) -> TableStatistics {
+        let bytes_to_compress = self.bytes_to_compress();
         let lists = ColumnFamily::ALL.map(|cf| self.list(cf));
         let tables = || lists.iter().flat_map(|list| list.tables());
+        let with_blobs = || tables().chain(lists.iter().flat_map(|list| list.blob_tables()));
         let expiry = lists[ColumnFamily::Expiry as usize].tables();
         let index_bytes = self.cache.needed_index_bytes();
         TableStatistics {
             index_bytes,
             needed_cache_bytes: self.cache.needed_bytes().map(cache_bytes_with),
-            n_tables: tables().chain(lists.iter().flat_map(|list| list.blob_tables())).count()
-                as u64,
-            n_bytes: self.n_bytes(),
+            n_tables: with_blobs().count() as u64,
+            n_bytes: with_blobs().map(|reader| reader.n_bytes()).sum(),
+            uncompressed_bytes: with_blobs().map(|reader| reader.uncompressed_bytes).sum(),
+            bytes_to_compress,
             scanned_bytes: lists[ColumnFamily::Records as usize].n_bytes,
             n_tombstones: tables().map(|reader| reader.table.tombstone_count()).sum(),
             n_expiry_entries: expiry.map(|reader| reader.table.metadata.item_count).sum(),

@@ -85,7 +85,7 @@ impl Tables {
     pub(super) fn register(&self, cf: ColumnFamily, tables: &[Table]) -> lsm_tree::Result<()> {
         if !tables.is_empty() {
             let tree = &self.trees[cf as usize];
-            tree.lsm.register_tables(tables, None, None, &[], NEWEST)?;
+            tree.lsm().register_tables(tables, None, None, &[], NEWEST)?;
             tree.refresh();
         }
         Ok(())
@@ -135,7 +135,7 @@ impl Tables {
         let are_bare = oldest < Generation::Summaries;
         let value = if are_bare { Bytes::new() } else { Bytes::from_static(HAS_SUMMARIES) };
         let marker = entry(HAS_BLOBS_KEY, Some(value.clone()), number);
-        let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm, [marker])?;
+        let tables = write_tables(&self.trees[ColumnFamily::Meta as usize].lsm(), [marker])?;
         self.register(ColumnFamily::Meta, &tables)?;
         let key = Lookup::new(ColumnFamily::Meta, HAS_BLOBS_KEY);
         self.cache.rows.apply_flush([(key, Some(&value[..]))]);
@@ -193,7 +193,7 @@ fn write_entries(
         let stored = needed.map(|(position, (key, value))| {
             entry(&key.bytes, value.as_deref().map(|it| layout.stored(position, key, it)), number)
         });
-        write_tables(&tree.lsm, stored)
+        write_tables(&tree.lsm(), stored)
     };
     let (middle, end) = (entries.len() / 2, entries.len());
     if !parallel || end < MIN_PARALLEL_ENTRIES {

@@ -83,7 +83,7 @@ impl Tables {
                 .iter()
                 .filter(|(key, id, _)| list.blob_of(key).is_ok_and(|newest| newest == Some(*id)))
                 .map(|(key, id, summary)| entry(key, Some(reference(*id, summary)), number));
-            self.register(ColumnFamily::Records, &write_tables(&tree.lsm, entries)?)?;
+            self.register(ColumnFamily::Records, &write_tables(&tree.lsm(), entries)?)?;
             if summaries.last_key.is_none() {
                 self.mark_blobs(Generation::Summaries, number)?;
             }

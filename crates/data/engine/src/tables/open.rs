@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use lsm_tree::config::{
-    BlockSizePolicy, BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
-    RestartIntervalPolicy,
+    BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
+    PinningPolicy, RestartIntervalPolicy,
 };
 use lsm_tree::{AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
 use parking_lot::{Mutex, RwLock};
@@ -51,6 +51,8 @@ impl Tables {
             let files = TreeFiles::check(&dir)?;
             let config = Config::new(&dir, seqnos.clone(), SequenceNumberCounter::default())
                 .use_cache(Arc::clone(&blocks))
+                // The library's default would write SSTs that earlier releases cannot read.
+                .data_block_compression_policy(CompressionPolicy::disabled())
                 .use_descriptor_table(Some(Arc::clone(&descriptors)))
                 .filter_block_pinning_policy(PinningPolicy::all(false));
             configure(config).open().map_err(|error| files.blame(&dir, error))
@@ -98,8 +100,11 @@ impl Tables {
             max_merge_bytes: u64::MAX.into(),
             samples: Mutex::default(),
         };
-        let highest = tables.lsm_trees().filter_map(AnyTree::get_highest_persisted_seqno).max();
+        let highest = tables.lsm_trees().filter_map(|it| it.get_highest_persisted_seqno()).max();
         tables.seqnos.fetch_max(highest.map_or(1, |highest| highest + 1));
+        if tables.trees.iter().any(|tree| tree.tables().tables().any(|it| it.is_compressed())) {
+            tables.raise_generation(Generation::Compressed);
+        }
         Ok(tables)
     }
 }

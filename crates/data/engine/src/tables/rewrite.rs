@@ -15,13 +15,14 @@ use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, KeyRange, Table, UserK
 
 use super::open::{SORTED_FILTER, SORTED_RESTART_INTERVAL};
 use super::{NEWEST, Tables, Tree};
+use crate::read::table_list::block_compression;
 use crate::read::table_reader::data_blocks;
 use crate::{ColumnFamily, StoreError};
 
 /// An SST is rewritten if at least one in this many bytes is dead.
 const DEAD_BYTES_DIVISOR: u64 = 32;
 /// The longest key that lsm-tree accepts.
-const MAX_KEY_BYTES: usize = u16::MAX as usize;
+pub(super) const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 /// The progress of reclaiming space in all trees, carried from one step to the next.
 #[derive(Debug, Default)]
@@ -84,7 +85,7 @@ impl Tables {
 
 /// Processes the next last-level SST of the pass, and rewrites it if enough of it is dead.
 fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOutcome> {
-    let levels = tree.lsm.current_version();
+    let levels = tree.lsm().current_version();
     let last = levels.level_count().saturating_sub(1);
     // The copy passes through level 0, which must otherwise be empty.
     let is_l0_empty = levels.level(0).is_some_and(|first| first.is_empty());
@@ -103,11 +104,20 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
         pass.n_finished += 1;
         return Ok(RewriteOutcome::Kept);
     };
+    pass.last_key = Some(old.metadata.key_range.max().clone());
+    rewrite(tree, old)
+}
+
+/// Rewrites an SST of the last level if enough of it is dead, or if it lacks the compression that a
+/// copy would get. Level 0 must be empty.
+pub(super) fn rewrite(tree: &Tree, old: &Table) -> lsm_tree::Result<RewriteOutcome> {
+    let levels = tree.lsm().current_version();
+    let last = levels.level_count().saturating_sub(1);
     let range = &old.metadata.key_range;
-    pass.last_key = Some(range.max().clone());
-    let newer = (0..last).flat_map(tables).flat_map(|run| run.iter());
+    let newer = levels.iter_levels().take(last).flat_map(|it| it.iter()).flat_map(|run| run.iter());
     let Some(dead) = keys_within(newer, range)? else { return Ok(RewriteOutcome::Mergeable) };
-    if range.max().len() == MAX_KEY_BYTES || !is_worth_rewriting(old, &dead)? {
+    let is_outdated = old.metadata.data_block_compression != block_compression(&tree.lsm());
+    if range.max().len() == MAX_KEY_BYTES || !is_outdated && !is_worth_rewriting(old, &dead)? {
         return Ok(RewriteOutcome::Kept);
     }
 
@@ -120,16 +130,16 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<RewriteOu
         // Likewise, no key of an index or of metadata is another one followed by a zero.
         let beyond = [range.max().as_ref(), &[0]].concat();
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
-        let Some(copy) = write_for_last_level(&tree.lsm, live.chain([Ok(end)]))? else {
+        let Some(copy) = write_for_last_level(&tree.lsm(), live.chain([Ok(end)]))? else {
             return Ok(RewriteOutcome::Kept);
         };
-        tree.lsm.register_tables(&[copy], None, None, &[], NEWEST)?;
+        tree.lsm().register_tables(&[copy], None, None, &[], NEWEST)?;
     }
-    tree.lsm.drop_range(range.min().clone()..=range.max().clone())?;
+    tree.lsm().drop_range(range.min().clone()..=range.max().clone())?;
     // No newer SST has any of the copy's keys, so the copy can move below all of them. Even without
     // a copy, this step is needed to release the old SST.
     let last = u8::try_from(last).unwrap_or(u8::MAX);
-    tree.lsm.compact(Arc::new(MoveDown(0, last)), NEWEST)?;
+    tree.lsm().compact(Arc::new(MoveDown(0, last)), NEWEST)?;
     tree.refresh();
     Ok(RewriteOutcome::Replaced)
 }
@@ -147,6 +157,7 @@ fn write_for_last_level(
     let mut writer = Writer::new(path.clone(), id, level)?
         .use_partitioned_index()
         .use_partitioned_filter()
+        .use_data_block_compression(block_compression(tree))
         .use_data_block_restart_interval(SORTED_RESTART_INTERVAL)
         .use_bloom_policy(SORTED_FILTER);
     for entry in entries {
@@ -227,7 +238,7 @@ mod tests {
     fn a_copy_has_half_the_filter_of_a_flush_and_does_not_pin_its_index() {
         let dir = tempfile::tempdir().unwrap();
         let tables = Tables::open(dir.path(), StoreConfig::small(Durability::EverySec)).unwrap();
-        let tree = &tables.trees[ColumnFamily::Records as usize].lsm;
+        let tree = &tables.trees[ColumnFamily::Records as usize].lsm();
         let entries = || (0..20_000_u32).map(|n| entry(&n.to_be_bytes(), None, 1));
         let flushed = write_tables(tree, entries()).unwrap().remove(0);
         let copy = write_for_last_level(tree, entries().map(Ok)).unwrap().unwrap();

@@ -107,7 +107,7 @@ impl Tables {
             verifier.pending = self.readers().map(|it| it.table.checksum()).collect();
             let first = verifier.start.checked_rem(verifier.pending.len() as u64);
             verifier.pending.rotate_left(first.unwrap_or(0) as usize);
-            self.lsm_trees().map(path_of).try_for_each(verify_manifest)?;
+            self.lsm_trees().try_for_each(|tree| verify_manifest(path_of(&tree)))?;
         }
         while let Some(checksum) = verifier.pending.pop() {
             let Some(reader) = self.readers().find(|it| it.table.checksum() == checksum) else {
