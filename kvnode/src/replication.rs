@@ -5,6 +5,7 @@
 //! uncommitted state in memory (docs/adr/0017-one-process-per-replica.md).
 
 mod address_file;
+mod compression;
 mod convert;
 mod keepalive;
 mod lifecycle;
@@ -34,6 +35,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use crate::app;
 use crate::config::{Config, ReplicaConfig};
 use crate::run_error::RunError;
+#[cfg(feature = "testing")]
+pub(crate) use compression::fuzz as fuzz_frame;
 #[cfg(feature = "simulation")]
 pub use lifecycle::Exit;
 use lifecycle::{Handle, Replica, Standby};
@@ -41,8 +44,6 @@ use links::Event;
 pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{bootstrap_group, discard_replica};
 pub(crate) use survey::{Condition, Survey};
-#[cfg(feature = "testing")]
-pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.
 #[inline]

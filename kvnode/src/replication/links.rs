@@ -20,6 +20,7 @@ use store::StoreError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use super::compression::Decompressor;
 use super::send_queue::entry_bytes;
 use super::storage::{ReadSpans, ReplicaStorage, SnapshotFiles, Span};
 use super::wire::{Frame, MalformedFrame, Report};
@@ -263,9 +264,10 @@ impl Links {
         self.peer_connected.notify_waiters();
         let mut report = self.report.subscribe();
         report.mark_changed();
+        let mut decompressor = Decompressor::default();
         loop {
             let frame = tokio::select! {
-                frame = link.next() => Frame::decode(frame?)?,
+                frame = link.next() => Frame::decode(decompressor.decompress(frame?)?)?,
                 Ok(()) = report.changed() => {
                     link.send(Frame::Report(*report.borrow_and_update()).encode());
                     continue;

@@ -83,6 +83,9 @@ impl Peers {
     pub(super) fn on_report(&mut self, host: &str, report: Report) -> Option<ReplicaId> {
         let connected = self.by_host.get_mut(host)?.connected.as_mut()?;
         connected.report = Some(report);
+        if report.accepts_compression {
+            connected.queue.allow_compression();
+        }
         Some(connected.id)
     }
 

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use consensus::{Entry, Message};
+use parking_lot::Mutex;
 use shell::memory::MemoryBudget;
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::compression::{Compressor, is_worth_compressing};
 use super::wire::Frame;
 
 /// The size at which a queue is full. Its last message may exceed it.
@@ -15,12 +17,18 @@ const MIN_COUNTED_BYTES: usize = 64 << 10;
 pub(super) struct SendQueue {
     frames: UnboundedSender<Bytes>,
     memory: MemoryBudget,
+    /// `None` unless the peer accepts compressed frames.
+    compressor: Option<Mutex<Compressor>>,
 }
 
 impl SendQueue {
     /// Nothing else may send on `frames`, because a large frame is sent in two parts.
     pub(super) fn new(frames: UnboundedSender<Bytes>, memory: &MemoryBudget) -> Self {
-        Self { frames, memory: memory.part(MAX_QUEUED_BYTES) }
+        Self { frames, memory: memory.part(MAX_QUEUED_BYTES), compressor: None }
+    }
+
+    pub(super) fn allow_compression(&mut self) {
+        self.compressor.get_or_insert_default();
     }
 
     /// The bytes that can be added before the queue is full.
@@ -33,7 +41,10 @@ impl SendQueue {
     pub(super) fn send(&self, message: Message) {
         let n_bytes = entry_bytes(&message.entries);
         if n_bytes < MIN_COUNTED_BYTES {
-            let _ = self.frames.send(Frame::Raft(message).encode());
+            let compressor = self.compressor.as_ref().filter(|_| is_worth_compressing(&message));
+            let frame = Frame::Raft(message).encode();
+            let compressed = compressor.and_then(|it| it.lock().compress(&frame));
+            let _ = self.frames.send(compressed.unwrap_or(frame));
         } else if self.room() > 0 {
             let (start, rest) = Frame::encode_in_parts(&message);
             let _ = self.frames.send(start);

@@ -4,6 +4,8 @@
 //! big-endian. The connecting side sends a greeting; the other side either refuses it, or welcomes
 //! it and then sends periodic reports. Raft messages use [`consensus::encode_message`].
 //!
+//! If a report allows it, the connecting side may [compress](super::compression) frames.
+//!
 //! A snapshot is an offer followed by chunks. Each chunk consists of the length of its path (1),
 //! the path, a CRC-32 of the data (4) and the data.
 
@@ -22,6 +24,7 @@ const RAFT: u8 = 2;
 const CHUNK: u8 = 3;
 const OFFER: u8 = 4;
 const KEEPALIVE: u8 = 5;
+pub(super) const COMPRESSED: u8 = 6;
 const WELCOME: u8 = 65;
 const REFUSED: u8 = 66;
 const ACK: u8 = 67;
@@ -53,6 +56,9 @@ pub(super) struct Report {
     /// How long writes must at least take to fill a memtable, for the replica to keep up.
     #[serde(default)]
     pub(super) min_fill_ms: u16,
+    /// Whether the replica accepts compressed frames on the connection that carries this report.
+    #[serde(default)]
+    pub(super) accepts_compression: bool,
     #[serde(default)]
     pub(super) leadership: LeadershipReport,
 }
@@ -181,9 +187,9 @@ fn decode_chunk(mut bytes: Bytes) -> Option<CheckpointChunk> {
         .then_some(CheckpointChunk { path, bytes })
 }
 
-/// Checks that any frame that decodes survives a round trip. Used by [`crate::fuzzing`].
+/// Checks that any frame that decodes survives a round trip.
 #[cfg(feature = "testing")]
-pub(crate) fn fuzz(frame: Bytes) {
+pub(super) fn fuzz(frame: Bytes) {
     if let Ok(frame) = Frame::decode(frame) {
         assert_eq!(Frame::decode(frame.encode().slice(4..)), Ok(frame));
     }
@@ -225,6 +231,7 @@ mod tests {
                 stored_bytes: 4,
                 lacks_space: true,
                 min_fill_ms: 9,
+                accepts_compression: true,
                 leadership: LeadershipReport {
                     step_down: Some((5, LeaderChangeCause::SlowDisk)),
                     ..LeadershipReport::default()

@@ -69,7 +69,7 @@ pub use simulated::SimulatedVolume;
 pub use summary::{PREFIX_BYTES, Summary};
 pub use tree_files::require_column_families;
 pub use wal::FrameLocation;
-pub use wal::frame::{decode_changes, encode_changes};
+pub use wal::frame::{decode_changes, encode_changes, has_long_value};
 
 /// A column family: a separate ordered key space, stored in its own LSM tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -50,6 +50,7 @@ impl RaftLoop {
             stored_bytes: self.links.files.n_bytes(),
             lacks_space: self.links.snapshot_error.lock().as_ref().is_some_and(is_no_space),
             min_fill_ms: min_fill_time.as_millis().try_into().unwrap_or(u16::MAX),
+            accepts_compression: true,
             leadership,
         });
         *self.engine.peer_free_bytes.lock() = reports.iter().map(|it| it.free_bytes).collect();

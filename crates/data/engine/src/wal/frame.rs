@@ -231,6 +231,20 @@ pub fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
     Some(changes)
 }
 
+/// Whether any change in the output of [`encode_changes`] has a value of at least `min_bytes`.
+#[must_use]
+pub fn has_long_value(mut body: &[u8], min_bytes: usize) -> bool {
+    while let [_, k0, k1, v0, v1, v2, v3, rest @ ..] = body {
+        let key_bytes = usize::from(u16::from_le_bytes([*k0, *k1]));
+        let value_bytes = u32::from_le_bytes([*v0, *v1, *v2, *v3]) as usize;
+        if value_bytes >= min_bytes {
+            return true;
+        }
+        body = rest.get(key_bytes + value_bytes..).unwrap_or_default();
+    }
+    false
+}
+
 /// Computes the salted checksum of a frame header, excluding the marker.
 fn checksum(header: &[u8], salt: u32) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(salt);
