@@ -408,7 +408,7 @@ impl Shared {
         let mut work = self.background.lock();
         self.changed.wait_while(&mut work, is_stalled);
         work.check()?;
-        work.filled_at = Some(Instant::now());
+        work.record_fill(&self.config, Instant::now());
         drop(work);
         self.rotate_memtable(wal)
     }

@@ -65,8 +65,9 @@ impl Shared {
         let mut migrator = Migrator::default();
         loop {
             let mut work = self.background.lock();
-            let pauses = sweeper.paused_until.into_iter().chain(migrator.paused_until);
-            let due = pauses.fold(collector.deadline(), Instant::min);
+            let burst_end = work.burst_end(&self.config).filter(|end| *end > Instant::now());
+            let pauses = [sweeper.paused_until, migrator.paused_until, burst_end];
+            let due = pauses.into_iter().flatten().fold(collector.deadline(), Instant::min);
             let until_due = due.saturating_duration_since(Instant::now());
             self.changed.wait_while_for(
                 &mut work,
@@ -89,7 +90,7 @@ impl Shared {
             let started = Instant::now();
             let compacted = match scope {
                 CompactionScope::All if is_reclaiming => self.tables.reclaim(&mut pass),
-                CompactionScope::All => match self.tables.compact(self.is_flush_behind()) {
+                CompactionScope::All => match self.compact() {
                     Ok(false) => collector.step(self, &mut pass),
                     compacted => compacted,
                 },
@@ -126,6 +127,23 @@ impl Shared {
             }
             self.announce_step(scope, compaction_time);
         }
+    }
+
+    /// Runs a compaction that is due. Returns whether one ran. Level 0 is due after a burst of
+    /// writes too, or else the next flush, such as a restart's, could start a large compaction.
+    fn compact(&self) -> Result<bool, StoreError> {
+        if self.tables.compact(self.is_flush_behind())? {
+            return Ok(true);
+        }
+        let burst_end = self.background.lock().burst_end(&self.config);
+        if burst_end.is_none_or(|end| end > Instant::now()) {
+            return Ok(false);
+        }
+        let merged = self.tables.empty_l0();
+        if !matches!(merged, Ok(true)) {
+            self.background.lock().n_burst_memtables = 0;
+        }
+        merged
     }
 
     /// Takes back the revocable space that is needed, and limits merges to what is left.

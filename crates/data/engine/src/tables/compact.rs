@@ -37,9 +37,8 @@ impl Tables {
         // Flushes of large values leave only references in level 0. They overlap all of the next
         // level, which would be rewritten for a few kilobytes.
         let is_small = |list: &TableList| {
-            let l0_bytes: u64 = list.l0_tables().map(|it| it.n_bytes()).sum();
             list.l0_tables().count() >= l0_trigger.into()
-                && l0_bytes < self.target_table_bytes / SMALL_L0_DIVISOR
+                && self.is_l0_small(list)
                 && list.n_bytes > self.target_table_bytes
         };
         if self.compact_within_l0(is_small)? {
@@ -50,6 +49,20 @@ impl Tables {
         let mut has_changed = false;
         for tree in &self.trees {
             has_changed |= self.merge(tree, policy)?;
+        }
+        Ok(has_changed)
+    }
+
+    fn is_l0_small(&self, list: &TableList) -> bool {
+        let l0_bytes: u64 = list.l0_tables().map(|it| it.n_bytes()).sum();
+        l0_bytes < self.target_table_bytes / SMALL_L0_DIVISOR
+    }
+
+    /// Runs one step of emptying level 0, unless that is small. Returns `false` when done.
+    pub(in super::super) fn empty_l0(&self) -> Result<bool, StoreError> {
+        let mut has_changed = false;
+        for tree in self.trees.iter().filter(|tree| !self.is_l0_small(&tree.tables())) {
+            has_changed |= self.merge_new_tables(tree)?;
         }
         Ok(has_changed)
     }

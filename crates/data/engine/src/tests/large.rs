@@ -68,6 +68,19 @@ fn short_lived_keys_rewrite_no_table() {
 }
 
 #[test]
+fn the_end_of_a_burst_leaves_no_compaction_to_the_next_flush() {
+    for n_keys in SIZES {
+        let (_dir, tables) = loaded(n_keys + 300);
+        assert!(tables.n_l0_runs() > 0);
+        while tables.empty_l0().unwrap() || tables.compact(false).unwrap() {}
+        assert_eq!(tables.n_l0_runs(), 0);
+        let n_compactions = tables.statistics(0).n_compactions;
+        write(&tables, 0..700);
+        assert_eq!(tables.statistics(0).n_compactions, n_compactions);
+    }
+}
+
+#[test]
 fn a_trim_returns_its_space_although_it_is_a_small_share() {
     for n_keys in SIZES {
         let (dir, tables) = loaded(n_keys);
