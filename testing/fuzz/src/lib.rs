@@ -19,7 +19,7 @@ mod users;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 31] = [
+pub const TARGETS: [Target; 32] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
@@ -27,6 +27,7 @@ pub const TARGETS: [Target; 31] = [
     ("collection_pages", collections::pages),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
+    ("compressed", engine::fuzzing::compressed),
     ("copies_frame", kvnode::fuzzing::replication_frame),
     ("copies_message", replication::message),
     ("decisions_file", kvnode::fuzzing::decisions),

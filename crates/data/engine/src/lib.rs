@@ -16,6 +16,8 @@ mod error;
 #[cfg(feature = "testing")]
 mod faulty;
 pub mod format;
+#[cfg(feature = "testing")]
+pub mod fuzzing;
 mod garbage;
 mod lease;
 mod levels;

@@ -5,7 +5,7 @@
 //! index in memory, and makes a single read, which can be restricted to the page cache. If memory
 //! is short, it does without the filter first.
 
-mod block;
+pub(crate) mod block;
 mod fences;
 mod part;
 

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::packing::decompress_exactly;
 
 /// The checksum covers the stored bytes, so only the SST's metadata tells their `compression`.
-pub(super) fn parse_data_block(
+pub(crate) fn parse_data_block(
     bytes: &Bytes,
     compression: CompressionType,
 ) -> lsm_tree::Result<DataBlock> {
@@ -33,7 +33,6 @@ pub(super) fn parse_data_block(
 
 #[cfg(test)]
 mod tests {
-    use lsm_tree::coding::Encode as _;
     use proptest::prelude::*;
 
     use super::*;
@@ -46,22 +45,6 @@ mod tests {
             Block::write_into(&mut bytes, &data, BlockType::Data, CompressionType::Lz4).unwrap();
             let block = parse_data_block(&bytes.into(), CompressionType::Lz4).unwrap();
             prop_assert_eq!(&block.inner.data[..], data);
-        }
-
-        #[test]
-        fn noise_with_a_valid_checksum_has_the_stated_length_or_fails(
-            stored: Vec<u8>,
-            uncompressed_length in prop_oneof![0_u32..300, any::<u32>()],
-        ) {
-            let header = Header {
-                block_type: BlockType::Data,
-                checksum: Checksum::from_raw(xxh3_128(&stored)),
-                data_length: stored.len() as u32,
-                uncompressed_length,
-            };
-            let bytes = [header.encode_into_vec(), stored].concat().into();
-            let block = parse_data_block(&bytes, CompressionType::Lz4).ok();
-            prop_assert!(block.is_none_or(|it| it.inner.size() == uncompressed_length as usize));
         }
     }
 }
