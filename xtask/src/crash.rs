@@ -9,8 +9,10 @@ use stages::{Options, Report, packages};
 const TOOLS: [(&str, &str); 4] =
     [("strace", "strace"), ("mkfs.ext4", "e2fsprogs"), ("mount", "mount"), ("perl", "perl-base")];
 /// Campaign sizes: `FULL` is the default, and `SHORT` is for CI.
-const FULL: &str = "--kills 200 --power-losses 50 --damages 240 --flips 2000 --faults 240";
-const SHORT: &str = "--kills 20 --power-losses 5 --damages 24 --flips 200 --faults 24 --seed 1";
+const FULL: &str = "--kills 200 --power-losses 50 --migration-crashes 60 \
+    --damages 240 --flips 2000 --faults 240";
+const SHORT: &str = "--kills 20 --power-losses 5 --migration-crashes 5 \
+    --damages 24 --flips 200 --faults 24 --seed 1";
 
 /// Runs a campaign of the given size.
 pub(crate) fn run(flags: &[String], options: Options) -> anyhow::Result<()> {

@@ -12,6 +12,7 @@ mod writer;
 pub mod campaign;
 pub mod damage;
 pub mod faults;
+pub mod migration;
 
 use std::fmt::Display;
 use std::fs;

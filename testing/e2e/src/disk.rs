@@ -30,7 +30,7 @@ const SHUTDOWN: &str = "open(my $f, '<', $ARGV[0]) or die \"$ARGV[0]: $!\"; \
 /// reaches the device. Earlier writes survive, as on a disk without a volatile cache.
 pub struct PoweredDisk {
     image: PathBuf,
-    mount_point: MountPoint,
+    pub(crate) mount_point: MountPoint,
 }
 
 impl PoweredDisk {

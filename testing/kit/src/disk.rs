@@ -14,6 +14,31 @@ const PAGE_BYTES: u64 = 4_096;
 /// A mount point that is unmounted on drop.
 pub struct MountPoint(pub PathBuf);
 
+impl MountPoint {
+    /// Adds to a ballast file until at least `percent` of the file system is in use.
+    ///
+    /// # Errors
+    /// Fails if the space runs out.
+    pub fn fill_to(&self, percent: u64) -> io::Result<()> {
+        let Usage { used_bytes, total_bytes } = self.usage()?;
+        let missing = (total_bytes * percent).div_ceil(100).saturating_sub(used_bytes);
+        let ballast = File::options().create(true).append(true).open(self.0.join("ballast"))?;
+        if missing > 0 {
+            let length = ballast.metadata()?.len() + missing.next_multiple_of(PAGE_BYTES);
+            fallocate(&ballast, FallocateFlags::empty(), 0, length)?;
+        }
+        ballast.sync_all()
+    }
+
+    fn usage(&self) -> io::Result<Usage> {
+        let stat = rustix::fs::statvfs(&self.0)?;
+        Ok(Usage {
+            used_bytes: (stat.f_blocks - stat.f_bfree) * stat.f_frsize,
+            total_bytes: stat.f_blocks * stat.f_frsize,
+        })
+    }
+}
+
 impl Drop for MountPoint {
     fn drop(&mut self) {
         // Unmount lazily, because the file system may still be in use.
@@ -55,19 +80,12 @@ impl Disk {
         self.resize(&(self.usage()?.used_bytes + bytes + PAGE_BYTES).to_string())
     }
 
-    /// Adds to a ballast file until at least `percent` of the file system is in use.
+    /// See [`MountPoint::fill_to`].
     ///
     /// # Errors
     /// Fails if the space runs out.
     pub fn fill_to(&self, percent: u64) -> io::Result<()> {
-        let Usage { used_bytes, total_bytes } = self.usage()?;
-        let missing = (total_bytes * percent).div_ceil(100).saturating_sub(used_bytes);
-        let ballast = File::options().create(true).append(true).open(self.0.0.join("ballast"))?;
-        if missing > 0 {
-            let length = ballast.metadata()?.len() + missing.next_multiple_of(PAGE_BYTES);
-            fallocate(&ballast, FallocateFlags::empty(), 0, length)?;
-        }
-        Ok(())
+        self.0.fill_to(percent)
     }
 
     /// Returns how full the file system is.
@@ -75,11 +93,7 @@ impl Disk {
     /// # Errors
     /// Fails if the mount point is gone.
     pub fn usage(&self) -> io::Result<Usage> {
-        let stat = rustix::fs::statvfs(&self.0.0)?;
-        Ok(Usage {
-            used_bytes: (stat.f_blocks - stat.f_bfree) * stat.f_frsize,
-            total_bytes: stat.f_blocks * stat.f_frsize,
-        })
+        self.0.usage()
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use clap::Parser;
 use e2e::crash::campaign::{self, CrashKind, Plan};
-use e2e::crash::{Progress, damage, faults};
+use e2e::crash::{Progress, damage, faults, migration};
 use e2e::scenario;
 
 /// Kills shards, cuts their power, corrupts their files and fails their system calls, then checks
@@ -19,6 +19,9 @@ struct Arguments {
     /// Number of power losses under load, split evenly between the durability modes.
     #[arg(long, default_value_t = 0)]
     power_losses: u32,
+    /// Number of kills and power losses while a shard compresses the tables of release 0.4.0.
+    #[arg(long, default_value_t = 0)]
+    migration_crashes: u32,
     /// Number of file corruptions, each a truncation or a bit flip.
     #[arg(long, default_value_t = 0)]
     damages: u32,
@@ -53,6 +56,10 @@ fn main() -> anyhow::Result<()> {
             })?;
         }
     }
+    let count = arguments.migration_crashes;
+    part(&arguments, "migration", count > 0, async |directory, progress| {
+        migration::run(seed, count, directory, progress).await
+    })?;
     part(&arguments, "damaged files", damages > 0, async |directory, progress| {
         damage::run(seed, damages, directory, progress).await.map(Ok)
     })?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::Context;
-use ring::{Placement, Ring, RingDocument};
+use ring::{ClusterVersion, Mode, Placement, Ring, RingDocument};
 use shard_api::{Change, RingMembership};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -22,6 +22,8 @@ const MAX_REQUEST_BYTES: usize = 8 * 1024;
 pub(super) struct Coordinator {
     /// The `host:port` from which shards fetch the ring document.
     pub(super) address: String,
+    /// The version with which the ring is bootstrapped.
+    pub(super) initial_version: ClusterVersion,
     document: Option<RingDocument>,
     /// The HTTP response to every request.
     http_response: Rc<RefCell<Vec<u8>>>,
@@ -46,7 +48,8 @@ impl Coordinator {
                 });
             }
         });
-        Ok(Self { address, document: None, http_response, task })
+        let initial_version = ClusterVersion::NEWEST;
+        Ok(Self { address, initial_version, document: None, http_response, task })
     }
 
     /// Bootstraps a ring from running shards and waits until they serve. Also resumes a bootstrap
@@ -64,7 +67,14 @@ impl Coordinator {
             members.push((state.shard.name, state.shard.incarnation.to_string()));
         }
         let names = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
-        let first = RingDocument::bootstrap(CLUSTER, Placement::Balanced, VIRTUAL_NODES, names)?;
+        let first = RingDocument::bootstrap_at(
+            self.initial_version,
+            Mode::Serving,
+            CLUSTER,
+            Placement::Balanced,
+            VIRTUAL_NODES,
+            names,
+        )?;
         let owners = Ring::from_document(&first)?.assignment();
         for shard in shards.iter().filter(|_| !has_grants) {
             let ranges = owners.ranges_where(|owner| *owner == shard.name);
@@ -83,6 +93,12 @@ impl Coordinator {
     pub(super) async fn next_ring(&mut self, shards: &[&ShardProcess]) -> anyhow::Result<()> {
         let document = self.document.clone().context("no ring")?;
         self.commit(RingDocument { epoch: document.epoch + 1, ..document }, shards).await
+    }
+
+    /// Commits the newest cluster version.
+    pub(super) async fn finalize(&mut self, shards: &[&ShardProcess]) -> anyhow::Result<()> {
+        let document = self.document.as_ref().context("no ring")?;
+        self.commit(document.upgraded_to(ClusterVersion::NEWEST)?, shards).await
     }
 
     /// Takes over the ring of another coordinator.
