@@ -51,6 +51,40 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
     })
 }
 
+#[test]
+fn followers_receive_a_fraction_of_the_pages_that_a_stream_logs() -> anyhow::Result<()> {
+    const N_ENTRIES: u64 = 200;
+    let delay = Duration::ZERO;
+    let profile = Profile {
+        routers: 1,
+        router_threads: 1,
+        round_trip: delay,
+        fsync: delay,
+        ..Profile::PRODUCTION
+    };
+    if !can_run(&profile) {
+        return Ok(());
+    }
+    scenario(async {
+        let mut cluster = start(profile).await?;
+        let mut client = cluster.client().await?;
+        // Background traffic counts too, so a busy machine may need several attempts.
+        wait::until("the pages are compressed", SETTLE_TIMEOUT, async || {
+            let before = cluster.testbed()?.costs()?;
+            for number in 0..N_ENTRIES {
+                let reply = client.words(&format!("XADD events * user {number:060}")).await?;
+                ensure!(!reply.starts_with('-'), "{reply}");
+            }
+            let cost = cluster.testbed()?.costs()? - before;
+            // An entry logs a page of about 3 KB for each of the two followers.
+            ensure!(cost.network_bytes - cost.request_bytes < N_ENTRIES * 2_500, "{cost:?}");
+            Ok(())
+        })
+        .await?;
+        cluster.kill_all().await
+    })
+}
+
 /// Repeats a command until no background work adds to its cost, and returns that cost. A commit is
 /// an fsync on a quorum of two replicas, and possibly on the third.
 async fn require_cost(
