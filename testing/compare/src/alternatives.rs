@@ -93,6 +93,12 @@ pub(crate) enum Comparison {
     Large(large::LargeBenchmark),
     /// A rolling restart of large shards, or the space that one more shard frees. Needs root
     LargeCluster(large::LargeClusterBenchmark),
+    /// What --keys items of each kind of data take in disk space, memory and disk requests, or in
+    /// traffic between replicas; requires root and cgroup v1
+    Footprint(large::FootprintBenchmark),
+    /// Reads and writes of --keys sessions in compressed tables: one shard of ringkv against
+    /// Kvrocks, each under a memory limit; requires root
+    Compressed(large::CompressedBenchmark),
     /// The hit rate of a cache on a Zipf load: one shard of ringkv against Valkey, with equally
     /// many keys
     Eviction(eviction::EvictionBenchmark),
@@ -155,12 +161,18 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
     let required = match comparison {
         Comparison::Transactions(transactions) => transactions.programs(),
         Comparison::Archive(_) => archive::PROGRAMS.to_vec(),
-        Comparison::Large(_) | Comparison::LargeCluster(_) => large::PROGRAMS.to_vec(),
+        Comparison::Large(_)
+        | Comparison::LargeCluster(_)
+        | Comparison::Footprint(_)
+        | Comparison::Compressed(_) => large::PROGRAMS.to_vec(),
         _ => PROGRAMS.to_vec(),
     };
     packages::ensure_installed(&required, options.install)?;
     let needs_kvrocks = match comparison {
-        Comparison::Collections(_) | Comparison::Cached(_) | Comparison::Disk(_) => true,
+        Comparison::Collections(_)
+        | Comparison::Cached(_)
+        | Comparison::Disk(_)
+        | Comparison::Compressed(_) => true,
         Comparison::Large(large) => !large.alone,
         _ => false,
     };
@@ -224,6 +236,8 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Features(features) => features.run(&setup, &mut report),
         Comparison::Large(large) => large.run(&setup, &mut report),
         Comparison::LargeCluster(large) => large.run(&setup, &mut report),
+        Comparison::Footprint(footprint) => footprint.run(&setup, &mut report),
+        Comparison::Compressed(compressed) => compressed.run(&setup, &mut report),
         Comparison::Disk(disk) => disk.run(&setup, options.install, &mut report),
     };
     report.print();

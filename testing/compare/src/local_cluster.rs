@@ -129,6 +129,13 @@ impl LocalCluster {
         serde_json::from_str(&status).with_context(|| format!("invalid status: {status}"))
     }
 
+    pub(crate) fn wait_until_in_sync(&self) -> anyhow::Result<()> {
+        testkit::try_until("all replicas are in sync", SCALE_TIMEOUT, || {
+            std::thread::sleep(Duration::from_secs(2));
+            Ok(self.status().is_ok_and(|status| status.is_in_sync()))
+        })
+    }
+
     /// Returns the router PIDs. Empty unless the cluster runs with `--apart`.
     pub(crate) fn routers(&self) -> Vec<u32> {
         children_of(self.process.id(), "router")
@@ -147,7 +154,7 @@ impl LocalCluster {
 
 impl Status {
     /// Whether every shard has all its replicas, and none of them lags by a second.
-    pub(crate) fn is_in_sync(&self) -> bool {
+    fn is_in_sync(&self) -> bool {
         self.shards.iter().all(|ShardStatus { replicas, .. }| {
             let mut lags = replicas["lag_ms"].as_object().into_iter().flat_map(|it| it.values());
             replicas["complete"] == replicas["wanted"]
@@ -155,10 +162,10 @@ impl Status {
         })
     }
 
-    /// Returns the age of the first shard's expiry backlog, which is 0 in releases without it.
-    pub(crate) fn expiry_backlog_seconds(&self) -> anyhow::Result<f64> {
+    /// Returns a figure of the first shard's storage, which is 0 in releases without it.
+    pub(crate) fn storage(&self, field: &str) -> anyhow::Result<f64> {
         let usage = &self.shards.first().context("the cluster has no shard")?.usage;
-        Ok(usage["storage"]["expiry_backlog_seconds"].as_f64().unwrap_or(0.0))
+        Ok(usage["storage"][field].as_f64().unwrap_or(0.0))
     }
 
     /// Returns the last completed rebalance and the write pause statistics.

@@ -3,8 +3,11 @@
 
 mod clients;
 mod cluster;
+mod compressed;
 mod costs;
 mod disk;
+mod footprint;
+mod kinds;
 mod server;
 
 use std::path::Path;
@@ -21,12 +24,18 @@ use crate::processes::{command, output_of};
 use crate::redis_client::{Connection, protocol};
 use clients::{SESSION_BYTES, prepare_probe, scan, send, session_key, set, set_session};
 pub(super) use cluster::LargeClusterBenchmark;
+pub(super) use compressed::CompressedBenchmark;
 use costs::{Cost, Phase};
+pub(super) use footprint::FootprintBenchmark;
 use server::{Product, Server};
 
 /// The programs that this benchmark needs, each with its Debian package.
-pub(super) const PROGRAMS: [(&str, &str); 3] =
-    [("mkfs.ext4", "e2fsprogs"), ("losetup", "mount"), ("setpriv", "util-linux")];
+pub(super) const PROGRAMS: [(&str, &str); 4] = [
+    ("mkfs.ext4", "e2fsprogs"),
+    ("losetup", "mount"),
+    ("setpriv", "util-linux"),
+    ("strace", "strace"),
+];
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 const DAY_MS: u64 = 86_400_000;
 /// The scrubber starts later than this.
@@ -200,7 +209,7 @@ impl Life<'_> {
                 let numbers = first..(first + 10 * CHURN_RATE).min(n_keys + n_churned);
                 send(server.port(), numbers, Some(CHURN_RATE), |it| set_session(it, lifetime_ms))?;
                 if let Some(cluster) = server.cluster() {
-                    let backlog = cluster.status()?.expiry_backlog_seconds()?;
+                    let backlog = cluster.status()?.storage("expiry_backlog_seconds")?;
                     max_backlog = max_backlog.max(backlog);
                     if (first - n_keys).is_multiple_of(60 * CHURN_RATE) {
                         let used_mb = server.disk.used_bytes()? / 1e6;

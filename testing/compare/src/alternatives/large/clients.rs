@@ -54,12 +54,23 @@ pub(super) fn set(key: &str, value: &str, ttl_ms: u64) -> Vec<u8> {
 /// Sends a command for each number, as fast as possible or at a rate. Fails at an error reply.
 pub(super) fn send(
     port: u16,
+    numbers: Range<u64>,
+    per_second: Option<u64>,
+    encode: impl Fn(u64) -> Vec<u8>,
+) -> anyhow::Result<()> {
+    let depth = per_second.map_or(MAX_PIPELINE, |rate| rate.div_ceil(BATCHES_PER_SECOND));
+    send_at_depth(port, numbers, depth, per_second, encode)
+}
+
+/// Like [`send`], in pipelines of `depth` commands.
+pub(super) fn send_at_depth(
+    port: u16,
     mut numbers: Range<u64>,
+    depth: u64,
     per_second: Option<u64>,
     encode: impl Fn(u64) -> Vec<u8>,
 ) -> anyhow::Result<()> {
     let mut connection = Connection::open(port)?;
-    let depth = per_second.map_or(MAX_PIPELINE, |rate| rate.div_ceil(BATCHES_PER_SECOND));
     let started = Instant::now();
     let mut n_sent = 0;
     while !numbers.is_empty() {

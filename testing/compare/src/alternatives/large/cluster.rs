@@ -13,7 +13,6 @@ use serde::Deserialize;
 use shell::rng::SplitMix64;
 use tempfile::TempDir;
 use testkit::process::{self, descendants_of};
-use testkit::try_until;
 
 use super::clients::{send, session_key, set};
 use super::disk::CloudDisk;
@@ -104,10 +103,10 @@ impl LargeClusterBenchmark {
             LocalCluster::start(setup.program, directory.path(), "", n_shards.into(), &options)?;
         let n_documents = bytes_of(self.gib) * u64::from(n_shards) / DOCUMENT_BYTES;
         let hosts = Hosts { cluster, disks, directory, n_documents };
-        hosts.wait_until_in_sync()?;
+        hosts.cluster.wait_until_in_sync()?;
         let started = Instant::now();
         send(hosts.cluster.port, 0..n_documents, None, set_document)?;
-        hosts.wait_until_in_sync()?;
+        hosts.cluster.wait_until_in_sync()?;
         let used_mb = hosts.disks.first().context("no disk")?.used_bytes()? / 1e6;
         let took = started.elapsed();
         println!("loaded {n_documents} documents in {took:.0?}; kv-0 uses {used_mb:.0} MB");
@@ -116,13 +115,6 @@ impl LargeClusterBenchmark {
 }
 
 impl Hosts {
-    fn wait_until_in_sync(&self) -> anyhow::Result<()> {
-        try_until("all replicas are in sync", TIMEOUT, || {
-            sleep(Duration::from_secs(2));
-            Ok(self.cluster.status().is_ok_and(|status| status.is_in_sync()))
-        })
-    }
-
     /// The snapshots that leaders have sent. No metric survives the restart of a process.
     fn n_snapshots(&self) -> anyhow::Result<usize> {
         let logs = fs::read_dir(self.directory.path().join("data/logs"))?;
@@ -153,7 +145,7 @@ impl Hosts {
         sleep(absence);
         ids.iter().try_for_each(|id| process::send(*id, Signal::KILL))?;
         let returned = Instant::now();
-        self.wait_until_in_sync()?;
+        self.cluster.wait_until_in_sync()?;
         println!("{name} was in sync {:.0?} after its return", returned.elapsed());
         Ok(())
     }
