@@ -139,7 +139,7 @@ impl Hosts {
     /// Freezes a host and then kills it, because its supervisor would restart it at once.
     fn restart(&self, name: &str, absence: Duration) -> anyhow::Result<()> {
         let hosts = process::children_of(self.cluster.supervisor());
-        let host = hosts.iter().find(|it| it.is("node", name)).context("no such host")?.id;
+        let host = hosts.iter().find(|it| it.is("host", name)).context("no such host")?.id;
         let ids = Vec::from_iter(descendants_of(host).iter().map(|it| it.id).chain([host]));
         ids.iter().try_for_each(|id| process::freeze(*id))?;
         sleep(absence);
