@@ -168,6 +168,8 @@ fn text(status: &Status) -> String {
         " (estimated during the rebalance)"
     } else if status.shards.iter().any(|shard| !shard.ready) {
         " (not counted on every shard)"
+    } else if status.shards.iter().any(ShardStatus::is_large) {
+        " (estimated)"
     } else {
         ""
     };

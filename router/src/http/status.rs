@@ -86,7 +86,7 @@ impl Memory {
 
 #[derive(Deserialize)]
 struct StatusQuery {
-    /// Whether to count the keys exactly, which is the default.
+    /// Whether to count the keys of small shards exactly, which is the default.
     count: Option<bool>,
 }
 
@@ -125,8 +125,8 @@ async fn status(
     Ok(Json(StatusResponse { status, problems, router }))
 }
 
-/// Returns the cluster status. With `recount`, the shards count their keys exactly. Without it, the
-/// counts come from their views, and nothing is scanned.
+/// Returns the cluster status. With `recount`, small shards count their keys exactly. All other
+/// counts come from the shards' views, without a scan.
 pub(super) async fn cluster_status(api: &Api, recount: bool) -> Result<Status, HttpError> {
     let mut status = match &api.0.administration {
         Administration::Coordinator(coordinator) => {

@@ -16,7 +16,9 @@ use crate::change::{moves_to, volumes_without_space, with_members};
 use crate::observe::Observation;
 use crate::profiles;
 use crate::space::Space;
-use crate::status::{ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status};
+use crate::status::{
+    ChangeError, MemberChange, OversizedSlot, Preview, PreviewMove, Status, is_large,
+};
 use crate::view::assignment_of;
 
 /// How many moves are counted at once. A large change has thousands, and each needs a connection.
@@ -99,7 +101,8 @@ impl Counter {
         }
     }
 
-    /// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
+    /// Recounts the keys and bytes of each shard that is not [large](is_large), unless the last
+    /// count is more recent than `max_age`.
     pub(crate) async fn recount(&self, observation: &Observation, max_age: Duration) {
         // Read the clock first, so that requests that queue up behind a slow count share the next.
         let requested_at = self.clock.monotonic();
@@ -108,7 +111,8 @@ impl Counter {
             return;
         }
         let started_at = self.clock.monotonic();
-        let counted = join_all(observation.observed.states.iter().map(|(name, state)| async {
+        let small = observation.observed.states.iter().filter(|(_, state)| !is_large(state.usage));
+        let counted = join_all(small.map(|(name, state)| async {
             let address = &observation.addresses.get(name)?.http;
             let count = self.client.count(address, state.owned.ranges()).await.ok()?;
             Some((name.clone(), count))
@@ -183,7 +187,7 @@ impl Counter {
     }
 
     /// Reports what a change to these members would move, and what would block it. Without members,
-    /// reports on a balance of the present ones.
+    /// reports on a balance of the present ones. If any shard is large, it is always an estimate.
     pub(crate) async fn preview(
         &self,
         observation: &Arc<Observation>,
@@ -200,6 +204,7 @@ impl Counter {
         let unsupported = balance::check_supported(document).err().filter(|_| members.is_none());
         refused.extend(unsupported.map(|error| error.to_string()));
 
+        let estimate = estimate || observed.states.values().any(|state| is_large(state.usage));
         let _guard = if estimate { &self.sample_lock } else { &self.scan_lock }.lock().await;
         let measured = self.measure(observation, true).await;
         let measured = measured.map_err(|message| refused.push(message)).ok().flatten();

@@ -3,6 +3,7 @@
 mod balance;
 mod database;
 mod preview;
+mod size;
 mod version;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use shard_api::{EvictionUsage, HotKey, LargeKey, LeaderChange, Problem, SyncStat
 pub use balance::{BalanceStatus, Excess, OversizedSlot};
 pub use database::{ColocatedDatabase, DatabaseStatus, EvictionPolicy};
 pub use preview::{Preview, PreviewMove, PreviewRequest, PreviewShard, PreviewVolume};
+pub(crate) use size::is_large;
 pub use version::{ShardVersions, UpgradeStage, VersionStatus};
 
 /// The response to `GET /status`.

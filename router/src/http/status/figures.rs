@@ -8,14 +8,14 @@ use shard_api::MAX_LISTED_KEYS;
 use crate::console::statistics::{ShardStatistics, Statistics, eviction};
 
 /// Fills in load, lag, eviction policies, hot keys and large keys. Also fills in keys and bytes,
-/// except for the shards that have just counted them, which all reachable ones have if `is_counted`
-/// is set.
+/// except for the shards that have just counted them, which all small and reachable ones have if
+/// `is_counted` is set.
 pub(super) fn add(status: &mut Status, statistics: &Statistics, is_counted: bool) {
     for shard in &mut status.shards {
         let Some(ShardStatistics { stored, activity, .. }) = statistics.get(&shard.name) else {
             continue;
         };
-        if !is_counted || !shard.ready {
+        if !is_counted || !shard.ready || shard.is_large() {
             let keys = stored.databases.values().map(|(keys, _)| *keys);
             (shard.keys, shard.bytes) = (keys.fold(0, u64::saturating_add), stored.bytes);
         }
@@ -50,9 +50,21 @@ fn top<K: Clone>(
 mod tests {
     use rebalance::{ReplicationStatus, ShardStatus};
     use shard_api::view::Stored;
-    use shard_api::{Activity, KeyName, LargeKey};
+    use shard_api::{Activity, KeyName, LargeKey, StorageUsage, Usage};
 
     use super::*;
+
+    #[test]
+    fn the_count_of_a_large_shard_comes_from_its_view() {
+        let stored = Stored { databases: [(0, (5, 1))].into(), ..Stored::default() };
+        let view = ShardStatistics { stored, ..ShardStatistics::default() };
+        let storage = StorageUsage { table_bytes: 1 << 30, ..StorageUsage::default() };
+        let usage = Some(Usage { storage: Some(storage), ..Usage::default() });
+        let shard = ShardStatus { name: "a".into(), ready: true, usage, ..ShardStatus::default() };
+        let mut status = Status { shards: vec![shard], ..Status::default() };
+        add(&mut status, &[("a".to_owned(), view)].into(), true);
+        assert_eq!(status.shards[0].keys, 5);
+    }
 
     #[test]
     fn views_supply_the_load_and_any_counts_that_are_missing() {

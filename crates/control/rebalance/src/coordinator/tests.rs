@@ -2,8 +2,10 @@ use std::time::Duration;
 
 use handoff::MAX_TERM;
 use ring::{Phase, RingDocument};
+use shard_api::{StorageUsage, Usage};
 
 use super::*;
+use crate::observe::Observation;
 use crate::status::{ClusterState, ShardRole};
 use crate::tests::world::{CLUSTER, Fault};
 
@@ -378,6 +380,22 @@ async fn a_pending_change_does_not_block_accepting_a_loss() {
     let status = status_with(&coordinator, is_recovered).await;
     assert!(status.lost.is_empty());
     assert!(shards.world().document.epoch > epoch + 1);
+}
+
+#[tokio::test]
+async fn a_large_shard_is_not_scanned_for_the_status() {
+    let (_shards, coordinator) = cluster(2).await;
+    let mut observation = {
+        let Observation { addresses, observed, .. } = &**coordinator.shared.observation.borrow();
+        Observation { document: None, addresses: addresses.clone(), observed: observed.clone() }
+    };
+    for (state, n_bytes) in observation.observed.states.values_mut().zip((256 << 20)..) {
+        let storage = StorageUsage { uncompressed_table_bytes: n_bytes, ..StorageUsage::default() };
+        state.usage = Some(Usage { storage: Some(storage), ..Usage::default() });
+    }
+    let counter = &coordinator.shared.counter;
+    counter.recount(&observation, Duration::ZERO).await;
+    assert_eq!(Vec::from_iter(counter.by_shard.borrow().keys()), ["kv-0"]);
 }
 
 #[tokio::test]
