@@ -97,6 +97,9 @@ impl Shared {
         } else if is_held && self.retention.is_held_for_snapshot() {
             // A replica must be rebuilt even on a tight volume, so a smaller margin suffices.
             spare_bytes.max((free_bytes - needed_bytes) / 2)
+        } else if is_held {
+            // The logs of the other replicas already count as used.
+            (share / REPLICAS_PER_VOLUME).min(spare_bytes)
         } else {
             share.min(spare_bytes) / REPLICAS_PER_VOLUME
         })
