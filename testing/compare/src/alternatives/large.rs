@@ -168,7 +168,9 @@ impl Life<'_> {
         let n_keys = self.n_keys + 1;
         self.measure(Phase::Scan, |server| {
             let n_found = scan(server.port())?;
-            ensure!(n_found == n_keys, "SCAN has found {n_found} of {n_keys} keys");
+            // A key may be listed twice if it shares its cursor with the last one of a page.
+            let expected = n_keys..=n_keys + n_keys / 100_000;
+            ensure!(expected.contains(&n_found), "SCAN has found {n_found} of {n_keys} keys");
             Ok(())
         })?;
         // Kvrocks answers DBSIZE from its last scan, and its backup only links files.
