@@ -28,6 +28,7 @@ spec:
   copies: 3
   durability: Always
   storage:
+    # Room for about 95 million sessions in each shard; see "Sizing" in docs/operate/production.md.
     size: 100Gi
     # If omitted, the default class is used. The class is immutable, but the size can be increased.
     # class: fast
@@ -60,7 +61,8 @@ spec:
       requests:
         cpu: "1"
         memory: 2Gi
-      # There is no CPU limit, because throttling would only add latency.
+      # There is no CPU limit, because throttling would only add latency. 2Gi holds the indexes of
+      # about 40 million sessions in each shard. Volumes that are full of them need 5Gi.
       limits:
         memory: 2Gi
     topologySpreadConstraints:
