@@ -66,10 +66,22 @@ pub fn read(dir: &Path) -> Result<Vec<ReadResult>, String> {
     let mut results: Vec<ReadResult> =
         (0..n_keys).map(|number| format_result(store.get(&key(number)))).collect();
     results.push(format_result(store.scan(RingRange::FULL, None).collect::<Result<Vec<_>, _>>()));
-    results.push(format_result(Sweeper::new(store.clone()).next(u64::MAX, usize::MAX)));
+    results.push(format_result(expiring_keys(Sweeper::new(store.clone()))));
     results.push(format_result(store.max_version().map(|highest| clock.next_version() > highest)));
     results.push(Ok(format!("{decisions:?}")));
     Ok(results)
+}
+
+/// Runs a whole round, because the length of a step depends on how fast the reads are.
+fn expiring_keys(mut sweeper: Sweeper) -> Result<Vec<RecordKey>, StoreError> {
+    let mut keys = Vec::new();
+    loop {
+        let step = sweeper.next(u64::MAX, usize::MAX)?;
+        keys.extend(step.keys);
+        if !step.has_more {
+            return Ok(keys);
+        }
+    }
 }
 
 fn format_result(result: Result<impl std::fmt::Debug, StoreError>) -> ReadResult {
