@@ -62,7 +62,7 @@ spec:
         cpu: "1"
         memory: 2Gi
       # There is no CPU limit, because throttling would only add latency. 2Gi holds the indexes of
-      # about 40 million sessions in each shard. Volumes that are full of them need 5Gi.
+      # about 40 million sessions in each shard. Raise it to 5Gi for 95 million.
       limits:
         memory: 2Gi
     topologySpreadConstraints:
