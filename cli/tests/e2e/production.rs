@@ -8,6 +8,7 @@ use e2e::cluster::{LocalCluster, Options, SETTLE_TIMEOUT, is_optimized};
 use e2e::network::Party;
 use e2e::resp::Client;
 use e2e::{inventory, scenario, wait};
+use shell::rng::SplitMix64;
 use testkit::profile::{Costs, Profile, Volumes};
 
 const VOLUME_BYTES: u64 = 256 << 20;
@@ -39,7 +40,9 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
     scenario(async {
         let mut cluster = start(Profile::PRODUCTION.stretched(STRETCH)).await?;
         let [one, other] = keys_on_two_shards(&cluster).await?;
-        let value = "x".repeat(1_000);
+        // Digits that do not repeat, because the stream to followers is compressed.
+        let mut random = SplitMix64::new(1);
+        let value = String::from_iter((0..64).map(|_| format!("{:016x}", random.next_u64())));
         let set = require_cost(&cluster, &format!("SET {one} {value}"), 1, 1).await?;
         let get = require_cost(&cluster, &format!("GET {one}"), 1, 0).await?;
         ensure!(set.request_bytes > 1_000 && get.request_bytes > 1_000, "{set:?}, {get:?}");
