@@ -11,6 +11,7 @@ mod background;
 mod collector;
 mod compaction;
 mod flusher;
+mod log_limit;
 mod log_reader;
 mod migrator;
 mod pace;
@@ -20,6 +21,7 @@ mod scrubber;
 mod snapshot;
 mod space;
 mod sweeper;
+mod turns;
 mod volume;
 mod write_buffer;
 

@@ -15,7 +15,18 @@ impl FileLock {
     /// # Errors
     /// The file cannot be opened, or its file system does not support locks.
     pub fn try_acquire(path: &Path) -> io::Result<Option<Self>> {
-        let file = File::options().create(true).truncate(false).write(true).open(path)?;
+        Self::try_lock(File::options().create(true).truncate(false).write(true).open(path)?)
+    }
+
+    /// Like [`FileLock::try_acquire`], for a directory that exists. It need not be writable.
+    ///
+    /// # Errors
+    /// The directory cannot be opened, or its file system does not support such locks.
+    pub fn try_acquire_directory(path: &Path) -> io::Result<Option<Self>> {
+        Self::try_lock(File::open(path)?)
+    }
+
+    fn try_lock(file: File) -> io::Result<Option<Self>> {
         match file.try_lock() {
             Ok(()) => Ok(Some(Self(file))),
             Err(TryLockError::WouldBlock) => Ok(None),

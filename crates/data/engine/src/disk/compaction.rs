@@ -58,6 +58,7 @@ impl BackgroundState {
 }
 
 impl Shared {
+    /// A compaction that lacks space is followed by a sweep, because dead blobs may hold it.
     pub(super) fn run_compactor(&self) -> Result<(), StoreError> {
         let (mut scope, mut paused_until, mut pass) =
             (CompactionScope::All, Instant::now(), ReclaimPass::default());
@@ -80,6 +81,7 @@ impl Shared {
             let (is_full, max_l0_runs) = (work.is_disk_full, work.max_l0_runs());
             let is_reclaiming = is_full || work.is_reclaiming_early;
             drop(work);
+            let _turn = self.wait_for_turn()?;
             self.make_room(is_full)?;
             if Instant::now() >= paused_until {
                 scope = CompactionScope::All;
@@ -112,7 +114,6 @@ impl Shared {
                     let is_blocked = any || is_full || scope != CompactionScope::All;
                     Ok(migrator.step(self, is_blocked)? || swept || any)
                 }),
-                // Dead blobs may hold the space that the compaction needs.
                 Err(error) if error.is_no_space() => sweeper.step(self, true).and(Err(error)),
                 failed => failed,
             };
@@ -151,6 +152,8 @@ impl Shared {
         self.trim_retained_log()?;
         self.revoke_snapshots_if_needed(is_full)?;
         let room = self.reserve.available_bytes()? + self.revocable_bytes();
+        let (_, usual_bytes) = self.config.usual_working_bytes();
+        let room = if self.is_held_log_at_risk()? { room.min(usual_bytes) } else { room };
         self.tables.max_merge_bytes.store(room, Ordering::Relaxed);
         Ok(())
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use planted::Bug;
 use tokio::time::Instant;
 
+use super::log_limit::{Reader, Space};
 use super::{BackgroundState, MAX_IMMUTABLE, Shared};
 use crate::{StoreConfig, StoreError};
 
@@ -29,12 +30,6 @@ const URGENT_MARGIN_MEMTABLES: u64 = 2;
 const EARLY_MARGIN_DIVISOR: u64 = 6;
 /// The number of level 0 runs while compaction keeps up.
 const USUAL_L0_RUNS: u64 = 4;
-/// The log that is retained for an archiver may take the volume's size divided by this.
-const RETAINED_LOG_DIVISOR: u64 = 10;
-/// The same while a lagging replica needs it, because a snapshot would cost much more.
-const HELD_LOG_DIVISOR: u64 = 3;
-/// The usual number of replicas on a volume, which share that space.
-const REPLICAS_PER_VOLUME: u64 = 3;
 
 impl StoreConfig {
     /// The bytes that must be free for flushes, and for compactions that keep up with them.
@@ -80,29 +75,25 @@ impl Shared {
     }
 
     fn max_retained_bytes(&self) -> Result<u64, StoreError> {
-        let is_held = self.retention.has_held_files();
-        let divisor = if is_held { HELD_LOG_DIVISOR } else { RETAINED_LOG_DIVISOR };
-        let share = self.reserve.total_bytes()? / divisor;
+        let total_bytes = self.reserve.total_bytes()?;
         let free_bytes = self.reserve.free_bytes()? + self.retention.usage().n_bytes;
-        let needed_bytes = self.config.disk_reserve_bytes + self.headroom_bytes();
-        // The margin is for other stores on the volume, which see that space as used.
-        let spare_bytes = free_bytes.saturating_sub(2 * needed_bytes);
-        Ok(if planted::is(Bug::RetainedLogFillsDisk) {
-            share
-        } else if free_bytes < needed_bytes {
-            0
-        } else if self.first_retained_wal.load(Ordering::Relaxed) == u64::MAX {
-            // A store that evicts has nothing to spare, and would lose its log at every flush.
-            share.min(spare_bytes).max(self.headroom_bytes() / 2)
-        } else if is_held && self.retention.is_held_for_snapshot() {
-            // A replica must be rebuilt even on a tight volume, so a smaller margin suffices.
-            spare_bytes.max((free_bytes - needed_bytes) / 2)
-        } else if is_held {
-            // The logs of the other replicas already count as used.
-            (share / REPLICAS_PER_VOLUME).min(spare_bytes)
+        let is_planted = planted::is(Bug::RetainedLogFillsDisk);
+        let space = Space {
+            total_bytes,
+            free_bytes: if is_planted { u64::MAX } else { free_bytes },
+            reserve_bytes: self.config.disk_reserve_bytes,
+            headroom_bytes: self.headroom_bytes(),
+        };
+        let reader = if self.first_retained_wal.load(Ordering::Relaxed) == u64::MAX {
+            Reader::ArchiverOfUnreplicatedStore
+        } else if !self.retention.has_held_files() {
+            Reader::ArchiverOfReplica
+        } else if self.retention.is_held_for_snapshot() {
+            Reader::SnapshotReceiver
         } else {
-            share.min(spare_bytes) / REPLICAS_PER_VOLUME
-        })
+            Reader::LaggingReplica
+        };
+        Ok(space.max_retained_bytes(reader))
     }
 
     /// Whether the volume is within `margin_bytes` of being full.
