@@ -63,6 +63,7 @@ impl UsageMeter {
                 tables: tables.n_tables,
                 table_bytes: tables.n_bytes,
                 uncompressed_table_bytes: tables.uncompressed_bytes,
+                scanned_bytes: tables.uncompressed_scanned_bytes,
                 bytes_to_compress: tables.bytes_to_compress,
                 tombstones: tables.n_tombstones,
                 garbage_bytes: tables.garbage_bytes,

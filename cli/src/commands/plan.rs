@@ -68,9 +68,10 @@ pub(crate) fn text(plan: &Preview) -> String {
         let header = ["move", "ring share", "keys", "bytes"];
         text.push_str(&format!("\n{}\n", humanize::table(&header, &rows)));
         text.push_str(&format!(
-            "total: {}, {}\n",
+            "total: {}, {}{}\n",
             humanize::plural(plan.keys, "key"),
             humanize::bytes(plan.bytes),
+            if plan.estimated { " (estimated)" } else { "" },
         ));
     }
     if plan.shards.iter().any(|shard| shard.bytes_before > 0) {
@@ -138,6 +139,7 @@ mod tests {
             moves: vec![pair("kv-0", 1_000), pair("kv-1", 24)],
             keys: 1_024,
             bytes: 102_400,
+            estimated: true,
             shards: vec![PreviewShard {
                 name: "kv-0".into(),
                 bytes_before: 307_200,
@@ -166,7 +168,7 @@ move          ring share   keys     bytes
 kv-0 -> kv-2     16.67 %  1,000  97.7 KiB
 kv-1 -> kv-2     16.67 %     24   2.3 KiB
 
-total: 1,024 keys, 100.0 KiB
+total: 1,024 keys, 100.0 KiB (estimated)
 
 shard  size before  size after
 kv-0     300.0 KiB   200.0 KiB

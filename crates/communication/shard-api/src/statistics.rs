@@ -170,7 +170,9 @@ pub struct StorageUsage {
     pub table_bytes: u64,
     /// The size that they would have without compressed blocks.
     pub uncompressed_table_bytes: u64,
-    /// The size of those that an earlier release has written, and that are waiting for compression.
+    /// The part of that size which counting the keys reads. Long values are not among it.
+    pub scanned_bytes: u64,
+    /// The size of the files that an earlier release has written, and that wait for compression.
     pub bytes_to_compress: u64,
     /// The number of deletions in the table files.
     pub tombstones: u64,

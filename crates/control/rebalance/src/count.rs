@@ -247,6 +247,7 @@ impl Counter {
             }
             Err(message) => preview.refused.push(message),
         }
+        preview.estimated = estimate;
         Ok(Preview { joining: change.joining, leaving: change.leaving, ..preview })
     }
 }

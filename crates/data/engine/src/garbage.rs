@@ -34,6 +34,8 @@ pub struct TableStatistics {
     pub bytes_to_compress: u64,
     /// The part of their size which a scan of all records reads.
     pub scanned_bytes: u64,
+    /// The size of that part without compressed blocks.
+    pub uncompressed_scanned_bytes: u64,
     /// The number of tombstones in them.
     pub n_tombstones: u64,
     /// The number of entries of [`ColumnFamily::Expiry`](crate::ColumnFamily), live or not.

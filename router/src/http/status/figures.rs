@@ -58,7 +58,7 @@ mod tests {
     fn the_count_of_a_large_shard_comes_from_its_view() {
         let stored = Stored { databases: [(0, (5, 1))].into(), ..Stored::default() };
         let view = ShardStatistics { stored, ..ShardStatistics::default() };
-        let storage = StorageUsage { table_bytes: 1 << 30, ..StorageUsage::default() };
+        let storage = StorageUsage { scanned_bytes: 1 << 30, ..StorageUsage::default() };
         let usage = Some(Usage { storage: Some(storage), ..Usage::default() });
         let shard = ShardStatus { name: "a".into(), ready: true, usage, ..ShardStatus::default() };
         let mut status = Status { shards: vec![shard], ..Status::default() };

@@ -383,19 +383,22 @@ async fn a_pending_change_does_not_block_accepting_a_loss() {
 }
 
 #[tokio::test]
-async fn a_large_shard_is_not_scanned_for_the_status() {
+async fn a_large_shard_is_not_scanned_for_the_status_or_a_plan() {
     let (_shards, coordinator) = cluster(2).await;
     let mut observation = {
-        let Observation { addresses, observed, .. } = &**coordinator.shared.observation.borrow();
-        Observation { document: None, addresses: addresses.clone(), observed: observed.clone() }
+        let Observation { document, addresses, observed } =
+            &**coordinator.shared.observation.borrow();
+        let document = document.clone();
+        Observation { document, addresses: addresses.clone(), observed: observed.clone() }
     };
     for (state, n_bytes) in observation.observed.states.values_mut().zip((256 << 20)..) {
-        let storage = StorageUsage { uncompressed_table_bytes: n_bytes, ..StorageUsage::default() };
+        let storage = StorageUsage { scanned_bytes: n_bytes, ..StorageUsage::default() };
         state.usage = Some(Usage { storage: Some(storage), ..Usage::default() });
     }
     let counter = &coordinator.shared.counter;
     counter.recount(&observation, Duration::ZERO).await;
     assert_eq!(Vec::from_iter(counter.by_shard.borrow().keys()), ["kv-0"]);
+    assert!(counter.preview(&observation.into(), None, false).await.unwrap().estimated);
 }
 
 #[tokio::test]

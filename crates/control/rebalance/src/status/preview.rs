@@ -60,6 +60,9 @@ pub struct Preview {
     pub keys: u64,
     /// The total number of bytes that would move.
     pub bytes: u64,
+    /// Whether the keys and bytes are extrapolated from a sample.
+    #[serde(default)]
+    pub estimated: bool,
     /// The present and the joining shards. Empty if they cannot be measured.
     #[serde(default)]
     pub shards: Vec<PreviewShard>,

@@ -4,14 +4,14 @@ use shard_api::Usage;
 
 use super::ShardStatus;
 
-/// The most uncompressed bytes of tables that a shard scans for a status or a preview. That takes a
+/// The most uncompressed bytes that a shard scans for a status or a preview. That takes a
 /// few seconds on a cloud disk.
 const MAX_SCANNED_BYTES: u64 = 256 << 20;
 
 /// Whether a shard is too large to be scanned for a status or a preview.
 pub(crate) fn is_large(usage: Option<Usage>) -> bool {
     let storage = usage.and_then(|usage| usage.storage);
-    storage.is_some_and(|it| it.table_bytes.max(it.uncompressed_table_bytes) > MAX_SCANNED_BYTES)
+    storage.is_some_and(|it| it.scanned_bytes > MAX_SCANNED_BYTES)
 }
 
 impl ShardStatus {

@@ -39,6 +39,7 @@ impl Tables {
         let tables = || lists.iter().flat_map(|list| list.tables());
         let with_blobs = || tables().chain(lists.iter().flat_map(|list| list.blob_tables()));
         let expiry = lists[ColumnFamily::Expiry as usize].tables();
+        let records = lists[ColumnFamily::Records as usize].tables();
         let index_bytes = self.cache.needed_index_bytes();
         TableStatistics {
             index_bytes,
@@ -48,6 +49,7 @@ impl Tables {
             uncompressed_bytes: with_blobs().map(|reader| reader.uncompressed_bytes).sum(),
             bytes_to_compress,
             scanned_bytes: lists[ColumnFamily::Records as usize].n_bytes,
+            uncompressed_scanned_bytes: records.map(|reader| reader.uncompressed_bytes).sum(),
             n_tombstones: tables().map(|reader| reader.table.tombstone_count()).sum(),
             n_expiry_entries: expiry.map(|reader| reader.table.metadata.item_count).sum(),
             n_l0_runs: self.n_l0_runs() as u64,
