@@ -30,7 +30,8 @@ pub(super) use footprint::FootprintBenchmark;
 use server::{Product, Server};
 
 /// The programs that this benchmark needs, each with its Debian package.
-pub(super) const PROGRAMS: [(&str, &str); 4] = [
+pub(super) const PROGRAMS: [(&str, &str); 5] = [
+    ("fincore", "util-linux-extra"),
     ("mkfs.ext4", "e2fsprogs"),
     ("losetup", "mount"),
     ("setpriv", "util-linux"),

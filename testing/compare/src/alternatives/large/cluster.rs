@@ -25,6 +25,7 @@ use crate::processes::{command, output_of};
 /// The key and the value of a document together. Much longer values would be stored as blobs.
 const DOCUMENT_BYTES: u64 = 1_637;
 const WRITTEN_BYTES_PER_SHARD_SECOND: u64 = 2 << 20;
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 const MAX_PLAN_ERROR_POINTS: f64 = 5.0;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -41,6 +42,10 @@ pub(crate) struct LargeClusterBenchmark {
     /// The size of the keys and values in each shard
     #[arg(long, value_name = "GIB", default_value_t = 1.0)]
     gib: f64,
+    /// The size of a volume for each replica on it, beyond that of its tables. The default is what
+    /// the manual asks for, with the log of two minutes
+    #[arg(long, value_name = "GIB", default_value_t = 1.65)]
+    spare_gib: f64,
     /// How long each host is away, or how long after scaling the volumes are compared [default: 120
     /// for restart, 600 for scale]
     #[arg(long, value_name = "SECONDS")]
@@ -72,6 +77,7 @@ struct Hosts {
 impl LargeClusterBenchmark {
     pub(crate) fn run(&self, setup: &Setup<'_>, report: &mut Report) -> anyhow::Result<()> {
         ensure!((0.01..=1_024.0).contains(&self.gib), "--gib is out of range");
+        ensure!((0.0..=1_024.0).contains(&self.spare_gib), "--spare-gib is out of range");
         let wait = |default| Duration::from_secs(self.seconds.unwrap_or(default));
         report.figures.push(match self.operation {
             Operation::Restart => self.load(setup, 3, 3, 3)?.restart_in_turn(wait(120))?,
@@ -80,7 +86,6 @@ impl LargeClusterBenchmark {
         Ok(())
     }
 
-    /// Starts a cluster whose volumes are about 60 % full.
     fn load(
         &self,
         setup: &Setup<'_>,
@@ -91,7 +96,7 @@ impl LargeClusterBenchmark {
         let directory = tempfile::tempdir_in(setup.directory)?;
         let data = directory.path().join("data");
         fs::create_dir(&data)?;
-        let disk_bytes = bytes_of(1.7 * self.gib * f64::from(n_replicas) + 1.0);
+        let disk_bytes = bytes_of((1.1 * self.gib + self.spare_gib) * f64::from(n_replicas));
         let disks =
             (0..n_disks).map(|it| CloudDisk::new(&data.join(format!("kv-{it}")), disk_bytes));
         let disks = disks.collect::<anyhow::Result<_>>()?;
@@ -159,7 +164,10 @@ impl Hosts {
             let overwrite = |number| set_document(number % self.n_documents);
             match send(self.cluster.port, n_written..n_written + rate, Some(rate), overwrite) {
                 Ok(()) => n_written += rate,
-                Err(error) => println!("writes were interrupted: {error:#}"),
+                Err(error) => {
+                    println!("writes were interrupted: {error:#}");
+                    sleep(RECONNECT_DELAY);
+                }
             }
         }
         let mib = (n_written * DOCUMENT_BYTES) as f64 / f64::from(1 << 20);

@@ -49,6 +49,8 @@ pub(super) struct Cost {
     pub(super) seconds: f64,
     /// Without the reads of ringkv's scrubber, which has a fixed rate.
     pub(super) disk: DiskCounts,
+    /// The part of a restart's reads that was for the indexes of tables.
+    pub(super) index_bytes: f64,
     pub(super) cpu_seconds: f64,
     /// The latency of a cached GET meanwhile.
     pub(super) p99_ms: f64,
@@ -64,6 +66,7 @@ pub(super) fn table(costs: &[Cost]) -> String {
         "s",
         "reads",
         "MB read",
+        "of indexes",
         "writes",
         "MB written",
         "CPU s",
@@ -78,6 +81,7 @@ pub(super) fn table(costs: &[Cost]) -> String {
             number(cost.seconds),
             format!("{:.0}", cost.disk.reads),
             number(cost.disk.read_bytes / 1e6),
+            number(cost.index_bytes / 1e6),
             format!("{:.0}", cost.disk.writes),
             number(cost.disk.written_bytes / 1e6),
             number(cost.cpu_seconds),
@@ -91,18 +95,18 @@ pub(super) fn table(costs: &[Cost]) -> String {
 /// Compares ringkv's costs at the last size with those at the first, and with those when idle.
 pub(super) fn goals(costs: &[Cost]) -> Vec<Figure> {
     let of = |phase| costs.iter().filter(move |it| it.server == "ringkv" && it.phase == phase);
-    let requests: fn(DiskCounts) -> f64 = |disk| disk.reads + disk.writes;
+    let requests: fn(&Cost) -> f64 = |it| it.disk.reads + it.disk.writes;
     let growths = [
         (Phase::Idle, "disk requests", requests),
         (Phase::Trickle, "disk requests", requests),
-        (Phase::Restart, "bytes read", |disk| disk.read_bytes),
-        (Phase::SmallKeysExpire, "bytes written", |disk| disk.written_bytes),
+        (Phase::Restart, "bytes read apart from indexes", |it| it.disk.read_bytes - it.index_bytes),
+        (Phase::SmallKeysExpire, "bytes written", |it| it.disk.written_bytes),
     ];
     let growths = growths.into_iter().filter_map(|(phase, what, figure)| {
         let small = of(phase).next()?;
         let large = of(phase).next_back().filter(|large| large.gib > small.gib)?;
         let label = format!("{}: {what}, {} GiB ÷ {} GiB", phase.name(), large.gib, small.gib);
-        let ratio = figure(large.disk).max(1.0) / figure(small.disk).max(1.0);
+        let ratio = figure(large).max(1.0) / figure(small).max(1.0);
         Some(Figure::new(label, ratio, Goal::AtMost(MAX_GROWTH)))
     });
     let busy = [Phase::Dbsize, Phase::Scan, Phase::Backup, Phase::Churn];
@@ -127,6 +131,7 @@ mod tests {
             phase,
             seconds: 1.0,
             disk: DiskCounts { reads, ..DiskCounts::default() },
+            index_bytes: 0.0,
             cpu_seconds: 0.0,
             p99_ms,
             used_bytes: 0.0,

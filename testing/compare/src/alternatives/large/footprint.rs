@@ -7,14 +7,13 @@ use anyhow::Context as _;
 use clap::{Args, ValueEnum as _};
 use testkit::profile::Profile;
 
-use super::clients::{prepare_probe, send};
+use super::clients::{prepare_probe, send, send_at_depth};
 use super::costs::Phase;
 use super::kinds::Kind;
 use super::server::{Product, Server};
 use crate::alternatives::{Report, Setup};
 use crate::goals::{Figure, Goal};
 use crate::local_cluster::LocalCluster;
-use crate::redis_client::Connection;
 use crate::table::{markdown, number};
 
 /// A replica's share in `examples/production.yaml`.
@@ -106,12 +105,9 @@ fn traffic(program: &Path, parent: &Path, kinds: &[Kind]) -> anyhow::Result<Vec<
     let measure = |kind: &Kind| {
         send(cluster.port, 0..N_REPLICATED_ITEMS, None, |number| kind.load(number))?;
         cluster.wait_until_in_sync()?;
-        let mut connection = Connection::open(cluster.port)?;
         let before = cluster.testbed()?.costs()?;
-        for number in 0..N_LONE_UPDATES {
-            connection.send(&kind.update(number, N_REPLICATED_ITEMS))?;
-            connection.reply()?.map_err(anyhow::Error::msg)?;
-        }
+        let update = |number| kind.update(number, N_REPLICATED_ITEMS);
+        send_at_depth(cluster.port, 0..N_LONE_UPDATES, 1, None, update)?;
         let costs = cluster.testbed()?.costs()? - before;
         let n_messages = N_LONE_UPDATES * u64::from(profile.replicas - 1);
         Ok((costs.network_bytes - costs.request_bytes) as f64 / n_messages as f64)

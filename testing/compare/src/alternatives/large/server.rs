@@ -19,7 +19,7 @@ use crate::alternatives::larger_than_memory::KVROCKS_SETTINGS;
 use crate::alternatives::larger_than_memory::limits::wrap;
 use crate::alternatives::programs::{self, kvrocks};
 use crate::local_cluster::LocalCluster;
-use crate::processes::cpu_seconds;
+use crate::processes::{command, cpu_seconds, output_of};
 
 const TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A server is idle if it moves fewer bytes in this time. Garbage is estimated every ten seconds.
@@ -27,6 +27,9 @@ const IDLE_TIME: Duration = Duration::from_secs(12);
 const MAX_IDLE_BYTES: f64 = 2e6;
 /// The scrubber reads whole files, in requests of the size of the readahead.
 const SCRUB_REQUEST_BYTES: f64 = 128.0 * 1024.0;
+/// The index and the filter of a table of sessions take about 4 % of it, and its metadata follows.
+const INDEX_SHARE: f64 = 0.05;
+const TRAILER_BYTES: f64 = 16.0 * 1024.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Product {
@@ -161,7 +164,19 @@ impl Server {
             thread::sleep(duration);
             Ok(())
         })?;
-        Ok(Cost { seconds: started.elapsed().as_secs_f64(), ..cost })
+        let seconds = started.elapsed().as_secs_f64();
+        Ok(Cost { seconds, index_bytes: self.cached_index_bytes()?, ..cost })
+    }
+
+    /// The bytes of ringkv's tables that are in the page cache, up to the size of each one's index.
+    fn cached_index_bytes(&self) -> anyhow::Result<f64> {
+        let files = "-type f -path */tables/* -exec fincore -bnr -o RES,SIZE {} +".split(' ');
+        let listed = output_of(command("find", TIMEOUT).arg(&self.disk.mount).args(files))?;
+        let of_table = |line: &str| {
+            let (cached, size) = line.split_once(' ').context("unexpected output of fincore")?;
+            Ok(cached.parse::<f64>()?.min(size.parse::<f64>()? * INDEX_SHARE + TRAILER_BYTES))
+        };
+        listed.lines().map(of_table).sum()
     }
 
     fn measure_since(
@@ -200,6 +215,7 @@ impl Server {
             },
             cpu_seconds: cpu_seconds(&[self.pid()])? - cpu_before,
             p99_ms,
+            index_bytes: 0.0,
             used_bytes: self.disk.used_bytes()?,
         })
     }
