@@ -42,8 +42,8 @@ pub(crate) struct LargeClusterBenchmark {
     /// The size of the keys and values in each shard
     #[arg(long, value_name = "GIB", default_value_t = 1.0)]
     gib: f64,
-    /// The size of a volume for each replica on it, beyond that of its tables. The default is what
-    /// the manual asks for, with the log of two minutes
+    /// The space that a volume has for each replica, in addition to its tables. The default covers
+    /// the log, the reserve, compaction, and two minutes of retained log
     #[arg(long, value_name = "GIB", default_value_t = 1.65)]
     spare_gib: f64,
     /// How long each host is away, or how long after scaling the volumes are compared [default: 120
