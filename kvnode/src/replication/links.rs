@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::compression::Decompressor;
 use super::send_queue::entry_bytes;
-use super::storage::{ReadSpans, ReplicaStorage, SnapshotFiles, Span};
+use super::storage::{LogRead, ReplicaStorage, SnapshotFiles};
 use super::wire::{Frame, MalformedFrame, Report};
 use crate::config::{Config, ReplicaAssignment, ReplicaConfig};
 use crate::encryption::{self, TLS_REQUIRED};
@@ -55,8 +55,8 @@ pub(super) enum Event {
     SnapshotProgress(ReplicaId, u8),
     /// The snapshot transfer to a replica has ended; `true` if it succeeded.
     SnapshotFinished(ReplicaId, bool),
-    /// Flushed entries that a follower needs have been read, or this span of them is unreadable.
-    LogRead(Result<ReadSpans, Span>),
+    /// A read of the flushed log, for which a follower waits, has ended.
+    LogRead(LogRead),
     /// The process should exit.
     Stop,
     /// The shard has replied to its last command.

@@ -7,6 +7,7 @@ mod audit;
 mod catch_up;
 mod directory;
 mod disk;
+mod earlier_log;
 mod entries;
 mod files;
 mod fsync_meter;
@@ -19,9 +20,8 @@ mod spans;
 mod tests;
 
 pub(crate) use audit::Digest;
-pub(crate) use catch_up::ReadSpans;
+pub(crate) use catch_up::LogRead;
 pub(crate) use directory::{DirectoryKind, discard as discard_replica, inspect};
 pub(crate) use disk::ReplicaStorage;
 pub(crate) use files::SnapshotFiles;
 pub(crate) use leader::{Proposal, ReplicatedEngine};
-pub(crate) use spans::Span;

@@ -64,7 +64,7 @@ pub use position::Position;
 pub use read::budget::RANDOM_READ_BYTES;
 pub use read::failures::ReadFailures;
 pub use read::lazy_value::LazyValue;
-pub use replica::{RecoveredLog, ReplicaEngine, Volume};
+pub use replica::{RecoveredLog, ReplicaEngine, Volume, WalExtent, WalIndex};
 pub use reserve::reserve_path;
 #[cfg(any(test, feature = "testing"))]
 pub use simulated::SimulatedVolume;

@@ -23,6 +23,27 @@ pub struct RecoveredLog {
     pub entries: Vec<(Position, FrameLocation)>,
     /// The entries that the caller's `marks` predicate selected.
     pub marked: Vec<Position>,
+    /// Whether older files have been retained. They are held until
+    /// [`ReplicaEngine::hold_wals_from`] is first called.
+    pub has_retained_files: bool,
+}
+
+/// A WAL file that is no longer written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WalExtent {
+    /// The file's number.
+    pub number: u64,
+    /// The offset at which its last frame must end, if that is known.
+    pub end: Option<u64>,
+}
+
+/// The entries of one WAL file.
+#[derive(Debug)]
+pub struct WalIndex {
+    /// The entries in write order, including superseded ones.
+    pub entries: Vec<(Position, FrameLocation)>,
+    /// The file that was written before this one.
+    pub previous: WalExtent,
 }
 
 /// An engine whose WAL serves as the Raft log: entries are appended first, and applied once the
@@ -65,6 +86,9 @@ pub trait ReplicaEngine: Engine {
     /// Reads the bodies of adjacent log entries from the WAL. If the file has been deleted, the
     /// error is of the kind [`NotFound`](io::ErrorKind::NotFound).
     fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError>;
+
+    /// Lists the entries of a live or held file. Returns `None` if it is gone or incomplete.
+    fn index_wal(&self, file: WalExtent) -> Result<Option<WalIndex>, StoreError>;
 
     /// Applies the committed changes of the entries up to `position` to the memtable.
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError>;

@@ -10,7 +10,7 @@ use shell::clock::since_boot;
 
 use super::RaftLoop;
 use crate::replication::links::Event;
-use crate::replication::storage::{ReadSpans, Span};
+use crate::replication::storage::LogRead;
 use crate::replication::wire::Report;
 
 impl RaftLoop {
@@ -70,7 +70,7 @@ impl RaftLoop {
     }
 
     /// Sends those entries. raft-rs would not ask for them again before the next heartbeat.
-    pub(super) fn finish_log_read(&mut self, read: Result<ReadSpans, Span>) {
+    pub(super) fn finish_log_read(&mut self, read: LogRead) {
         self.replica.log().finish_log_read(read, since_boot());
         let followers = self.replica.followers(since_boot());
         for follower in followers.iter().filter(|it| it.in_sync_for.is_none()) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::ReplicaId;
+use engine::WalIndex;
 
 use super::spans::{Span, Spans};
 
@@ -20,6 +21,15 @@ const MAX_CACHED_AGE: Duration = Duration::from_secs(10);
 
 /// Spans, each with the bodies of its entries.
 pub(crate) type ReadSpans = Vec<(Span, Vec<Bytes>)>;
+
+/// The result of a read of the flushed log.
+#[derive(Debug)]
+pub(crate) enum LogRead {
+    /// The entries that were wanted, or the first span of them that is unreadable.
+    Entries(Result<ReadSpans, Span>),
+    /// The next file of the [earlier log](super::earlier_log), unless that has ended.
+    Index(Option<WalIndex>),
+}
 
 /// Why the log after an index is kept for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +67,12 @@ impl Holds {
 
     pub(super) fn insert_for_snapshot(&mut self, replica: ReplicaId, index: u64) {
         self.0.insert(replica, Hold { index, is_for_snapshot: true });
+    }
+
+    /// Extends the holds on the whole log, whose first index has been lowered.
+    pub(super) fn extend(&mut self, old_first_index: u64, first_index: u64) {
+        let whole = self.0.values_mut().filter(|hold| hold.index + 1 == old_first_index);
+        whole.for_each(|hold| hold.index = first_index - 1);
     }
 
     /// The holds that a log which starts at `first_index` can still serve.

@@ -27,6 +27,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::audit::{AUDIT_KEY, Auditor, Digest};
 use super::catch_up::{Holds, ReadAhead};
 use super::directory::{DirectoryKind, inspect};
+use super::earlier_log::EarlierLog;
 use super::entries::{LogEntries, barrier, encode_entry, is_membership_change};
 use super::files::SnapshotFiles;
 use super::fsync_meter::FsyncMeter;
@@ -56,6 +57,7 @@ pub(crate) struct ReplicaStorage {
     applied: (Position, ConfState),
     holds: RefCell<Holds>,
     read_ahead: RefCell<ReadAhead>,
+    earlier_log: RefCell<Option<EarlierLog>>,
     /// The number of the newest WAL file, and the monotonic time at which it was first seen.
     newest_wal: Option<(u64, Duration)>,
     /// How many more bytes raft-rs may take from the log to send them. The last message may exceed
@@ -143,9 +145,14 @@ impl ReplicaStorage {
         let dir = volume.path();
         let metadata = ReplicaMetadata::load(&*volume)?;
         let metadata = metadata.ok_or_else(|| OpenError::corrupt(dir, "it holds no replica"))?;
-        let (engine, RecoveredLog { flushed_position, entries, marked }) =
+        let (engine, RecoveredLog { flushed_position, entries, marked, has_retained_files }) =
             volume.open_replica(config, on_failure, is_membership_change)?;
+        let newest_file = entries.last().map(|(_, frame)| frame.wal_number);
         let entries = LogEntries::recovered(flushed_position, entries);
+        let first_file = entries.wal_file_of(entries.first_index()).or(newest_file);
+        let earlier_log = first_file
+            .filter(|_| has_retained_files)
+            .map(|number| EarlierLog::before(&entries.flushed, number));
         let membership_changes = entries.surviving_indexes(marked, flushed_position.index);
         let members = engine.get(ColumnFamily::Meta, MEMBERS_KEY);
         let members = members.map_err(|it| OpenError::corrupt(dir, it.to_string()))?;
@@ -164,6 +171,7 @@ impl ReplicaStorage {
             membership_changes,
             holds: RefCell::default(),
             read_ahead: RefCell::default(),
+            earlier_log: RefCell::new(earlier_log),
             newest_wal: None,
             sendable_bytes: Cell::new(0),
             staged: None,

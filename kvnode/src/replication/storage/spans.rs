@@ -20,7 +20,8 @@ impl Span {
         Self { first_index: entry.index, last: entry, frames: frame }
     }
 
-    /// Adds the entry that follows the last one. Returns `false` if it does not belong here.
+    /// Adds the frames that follow the last one, up to `entry`. Returns `false` if they do not
+    /// belong here.
     pub(super) const fn extend(&mut self, entry: Position, frame: FrameLocation) -> bool {
         let fits = entry.term == self.last.term
             && frame.wal_number == self.frames.wal_number
@@ -49,6 +50,11 @@ impl Spans {
         Self { before, spans: VecDeque::new(), n_bytes: 0 }
     }
 
+    /// The position that precedes the first entry.
+    pub(super) const fn before(&self) -> Position {
+        self.before
+    }
+
     pub(super) const fn first_index(&self) -> u64 {
         self.before.index + 1
     }
@@ -58,6 +64,15 @@ impl Spans {
         if !self.spans.back_mut().is_some_and(|span| span.extend(entry, frame)) {
             self.spans.push_back(Span::of(entry, frame));
         }
+        self.n_bytes += frame.n_bytes;
+    }
+
+    /// Makes the entry that precedes the first one part of the range, given its frame and the
+    /// position of its own predecessor.
+    pub(super) fn push_front(&mut self, frame: FrameLocation, predecessor: Position) {
+        let mut span = Span::of(std::mem::replace(&mut self.before, predecessor), frame);
+        self.spans.pop_front_if(|first| span.extend(first.last, first.frames));
+        self.spans.push_front(span);
         self.n_bytes += frame.n_bytes;
     }
 

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -11,9 +12,9 @@ use shell::durable_file::if_exists;
 
 use super::retention::RETAINED_DIR;
 use crate::archive::index::LogIndex;
-use crate::wal::frame::{Frame, HEADER_BYTES, WalHeader};
+use crate::wal::frame::{Frame, HEADER_BYTES, PreviousFile, WalHeader};
 use crate::wal::{list_wal_numbers, wal_path};
-use crate::{FrameLocation, LogPage, LogQuery};
+use crate::{FrameLocation, LogPage, LogQuery, Position, WalExtent, WalIndex};
 
 /// How much of a file is indexed at a time, unless a frame is larger.
 const READ_BYTES: u64 = 256 << 10;
@@ -62,23 +63,27 @@ impl LogReader {
             }
             _ => {}
         }
-        let mut wanted = READ_BYTES;
-        loop {
-            self.cursor = Some((wal_number, offset));
-            let start = offset;
-            let bytes = file.read(start, wanted.min(end.saturating_sub(start)))?;
-            for frame in file.frames(&bytes) {
-                let location = FrameLocation { wal_number, offset, n_bytes: frame.len() as u64 };
-                self.index.push(frame.position.index, &bytes.slice_ref(frame.body), location);
-                offset += location.n_bytes;
-            }
-            wanted = match Frame::announced_len(&bytes, &file.header) {
-                _ if offset > start => READ_BYTES,
-                Some(n_bytes) if n_bytes > wanted => n_bytes,
-                _ => return Ok(()),
-            };
-        }
+        self.cursor = Some((wal_number, offset));
+        file.for_each_frame(offset..end, |position, body, location| {
+            self.index.push(position.index, &body, location);
+            self.cursor = Some((wal_number, location.offset + location.n_bytes));
+        })
     }
+}
+
+/// See [`ReplicaEngine::index_wal`](crate::ReplicaEngine::index_wal).
+pub(super) fn index_wal(dir: &Path, extent: WalExtent) -> io::Result<Option<WalIndex>> {
+    let Some(file) = WalFile::open(dir, extent.number)? else { return Ok(None) };
+    let mut entries = Vec::new();
+    let mut end = HEADER_BYTES as u64;
+    file.for_each_frame(end..file.n_bytes, |position, _, location| {
+        entries.push((position, location));
+        end += location.n_bytes;
+    })?;
+    // A missing frame may have superseded some of those before it.
+    let is_complete = extent.end.is_none_or(|expected| expected == end);
+    let PreviousFile { number, end, .. } = file.header.previous;
+    Ok(is_complete.then_some(WalIndex { entries, previous: WalExtent { number, end: Some(end) } }))
 }
 
 /// Reads adjacent frames, verifies them, and returns their bodies.
@@ -125,6 +130,30 @@ impl WalFile {
         let mut bytes = vec![0; n_bytes.min(self.n_bytes.saturating_sub(offset)) as usize];
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(bytes.into())
+    }
+
+    /// Visits the valid frames at the start of this range of the file, with their bodies.
+    fn for_each_frame(
+        &self,
+        Range { start: mut offset, end }: Range<u64>,
+        mut visit: impl FnMut(Position, Bytes, FrameLocation),
+    ) -> io::Result<()> {
+        let wal_number = self.header.number;
+        let mut wanted = READ_BYTES;
+        loop {
+            let start = offset;
+            let bytes = self.read(start, wanted.min(end.saturating_sub(start)))?;
+            for frame in self.frames(&bytes) {
+                let location = FrameLocation { wal_number, offset, n_bytes: frame.len() as u64 };
+                visit(frame.position, bytes.slice_ref(frame.body), location);
+                offset += location.n_bytes;
+            }
+            wanted = match Frame::announced_len(&bytes, &self.header) {
+                _ if offset > start => READ_BYTES,
+                Some(n_bytes) if n_bytes > wanted => n_bytes,
+                _ => return Ok(()),
+            };
+        }
     }
 
     /// The valid frames at the start of `bytes`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use planted::Bug;
 
-use super::log_reader::read_bodies;
+use super::log_reader::{index_wal, read_bodies};
 use super::write_buffer::Writer;
 use super::{DiskEngine, read_flushed_position};
 use crate::position::Position;
@@ -17,7 +17,7 @@ use crate::wal::FrameLocation;
 use crate::wal::recovery::recover_log;
 use crate::{
     Change, CheckpointReader, OnFailure, OpenError, RecoveredLog, ReplicaEngine, StoreConfig,
-    StoreError,
+    StoreError, WalExtent, WalIndex,
 };
 
 impl DiskEngine {
@@ -38,7 +38,12 @@ impl DiskEngine {
         let flushed_position = read_flushed_position(dir, &engine.shared.tables)?;
         engine.shared.wal.lock().applied = flushed_position;
         engine.retain_wals_from(0);
-        Ok((engine.with_threads(on_failure)?, RecoveredLog { flushed_position, entries, marked }))
+        let has_retained_files = engine.shared.retention.usage().n_bytes > 0;
+        if has_retained_files {
+            engine.hold_wals_from(0, false);
+        }
+        let log = RecoveredLog { flushed_position, entries, marked, has_retained_files };
+        Ok((engine.with_threads(on_failure)?, log))
     }
 
     fn flush_all(&self) -> Result<(), StoreError> {
@@ -103,6 +108,10 @@ impl ReplicaEngine for DiskEngine {
 
     fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError> {
         Ok(read_bodies(&self.shared.dir, frames)?)
+    }
+
+    fn index_wal(&self, file: WalExtent) -> Result<Option<WalIndex>, StoreError> {
+        Ok(index_wal(&self.shared.dir, file)?)
     }
 
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {

@@ -10,7 +10,8 @@ use super::SimulatedVolume;
 use super::checkpoint::SimulatedCheckpoint;
 use crate::{
     Change, CheckpointReader, ColumnFamily, Engine, FrameLocation, LogPage, LogQuery, OpenError,
-    Position, ReadFailures, ReadMode, ReplicaEngine, Scan, Snapshot, StoreError, encode_changes,
+    Position, ReadFailures, ReadMode, ReplicaEngine, Scan, Snapshot, StoreError, WalExtent,
+    WalIndex, encode_changes,
 };
 
 /// How many full memtables may be waiting to be flushed.
@@ -124,6 +125,10 @@ impl ReplicaEngine for SimulatedEngine {
     fn read_entries(&self, frames: FrameLocation) -> Result<Vec<Bytes>, StoreError> {
         let bodies = self.volume.0.lock().lsm.read(frames);
         bodies.ok_or_else(|| StoreError::Io(io::ErrorKind::NotFound.into()))
+    }
+
+    fn index_wal(&self, file: WalExtent) -> Result<Option<WalIndex>, StoreError> {
+        Ok(self.volume.0.lock().lsm.index_wal(file.number))
     }
 
     fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {

@@ -9,7 +9,8 @@ use shell::rng::SplitMix64;
 use crate::archive::index::page_of;
 use crate::memory::MemoryTables;
 use crate::{
-    Change, ColumnFamily, FrameLocation, LogPage, LogQuery, Position, RecoveredLog, decode_changes,
+    Change, ColumnFamily, FrameLocation, LogPage, LogQuery, Position, RecoveredLog, WalExtent,
+    WalIndex, decode_changes,
 };
 
 const FRAME_HEADER_BYTES: u64 = 40;
@@ -99,7 +100,18 @@ impl Lsm {
             flushed_position: self.flushed.position,
             entries: self.frames.iter().map(|frame| (frame.position, frame.location)).collect(),
             marked: marked.map(|frame| frame.position).collect(),
+            has_retained_files: !self.retained.is_empty(),
         }
+    }
+
+    pub(super) fn index_wal(&self, number: u64) -> Option<WalIndex> {
+        let frames = self.retained.iter().chain(&self.frames);
+        frames.clone().next().filter(|oldest| oldest.location.wal_number <= number)?;
+        let frames = frames.filter(|frame| frame.location.wal_number == number);
+        Some(WalIndex {
+            entries: frames.map(|frame| (frame.position, frame.location)).collect(),
+            previous: WalExtent { number: number.checked_sub(1)?, end: None },
+        })
     }
 
     pub(super) const fn is_replaying(&self) -> bool {

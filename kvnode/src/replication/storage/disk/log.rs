@@ -130,7 +130,8 @@ impl Storage for ReplicaStorage {
     /// Returns only the metadata of the applied state. The files are transferred separately.
     fn snapshot(&self, index: u64, to: u64) -> RaftResult<Snapshot> {
         let (position, members) = (self.applied.0, &self.applied.1);
-        if position.index < index {
+        let may_reach = self.earlier_log.borrow_mut().as_mut().is_some_and(|it| it.request(to));
+        if may_reach || position.index < index {
             return Err(RaftError::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         self.holds.borrow_mut().insert_for_snapshot(to, position.index);

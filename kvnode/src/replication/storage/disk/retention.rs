@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::ReplicaId;
-use engine::ReplicaEngine;
+use engine::{ReplicaEngine, WalExtent, WalIndex};
 use store::StoreError;
 
 use super::ReplicaStorage;
 use crate::config::RETAINED_WAL_FILES;
-use crate::replication::storage::catch_up::ReadSpans;
+use crate::replication::storage::catch_up::{LogRead, ReadSpans};
 use crate::replication::storage::spans::Span;
 
 /// Once the newest file covers this much time, and no follower lags, a store retains at most its
@@ -23,6 +23,12 @@ const QUIET_LOG_DIVISOR: u64 = 8;
 /// snapshot's receiver, it keeps at least as much as this many memtables hold.
 const SNAPSHOT_MEMTABLES: u64 = 64;
 
+/// What [`ReplicaStorage::start_log_read`] leaves to another thread.
+enum Request {
+    Entries(Vec<Span>),
+    Index(WalExtent),
+}
+
 impl ReplicaStorage {
     /// Notes which entries the other members need, given the term and index of the last entry of
     /// each that is connected. Followers do this too, because any of them may be the next leader.
@@ -33,6 +39,10 @@ impl ReplicaStorage {
         let own_id = self.id();
         let (applied, members) = &self.applied;
         let ids = members.voters.iter().chain(&members.voters_outgoing).chain(&members.learners);
+        if let Some(earlier_log) = self.earlier_log.get_mut() {
+            let is_empty = |id: &_| last_entry_of(*id).is_some_and(|(_, index)| index == 0);
+            earlier_log.empty_members = ids.clone().copied().filter(is_empty).collect();
+        }
         let members = ids.filter(|id| **id != own_id).map(|&id| {
             let matched = last_entry_of(id).and_then(|(term, index)| {
                 // Terms never decrease, and a later leader has every committed entry.
@@ -82,6 +92,13 @@ impl ReplicaStorage {
         self.entries.flushed.trim(self.engine.first_intact_wal(), max_bytes);
         // What is left is useless to a replica whose next entry is gone.
         let first_held = holds.within(self.entries.first_index()).map(|hold| hold.index + 1).min();
+        let earlier_log = self.earlier_log.get_mut();
+        earlier_log.take_if(|it| {
+            !it.precedes(&self.entries.flushed) || first_held.is_none_or(|held| held > it.end_index)
+        });
+        if earlier_log.is_some() {
+            return self.engine.hold_wals_from(0, is_for_snapshot);
+        }
         let first_file = first_held.and_then(|index| self.entries.wal_file_of(index));
         // A replica may lose the end of its log in a power loss, so one more file is kept.
         let first_file = first_file.map_or(u64::MAX, |number| number.saturating_sub(1));
@@ -91,32 +108,62 @@ impl ReplicaStorage {
         self.engine.hold_wals_from(first_file, is_for_snapshot);
     }
 
-    /// Returns a read of flushed entries that a follower waits for, if there is one. It blocks, and
+    /// Returns a read of the flushed log that a follower waits for, if there is one. It blocks, and
     /// its result must be passed to [`Self::finish_log_read`].
-    pub(crate) fn start_log_read(
-        &mut self,
-    ) -> Option<impl FnOnce() -> Result<ReadSpans, Span> + Send + use<>> {
-        let spans = self.read_ahead.get_mut().start_read()?;
-        let engine = Arc::clone(&self.engine);
-        let read = move |span| match read_span(&*engine, span) {
-            Ok(bodies) => Ok((span, bodies)),
-            // The engine has taken the space back.
-            Err(StoreError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Err(span),
-            Err(error) => {
-                engine.read_failures().record(&error);
-                Err(span)
-            }
+    pub(crate) fn start_log_read(&mut self) -> Option<impl FnOnce() -> LogRead + Send + use<>> {
+        let request = match self.read_ahead.get_mut().start_read() {
+            Some(spans) => Request::Entries(spans),
+            None => Request::Index(self.earlier_log.get_mut().as_mut()?.start_read()?),
         };
-        Some(move || spans.into_iter().map(read).collect())
+        let engine = Arc::clone(&self.engine);
+        Some(move || match request {
+            Request::Entries(spans) => LogRead::Entries(read_spans(&*engine, spans)),
+            Request::Index(file) => LogRead::Index(index_file(&*engine, file)),
+        })
     }
 
-    /// Takes the entries that have been read. If a span is unreadable, the log ends after its file,
-    /// so that the follower gets a snapshot.
-    pub(crate) fn finish_log_read(&mut self, read: Result<ReadSpans, Span>, now: Duration) {
-        if let Err(span) = read {
-            self.entries.flushed.trim(span.frames.wal_number + 1, u64::MAX);
+    /// Takes what has been read. If a file is unreadable, the log starts after it, so that the
+    /// follower gets a snapshot.
+    pub(crate) fn finish_log_read(&mut self, read: LogRead, now: Duration) {
+        let flushed = &mut self.entries.flushed;
+        match read {
+            LogRead::Entries(read) => {
+                if let Err(span) = read {
+                    flushed.trim(span.frames.wal_number + 1, u64::MAX);
+                }
+                self.read_ahead.get_mut().finish_read(read.unwrap_or_default(), now);
+            }
+            LogRead::Index(file) => {
+                let old_first_index = flushed.first_index();
+                let read = self.earlier_log.take().zip(file);
+                self.earlier_log
+                    .replace(read.and_then(|(log, file)| log.finish_read(file, flushed)));
+                self.holds.get_mut().extend(old_first_index, flushed.first_index());
+            }
         }
-        self.read_ahead.get_mut().finish_read(read.unwrap_or_default(), now);
+    }
+}
+
+fn read_spans(engine: &dyn ReplicaEngine, spans: Vec<Span>) -> Result<ReadSpans, Span> {
+    let read = |span| match read_span(engine, span) {
+        Ok(bodies) => Ok((span, bodies)),
+        Err(error) => {
+            record_failure(engine, &error);
+            Err(span)
+        }
+    };
+    spans.into_iter().map(read).collect()
+}
+
+fn index_file(engine: &dyn ReplicaEngine, file: WalExtent) -> Option<WalIndex> {
+    engine.index_wal(file).inspect_err(|error| record_failure(engine, error)).ok().flatten()
+}
+
+/// A file is not damaged if the engine has deleted or truncated it, to take its space back.
+fn record_failure(engine: &dyn ReplicaEngine, error: &StoreError) {
+    let gone = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof];
+    if !matches!(error, StoreError::Io(error) if gone.contains(&error.kind())) {
+        engine.read_failures().record(error);
     }
 }
 

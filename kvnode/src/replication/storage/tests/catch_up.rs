@@ -67,6 +67,29 @@ impl Leader {
         Ok(n_reads)
     }
 
+    /// Restarts while the peer is away.
+    fn restart(self) -> Self {
+        drop(self.disk);
+        let mut disk = open(self.dir.path());
+        disk.track_members(|_| None);
+        disk.compact(&[PEER], Duration::ZERO).unwrap();
+        Self { dir: self.dir, disk }
+    }
+
+    /// Asks for a snapshot, as raft-rs does, until the log has this entry. Returns `false` if it
+    /// gets one.
+    fn reach(&mut self, index: u64) -> bool {
+        while self.disk.first_index().unwrap() > index {
+            if self.disk.snapshot(0, PEER).is_ok() {
+                return false;
+            }
+            let read = self.disk.start_log_read().unwrap();
+            self.disk.finish_log_read(read(), Duration::ZERO);
+            self.disk.compact(&[PEER], Duration::ZERO).unwrap();
+        }
+        true
+    }
+
     fn retained_files(&self) -> Vec<std::path::PathBuf> {
         let files = fs::read_dir(engine::retained_log_path(self.dir.path()));
         files.into_iter().flatten().map(|file| file.unwrap().path()).collect()
@@ -124,11 +147,43 @@ fn a_revoked_file_leads_to_a_snapshot_and_is_no_damage() {
 }
 
 #[test]
-fn a_start_reads_none_of_the_flushed_log() {
+fn a_restarted_replica_indexes_only_as_much_of_its_flushed_log_as_a_member_needs() {
     let mut leader = Leader::new();
     let next = leader.fill();
     leader.write(0..600);
-    let Leader { dir, disk } = leader;
-    drop(disk);
-    assert!(open(dir.path()).first_index().unwrap() > next + 400);
+    let mut leader = leader.restart();
+    assert!(leader.disk.first_index().unwrap() > next + 400, "a start reads none of it");
+
+    assert!(leader.reach(next + 200));
+    assert!(leader.disk.first_index().unwrap() > next + 100);
+    assert!(leader.reach(next));
+    assert!(!leader.reach(0), "the search ends at the oldest file, and gives none up");
+    assert_eq!(leader.send_from(next), Ok(1));
+
+    leader.write(0..50);
+    let peer_log = leader.disk.last_entry();
+    leader.disk.track_members(|_| Some(peer_log));
+    leader.write(0..50);
+    assert_eq!(leader.send_from(next), Err(StorageError::Compacted.into()));
+}
+
+#[test]
+fn a_restarted_replica_sends_a_snapshot_if_a_retained_file_has_lost_its_end() {
+    let mut leader = Leader::new();
+    let next = leader.fill();
+    leader.write(0..600);
+    let mut leader = leader.restart();
+    let newest = leader.retained_files().into_iter().max().unwrap();
+    fs::File::options().write(true).open(newest).unwrap().set_len(1_000).unwrap();
+    assert!(!leader.reach(next));
+}
+
+#[test]
+fn an_empty_member_gets_its_snapshot_without_a_read_of_the_log() {
+    let mut leader = Leader::new();
+    leader.fill();
+    leader.write(0..600);
+    let mut leader = leader.restart();
+    leader.disk.track_members(|_| Some((0, 0)));
+    assert!(leader.disk.snapshot(0, PEER).is_ok() && leader.disk.start_log_read().is_none());
 }
