@@ -38,6 +38,10 @@ const MAX_STEP_COLD_READS: u64 = 32;
 const SCAN_REQUEST_BYTES: u64 = 64 << 10;
 /// A smaller backlog takes a second or two of random reads, and never gets a lap.
 const MIN_LAP_READS: u64 = 512;
+/// The entries that fall due within this time count as backlog, apart from as many as can be looked
+/// up meanwhile. The first seconds of a burst would otherwise be spent on random reads.
+const LOOKAHEAD_MS: u64 = 2_000;
+const LOOKAHEAD_READS: u64 = 1_000;
 /// A lap waits for the keys that expire within this time of the backlog's start, and for at most
 /// this many. The rest of a burst would otherwise need a second lap.
 const MAX_GATHERED_MS: u64 = 10_000;
@@ -188,7 +192,7 @@ pub struct ExpiredKeys {
 pub struct SweepCost {
     /// The records that were looked up and were not in memory.
     pub n_random_reads: u64,
-    /// The bytes that laps have scanned.
+    /// The size on disk of the records that laps have scanned.
     pub n_scanned_bytes: u64,
 }
 
@@ -216,6 +220,8 @@ pub struct Sweeper {
     n_cold: u64,
     /// The number of entries that the backlog had then.
     n_backlog: u64,
+    /// When the entries that were about to fall due were last counted.
+    looked_ahead_ms: Option<u64>,
     /// When the next lap starts, if the sweeper is waiting for one.
     planned_lap_ms: Option<u64>,
     lap: Option<Lap>,
@@ -235,6 +241,7 @@ impl Sweeper {
             n_checked: 0,
             n_cold: 0,
             n_backlog: 0,
+            looked_ahead_ms: None,
             planned_lap_ms: None,
             lap: None,
             lapped_ms: 0,
@@ -305,10 +312,22 @@ impl Sweeper {
         let lap_reads = (scanned_bytes / SCAN_REQUEST_BYTES).max(MIN_LAP_READS);
         let n_worthwhile = lap_reads.saturating_mul(self.n_checked) / self.n_cold;
         let first_new = before(self.lapped_ms.min(now_ms).saturating_add(1)).max(after.clone());
-        let due = self.store.index_entries(&first_new, now_ms).map_while(Result::ok);
-        let due = due.filter(|(_, rest)| rest.is_some());
-        self.n_backlog =
-            due.take(usize::try_from(n_worthwhile).unwrap_or(usize::MAX)).count() as u64;
+        let count = |after: &[u8], last_ms, limit: u64| {
+            let entries = self.store.index_entries(after, last_ms).map_while(Result::ok);
+            let live = entries.filter(|(_, rest)| rest.is_some());
+            live.take(usize::try_from(limit).unwrap_or(usize::MAX)).count() as u64
+        };
+        self.n_backlog = count(&first_new, now_ms, n_worthwhile);
+        if self.looked_ahead_ms.is_none_or(|last| last.abs_diff(now_ms) >= LOOKAHEAD_MS / 2) {
+            self.looked_ahead_ms = Some(now_ms);
+            let n_cleared = LOOKAHEAD_READS.saturating_mul(self.n_checked) / self.n_cold;
+            let n_soon = count(
+                &before(now_ms.saturating_add(1)),
+                now_ms.saturating_add(LOOKAHEAD_MS),
+                n_cleared.saturating_add(n_worthwhile - self.n_backlog),
+            );
+            self.n_backlog += n_soon.saturating_sub(n_cleared);
+        }
         self.n_checked = 0;
         self.n_cold = 0;
         self.n_backlog >= n_worthwhile

@@ -27,6 +27,8 @@ pub(super) struct Lap {
     returned: Vec<RecordKey>,
     /// The earliest entry that has been kept.
     first_kept_ms: u64,
+    /// The factor by which the records are smaller on disk.
+    compression: f64,
 }
 
 enum Phase {
@@ -39,12 +41,16 @@ enum Phase {
 impl Lap {
     pub(super) fn start(store: &Store, first_ms: u64, now_ms: u64) -> Result<Self, StoreError> {
         store.with_commit_lock(|late| late.start_lap(now_ms))?;
+        let tables = store.table_statistics();
+        let compression =
+            tables.uncompressed_scanned_bytes as f64 / tables.scanned_bytes.max(1) as f64;
         Ok(Self {
             started_ms: now_ms,
             first_ms,
             phase: Phase::Scanning(None),
             returned: Vec::new(),
             first_kept_ms: now_ms.saturating_add(1),
+            compression: compression.max(1.0),
         })
     }
 
@@ -69,7 +75,10 @@ impl Lap {
         match &mut self.phase {
             Phase::Scanning(after) => {
                 let due_ms = now_ms.max(self.started_ms);
-                if let Err(error) = scan(store, after, due_ms, limit, &mut self.returned, cost) {
+                let mut n_bytes = 0;
+                let scanned = scan(store, after, due_ms, limit, &mut self.returned, &mut n_bytes);
+                cost.n_scanned_bytes += (n_bytes as f64 / self.compression) as u64;
+                if let Err(error) = scanned {
                     error.log_or_exit("cannot scan for expired records");
                     let point = after.as_ref().map_or(Point::MIN, RecordKey::point);
                     store.records.late_entries.keep_slice_of(point);
@@ -131,13 +140,12 @@ fn scan(
     due_ms: u64,
     limit: usize,
     keys: &mut Vec<RecordKey>,
-    cost: &mut SweepCost,
+    n_scanned_bytes: &mut u64,
 ) -> Result<(), StoreError> {
-    let max_bytes = cost.n_scanned_bytes + MAX_STEP_BYTES;
     for (n_records, entry) in (1..).zip(store.scan_raw(RingRange::FULL, after.as_ref())) {
         let (key, record) = entry?;
         let n_bytes = key.as_bytes().len() + record.as_ref().map_or(0, LazyRecord::scanned_bytes);
-        cost.n_scanned_bytes += n_bytes as u64;
+        *n_scanned_bytes += n_bytes as u64;
         let is_selected = match record.map(|record| record.header()) {
             None | Some(Err(StoreError::Corrupt(_))) => false,
             Some(Ok(header)) if header.kind != Kind::ExpiringHash => {
@@ -147,7 +155,9 @@ fn scan(
         };
         keys.extend(is_selected.then(|| key.clone()));
         *after = Some(key);
-        if keys.len() >= limit || n_records == MAX_STEP_RECORDS || cost.n_scanned_bytes >= max_bytes
+        if keys.len() >= limit
+            || n_records == MAX_STEP_RECORDS
+            || *n_scanned_bytes >= MAX_STEP_BYTES
         {
             return Ok(());
         }

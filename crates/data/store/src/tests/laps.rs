@@ -117,6 +117,20 @@ fn one_lap_removes_a_burst_that_has_only_begun_to_expire() {
 }
 
 #[test]
+fn a_lap_is_planned_at_the_start_of_a_burst_but_not_if_lookups_keep_up() {
+    let is_planned = [1, 3].map(|interval_ms| {
+        let store = cold_store(0);
+        let puts = (0..4_000).map(|n| put(n, Some(1 + n * interval_ms)));
+        store.commit(&Vec::from_iter(puts)).unwrap();
+        let mut sweeper = Sweeper::new(store.clone());
+        remove_all(&store, sweeper.next(200, 256).unwrap().keys);
+        sweeper.consider_lap(200).unwrap();
+        sweeper.next(200, 256).unwrap().keys.is_empty()
+    });
+    assert_eq!(is_planned, [true, false]);
+}
+
+#[test]
 fn the_entries_that_a_lap_has_kept_do_not_start_another() {
     let store = cold_store(2_000);
     let mut n_returned = 0;
