@@ -42,9 +42,9 @@ pub(crate) struct LargeClusterBenchmark {
     /// The size of the keys and values in each shard
     #[arg(long, value_name = "GIB", default_value_t = 1.0)]
     gib: f64,
-    /// The space that a volume has for each replica, in addition to its tables. The default covers
-    /// the log, the reserve, compaction, and two minutes of retained log
-    #[arg(long, value_name = "GIB", default_value_t = 1.65)]
+    /// The space that a volume has for each replica, in addition to its tables. With 1 GiB, the
+    /// default follows the manual's sizing rule
+    #[arg(long, value_name = "GIB", default_value_t = 1.9)]
     spare_gib: f64,
     /// How long each host is away, or how long after scaling the volumes are compared [default: 120
     /// for restart, 600 for scale]
