@@ -109,7 +109,7 @@ pub(crate) enum KeepReason {
     NoQuorum,
     /// The pod could only run on the same node as another replica, or not at all.
     NoDestination,
-    /// Other pods have taken over its replicas, and the pod could only run in a fuller zone.
+    /// Its zone is down, and the pod could only crowd another.
     ZoneDown,
 }
 
@@ -131,8 +131,8 @@ impl VolumeDecision {
                     KeepReason::NoRing => "the ring has not been recovered from the volumes yet",
                     KeepReason::NoQuorum => "a shard has lost quorum. Restore its pods first",
                     KeepReason::ZoneDown => {
-                        "its replicas have been rebuilt elsewhere, and will move back when its \
-                         zone returns. If the zone is gone for good, add nodes in another"
+                        "no storage pod runs in its zone, and no spare zone can take it. Add a \
+                         node in that zone or in a new one, or delete the PVC"
                     }
                     KeepReason::NoDestination => {
                         "no node without another replica can run its pod. Add a node, or repair \

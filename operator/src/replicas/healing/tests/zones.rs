@@ -27,10 +27,10 @@ fn the_last_pod_of_a_crowded_zone_tries_an_emptier_one_once() {
 }
 
 #[test]
-fn the_volumes_of_a_lost_zone_are_kept_unless_a_new_one_adds_a_replica_or_a_zone() {
+fn the_volumes_of_a_lost_zone_are_kept_unless_a_spare_zone_can_take_the_pod() {
     for (free_zone, is_repaired, expected) in [
         ("a", true, "keep ZoneDown"),
-        ("a", false, "delete NodeUnreachable"),
+        ("a", false, "keep ZoneDown"),
         ("b", true, "delete NodeUnreachable"),
         ("d", true, "delete NodeUnreachable"),
     ] {
@@ -43,5 +43,55 @@ fn the_volumes_of_a_lost_zone_are_kept_unless_a_new_one_adds_a_replica_or_a_zone
             group.desired_hosts.retain(|host| host != "demo-1");
         }
         assert_eq!(fixture.run(AFTER + 1), expected, "{free_zone} {is_repaired}");
+    }
+}
+
+#[test]
+fn pods_without_a_common_shard_are_reported_and_moved_apart_within_their_zone_once() {
+    let mut fixture = Fixture { case: replicated_cluster(6), ..unreachable_pod() };
+    for (number, zone) in (0..6).zip(["a", "b", "c"].into_iter().cycle()) {
+        fixture.case.node(&format!("m{number}")).labels.insert(ZONE.to_owned(), zone.to_owned());
+        fixture.case.observed.volumes.insert(pod_name(number), volume_on(ZONE, zone));
+    }
+    fixture.case.pod("demo-3").node_name = Some("m0".to_owned());
+    let warning = |fixture: &Fixture| {
+        fixture.status().condition(crd::ConditionType::Degraded).unwrap().message.clone()
+    };
+    assert_eq!(
+        warning(&fixture),
+        "demo-0, demo-3 share a node, although node m3 has no storage pod"
+    );
+    assert_eq!(fixture.case.steps(), ["replace colocated pod demo-3"]);
+
+    let mut lagging = fixture.case.clone();
+    lagging.set_replicas_on("demo-1", SyncState::Lagging);
+    assert!(lagging.steps().is_empty());
+
+    // The scheduler has put both pods back.
+    fixture.healer.tried_moves.extend([0, 3].map(|number| (pod_name(number), "m3".to_owned())));
+    fixture.run(AFTER + 1);
+    fixture.case.observed.replication.tried_moves.clone_from(&fixture.healer.tried_moves);
+    assert!(fixture.case.steps().is_empty());
+
+    fixture.case.node("m3").labels.insert(ZONE.to_owned(), "b".to_owned());
+    assert_eq!(warning(&fixture), "no problems detected");
+}
+
+#[test]
+fn a_new_zone_takes_every_pod_of_a_lost_one() {
+    for (zone_of_moved_pod, expected) in [("d", "delete NodeUnreachable"), ("a", "keep ZoneDown")] {
+        let mut fixture = Fixture { case: replicated_cluster(6), ..unreachable_pod() };
+        let case = &mut fixture.case;
+        case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
+        case.add_node("m6");
+        let zones = ["a", "b", "c", "a", zone_of_moved_pod, "c", zone_of_moved_pod];
+        for (number, zone) in (0..).zip(zones) {
+            case.node(&format!("m{number}")).labels.insert(ZONE.to_owned(), zone.to_owned());
+            case.observed.volumes.insert(pod_name(number), volume_on(ZONE, zone));
+        }
+        case.set_replicas_on("demo-1", SyncState::Unreachable);
+        case.node("m1").health = NodeHealth::Unreachable;
+        case.observed.replication.reachable.remove("demo-1");
+        assert_eq!(fixture.run(AFTER + 1), expected);
     }
 }

@@ -21,7 +21,7 @@ const USED_SHARE: f64 = 0.6;
 const FILL_STEP: u32 = 16;
 /// 2 GiB, so that each of six pods receives as much as its volume holds.
 const CACHED_VALUES: u32 = 8_192;
-/// Time to replace the volumes of a zone, one after the other.
+/// Time to move the replicas of a zone, or to move them back.
 const ZONE_TIMEOUT: Duration = Duration::from_secs(360);
 
 #[test]
@@ -89,18 +89,21 @@ fn six_pods_halve_the_data_of_three_and_no_later_step_fills_a_volume() -> anyhow
         let zones = nodes::zones(namespace.settings)?;
         let spared = &zones[&fixture.client_node];
         for zone in BTreeSet::from_iter(zones.values().filter(|zone| *zone != spared)) {
+            let audit = Audit::start(&cluster)?;
             let in_zone = zones.keys().filter(|node| zones[*node] == *zone);
             let dead = in_zone.map(|node| nodes::power_off(namespace.settings, node));
             let dead = dead.collect::<anyhow::Result<Vec<Undo>>>()?;
             fixture.require_recovery("a zone fails", Duration::MAX)?;
             wait_replica_down(&fixture)?;
-            wait_repaired(&cluster)?;
-            cluster.wait_condition("Spread", "False", SETTLE_TIMEOUT)?;
+            cluster.wait("the zone's volumes are kept", ZONE_TIMEOUT, |it| {
+                it["status"]["conditions"].to_string().contains("no spare zone")
+            })?;
             cluster.fill(zone, 0..FILL_STEP)?;
             drop(dead);
             cluster.wait_condition("Spread", "True", ZONE_TIMEOUT)?;
             wait_even(&fixture)?;
             fixture.require_recovery("the zone returns", Duration::MAX)?;
+            audit.require_none()?;
         }
 
         let pods = cluster.pods("node")?;
@@ -191,17 +194,6 @@ fn wait_even(fixture: &Fixture) -> anyhow::Result<Value> {
     fixture.settle_spread()?;
     let is_even = |status: &Value| figures(status, "/replicas") == vec![3.0; fixture.shards];
     fixture.cluster.wait_response("/status", "the replicas are even", is_even)
-}
-
-/// Waits until every shard has three replicas in sync, wherever they are.
-fn wait_repaired(cluster: &Cluster) -> anyhow::Result<()> {
-    wait::until("every shard has three replicas again", ZONE_TIMEOUT, || {
-        let status = cluster.wait_response("/status", "a status", |it| it["servers"].is_array())?;
-        let shards = status["servers"].as_array().into_iter().flatten();
-        let in_sync = Vec::from_iter(shards.map(|shard| shard["copies"]["complete"].as_u64()));
-        ensure!(in_sync.iter().all(|count| *count >= Some(3)), "{in_sync:?}");
-        Ok(())
-    })
 }
 
 /// One figure of each volume in a status or a plan.
