@@ -209,7 +209,7 @@ impl View<'_> {
             return ConditionState::yes(reason::RESTARTING, "a storage pod is starting");
         }
         if let Some((pod, _)) = self.relocation() {
-            let message = format!("restarting pod {pod} to move it away from another replica");
+            let message = format!("restarting pod {pod} to move it to another node");
             return ConditionState::yes(reason::RESTARTING, message);
         }
         if !self.observed.are_routers_current {

@@ -130,6 +130,16 @@ impl ObservedState {
         pods.map(|(name, _)| name)
     }
 
+    /// The storage pods that share their node with another, if any node has none.
+    pub(crate) fn crowded_pods(&self) -> Vec<&str> {
+        let is_shared = |node: &str| self.pods_on(node).nth(1).is_some();
+        let crowded =
+            self.pods.iter().filter(|(_, it)| it.node_name.as_deref().is_some_and(is_shared));
+        let crowded = Vec::from_iter(crowded.map(|(name, _)| name.as_str()));
+        let is_any_free = || self.nodes.keys().any(|node| self.pods_on(node).next().is_none());
+        if !crowded.is_empty() && is_any_free() { crowded } else { Vec::new() }
+    }
+
     /// Whether every pod that should have a replica is scheduled, so that any colocation is known.
     pub(crate) fn are_all_placed(&self) -> bool {
         let mut hosts = self.replication.groups.values().flat_map(|group| &group.desired_hosts);

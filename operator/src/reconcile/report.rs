@@ -83,8 +83,10 @@ impl Reconcile<'_> {
             || view.observed.pvcs.values().any(|pvc| pvc.pending_resize.is_some())
         {
             Some(USAGE_INTERVAL)
-        } else if !view.observed.revoked_tokens.is_empty() {
-            // No event tells when this warning expires.
+        } else if !view.observed.revoked_tokens.is_empty()
+            || !view.observed.crowded_pods().is_empty()
+        {
+            // No event tells when these warnings expire, or when a free node can take a pod.
             Some(BLOCKED_INTERVAL)
         } else {
             stage_of(&status)

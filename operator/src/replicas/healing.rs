@@ -257,7 +257,9 @@ impl Healer {
     /// Forgets moves that have succeeded, and moves to nodes or zones that no longer exist.
     fn forget_moves(&mut self, view: &View<'_>) {
         let observed = view.observed;
-        let is_spread = observed.are_all_placed() && !observed.are_zones_lopsided();
+        let is_spread = observed.are_all_placed()
+            && !observed.are_zones_lopsided()
+            && observed.crowded_pods().is_empty();
         let has_arrived = |(pod, place): &&(String, String)| {
             observed.site(pod).is_some_and(|it| [it.node, it.zone].contains(&Some(place.clone())))
         };

@@ -31,8 +31,21 @@ impl View<'_> {
             .chain(&replication.advice);
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
         let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
-        joined(all.chain(tokens).chain(self.describe_larger_volumes()))
-            .unwrap_or_else(|| "no problems detected".to_owned())
+        joined(
+            all.chain(tokens).chain(self.describe_larger_volumes()).chain(self.describe_crowding()),
+        )
+        .unwrap_or_else(|| "no problems detected".to_owned())
+    }
+
+    fn describe_crowding(&self) -> Option<String> {
+        let mut crowding = self.crowding();
+        crowding.retain_mut(|(_, free)| {
+            free.retain(|(name, _)| self.observed.nodes_with_room.contains(*name));
+            !free.is_empty()
+        });
+        let (free, _) = crowding.first()?.1.first()?;
+        let pods = Vec::from_iter(crowding.iter().map(|(pod, _)| *pod)).join(", ");
+        Some(format!("{pods} share a node, although node {free} has no storage pod"))
     }
 
     fn describe_revocation(&self, component: Component) -> String {

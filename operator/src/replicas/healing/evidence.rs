@@ -55,7 +55,26 @@ impl<'a> View<'a> {
         for pod_name in self.pods_in_fullest_zones() {
             nodes.extend(self.nodes_in_emptier_zones(pod_name));
         }
+        nodes.extend(self.crowding().into_iter().flat_map(|(_, free)| free));
         nodes
+    }
+
+    /// The pods that share a node, each with the free nodes of its zone that would accept it. No
+    /// shard need have two replicas there, but the node's failure would take several hosts down.
+    pub(crate) fn crowding(&self) -> Vec<(&'a str, Nodes<'a>)> {
+        let observed = self.observed;
+        if observed.is_infrastructure_stale || !observed.pods.keys().all(|it| self.is_desired(it)) {
+            return Vec::new();
+        }
+        let crowded = observed.crowded_pods().into_iter().map(|pod_name| {
+            let zone = observed.site(pod_name).and_then(|site| site.zone);
+            let mut nodes = feasible_nodes(observed, &self.cluster.spec.node.pod, pod_name);
+            nodes.retain(|(name, node)| {
+                node.labels.get(ZONE) == zone.as_ref() && observed.pods_on(name).next().is_none()
+            });
+            (pod_name, nodes)
+        });
+        crowded.filter(|(_, nodes)| !nodes.is_empty()).collect()
     }
 
     /// Whether the node that runs a pod would accept it again.
@@ -189,9 +208,13 @@ impl<'a> View<'a> {
         let observed = self.observed;
         let sharing =
             observed.colocated_pods().into_iter().rev().filter(|(_, shares_node)| *shares_node);
-        let node_move = sharing.map(|(pod_name, _)| pod_name).find_map(|pod_name| {
-            let nodes = self.emptier_nodes(pod_name).into_iter();
-            let reachable = nodes.filter(|node| self.can_volume_follow(pod_name, *node));
+        let sharing = sharing.map(|(pod_name, _)| (pod_name, self.emptier_nodes(pod_name)));
+        let crowded = self.crowding().into_iter().rev();
+        let crowded = crowded.filter(|_| self.cluster.replication_factor > 1);
+        let node_move = sharing.chain(crowded).find_map(|(pod_name, nodes)| {
+            let reachable = nodes.into_iter().filter(|node| {
+                observed.nodes_with_room.contains(node.0) && self.can_volume_follow(pod_name, *node)
+            });
             let mut places: Vec<String> = reachable.map(|(name, _)| name.clone()).collect();
             places.retain(|place| {
                 !observed.replication.tried_moves.contains(&(pod_name.to_owned(), place.clone()))
