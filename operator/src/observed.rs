@@ -140,6 +140,8 @@ pub(crate) struct ObservedPod {
     pub(crate) is_running: bool,
     /// Whether the startup probe has passed, which means that recovery has finished.
     pub(crate) is_started: bool,
+    /// Whether it watches a KvCluster in another namespace, because it was restored from there.
+    pub(crate) is_foreign: bool,
     /// Why the pod cannot run: it is unschedulable, cannot pull its image, or keeps crashing.
     pub(crate) failure: Option<String>,
     /// The other cluster that its volume belongs to, if that is why it has exited.
@@ -233,6 +235,7 @@ impl ObservedPod {
             address: status.pod_ip.clone().filter(|_| !has_ended),
             is_running: container.and_then(runs).is_some(),
             is_started: container.is_some_and(|one| one.started == Some(true)),
+            is_foreign: rollout::is_foreign(pod),
             failure: pod_failure(status).filter(|_| !is_ready),
             volume_cluster_id: exit.and_then(|report| report.volume_cluster_id),
             node_name: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),

@@ -62,7 +62,7 @@ pub(crate) enum Step<'a> {
 pub(crate) enum PodReplacement {
     /// It has an older revision.
     Outdated,
-    /// It has an older revision, and cannot run.
+    /// It has an older revision, and cannot run, or not in this namespace.
     Broken,
     /// Its PVC is being deleted.
     PvcTerminating,
@@ -394,8 +394,9 @@ impl<'a> View<'a> {
         let outdated = || self.outdated_pods().filter(|(pod_name, pod)| !spared(pod_name, pod));
         // Replacing a pod that cannot run costs no availability. A pod that is merely unready may
         // be recovering, so it is given time.
-        let is_broken =
-            |pod: &ObservedPod| !pod.is_ready && !pod.is_running && pod.failure.is_some();
+        let is_broken = |pod: &ObservedPod| {
+            pod.is_foreign || !pod.is_ready && !pod.is_running && pod.failure.is_some()
+        };
         if let Some((pod_name, pod)) = outdated().find(|(_, pod)| is_broken(pod)) {
             return Some(Step::ReplacePod { pod_name, pod, why: PodReplacement::Broken });
         }

@@ -1,6 +1,6 @@
 {{/*
 The operator's permissions in the namespaces that it watches. Garbage collection removes a cluster's
-objects, so delete is granted only for resources that the operator deletes itself.
+objects, so delete is granted only for resources that the operator deletes or adopts.
 */}}
 {{- define "ringkv.rules" -}}
 - apiGroups: [ringkv.dev]
@@ -64,6 +64,17 @@ objects, so delete is granted only for resources that the operator deletes itsel
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [roles, rolebindings]
   verbs: [get, list, watch, create, patch]
+# To adopt restored objects. Where owner reference permissions are enforced, as on OpenShift, only
+# those who may delete an object may change its owner.
+- apiGroups: [""]
+  resources: [serviceaccounts]
+  verbs: [delete]
+- apiGroups: [policy]
+  resources: [poddisruptionbudgets]
+  verbs: [delete]
+- apiGroups: [rbac.authorization.k8s.io]
+  resources: [roles, rolebindings]
+  verbs: [delete]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]

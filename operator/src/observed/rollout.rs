@@ -92,6 +92,16 @@ pub(super) fn image(pod: &PodSpec, component: Component) -> Option<String> {
     pod.containers.iter().find(|it| it.name == component.as_str())?.image.clone()
 }
 
+/// Whether a storage pod's arguments name a KvCluster outside its own namespace.
+pub(super) fn is_foreign(pod: &Pod) -> bool {
+    let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let storage = containers.find(|it| it.name == Component::Storage.as_str());
+    let args = storage.into_iter().flat_map(|it| it.args.iter().flatten());
+    let watched = args.skip_while(|arg| *arg != "--kubernetes").nth(1);
+    let namespace = watched.and_then(|name| name.split_once('/')).map(|(namespace, _)| namespace);
+    namespace.is_some_and(|it| Some(it) != pod.metadata.namespace.as_deref())
+}
+
 pub(super) fn scheduling(pod: &PodSpec) -> PodSettings {
     PodSettings {
         node_selector: pod.node_selector.clone().unwrap_or_default(),
@@ -122,6 +132,17 @@ mod tests {
         let status = json!({ "conditions": [{ "reason": reason, "message": "exceeded quota" }] });
         let spec = json!({ "template": template });
         from_value(json!({ "metadata": { "name": "r" }, "spec": spec, "status": status })).unwrap()
+    }
+
+    #[test]
+    fn a_pod_is_foreign_if_it_watches_another_namespace() {
+        let found = ["shop", "staging"].map(|namespace| {
+            let args = ["node", "--kubernetes", "shop/demo"];
+            let spec = json!({ "containers": [{ "name": "node", "args": args }] });
+            let pod = json!({ "metadata": { "namespace": namespace }, "spec": spec });
+            is_foreign(&from_value(pod).unwrap())
+        });
+        assert_eq!(found, [false, true]);
     }
 
     #[test]

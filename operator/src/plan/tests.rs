@@ -296,6 +296,9 @@ fn a_broken_pod_is_replaced_only_if_it_is_outdated() {
     case.check(3, 3, &[]);
     case.pod("demo-1").failure = None;
     case.check(3, 3, &[]);
+    // A pod from another namespace never will.
+    case.pod("demo-1").is_foreign = true;
+    case.check(3, 3, &["replace broken pod demo-1"]);
 }
 
 #[test]

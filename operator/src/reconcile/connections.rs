@@ -11,7 +11,7 @@ use super::{BLOCKED_INTERVAL, Reconcile};
 use crate::error::ReconcileError;
 use crate::events;
 use crate::kubernetes::apply::apply;
-use crate::security::connections::{MAX_CONNECTION_SECRETS, desired, is_original};
+use crate::security::connections::{MAX_CONNECTION_SECRETS, desired, is_adoptable, is_original};
 use crate::validate::ValidCluster;
 
 impl Reconcile<'_> {
@@ -47,7 +47,7 @@ impl Reconcile<'_> {
         for secret in watched.secrets_of(&cluster.namespace, &cluster.name) {
             let name = secret.name_any();
             match (names.contains(&name), is_original(&secret.metadata)) {
-                (true, false) => {
+                (true, false) if !is_adoptable(&secret.metadata) => {
                     manifests.retain(|it| it.object.name_any() != name);
                     error.get_or_insert(ReconcileError::Failed(format!(
                         "Secret {name} was not written by this cluster; rename or delete it"
@@ -58,7 +58,7 @@ impl Reconcile<'_> {
                     let deleted = self.delete::<Secret>(&cluster.namespace, &name, &uid).await;
                     error = error.or(deleted.err());
                 }
-                (true, true) | (false, false) => {}
+                (true, _) | (false, false) => {}
             }
         }
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;

@@ -16,7 +16,7 @@ use crate::validate::ValidCluster;
 /// Limit on the users that get a Secret, so that a reconcile can write them all.
 pub(crate) const MAX_CONNECTION_SECRETS: usize = 500;
 /// The annotation with the Secret's own `<namespace>/<name>`. Tools that copy a Secret may keep its
-/// labels, and the operator must leave their copies alone.
+/// labels, and the operator must not delete their copies.
 const ORIGINAL: &str = "ringkv.dev/original";
 const DEFAULT_USER: &str = "default";
 /// Every character that RFC 3986 does not list as unreserved.
@@ -53,6 +53,13 @@ pub(crate) fn is_original(secret: &ObjectMeta) -> bool {
     let place = secret.namespace.as_ref().zip(secret.name.as_ref());
     let marked = secret.annotations.as_ref().and_then(|all| all.get(ORIGINAL));
     place.is_some_and(|(namespace, name)| marked == Some(&format!("{namespace}/{name}")))
+}
+
+/// Whether [`desired`] has built a Secret of this name in any namespace. After a restore into
+/// another one, it must be taken over, or it would send applications to the original cluster.
+pub(crate) fn is_adoptable(secret: &ObjectMeta) -> bool {
+    let marked = secret.annotations.as_ref().and_then(|all| all.get(ORIGINAL)?.split_once('/'));
+    marked.is_some_and(|(_, name)| secret.name.as_deref() == Some(name))
 }
 
 /// A name that Kubernetes does not allow gets a dot and a hash, so no two users share a Secret.
@@ -165,6 +172,11 @@ mod tests {
         assert!(is_original(&all[1].metadata));
         let copy = ObjectMeta { namespace: Some("app".to_owned()), ..all[1].metadata.clone() };
         assert!(!is_original(&copy) && !is_original(&ObjectMeta::default()));
+        let renamed = ObjectMeta { name: Some("demo-user-other".to_owned()), ..copy.clone() };
+        assert_eq!(
+            [&copy, &renamed, &ObjectMeta::default()].map(is_adoptable),
+            [true, false, false]
+        );
     }
 
     #[test]

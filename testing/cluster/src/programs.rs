@@ -69,7 +69,7 @@ pub(crate) fn api_server(layout: &Layout) -> Program {
         flag("service-account-signing-key-file", &service_accounts),
         flag("service-cluster-ip-range", SERVICE_CIDR),
         flag("authorization-mode", "Node,RBAC"),
-        flag("enable-admission-plugins", "NodeRestriction"),
+        flag("enable-admission-plugins", "NodeRestriction,OwnerReferencesPermissionEnforcement"),
         flag("allow-privileged", "true"),
     ];
     if layout.nodes.is_empty() {
