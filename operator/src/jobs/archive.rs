@@ -9,6 +9,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::condition::ConditionState;
 use crate::observed::ObservedJobs;
+use crate::validate::ValidCluster;
 use crate::view::View;
 
 /// The age of the newest point at which the archive is behind, in seconds.
@@ -33,6 +34,22 @@ impl View<'_> {
             && self.may_back_up()
             && self.observed.routers_available > 0
             && self.unwanted_archiver(jobs).is_none()
+    }
+
+    /// The cluster from which the archiver and the CronJob are built. They keep an image that works
+    /// until a pod is ready with a new one.
+    pub(crate) fn with_proven_image(&self) -> ValidCluster {
+        let mut cluster = self.cluster.clone();
+        let proven = &self.observed.rollout.proven_images;
+        let applied = self.observed.stateful_set.as_ref().and_then(|set| set.image.as_ref());
+        if let Some(image) = &mut cluster.spec.image
+            && (applied != Some(&*image) || self.unproven_image().is_some())
+            && !proven.contains(image)
+            && let Some(working) = proven.first()
+        {
+            image.clone_from(working);
+        }
+        cluster
     }
 
     fn wants_archiver(&self) -> bool {
@@ -141,6 +158,21 @@ mod tests {
         let mut jobs = ObservedJobs { routers, archiver, ..ObservedJobs::default() };
         change(&mut case, &mut jobs);
         case.view(|view| (view.may_apply_archiver(&jobs), view.unwanted_archiver(&jobs).is_some()))
+    }
+
+    #[test]
+    fn backups_get_a_new_image_once_a_pod_is_ready_with_it() {
+        let mut case = stable_cluster(1);
+        let image = |case: &Case| case.view(|view| view.with_proven_image().spec.image.unwrap());
+        case.cluster.spec.image = Some("new".to_owned());
+        case.observed.rollout.proven_images.insert("first".to_owned());
+        assert_eq!(image(&case), "first");
+        case.observed.stateful_set.as_mut().unwrap().image = Some("new".to_owned());
+        assert_eq!(image(&case), "new", "a webhook may have renamed the image of current pods");
+        case.pod("demo-0").revision = "old".to_owned();
+        assert_eq!(image(&case), "first");
+        case.observed.rollout.proven_images.insert("new".to_owned());
+        assert_eq!(image(&case), "new");
     }
 
     #[test]

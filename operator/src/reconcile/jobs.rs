@@ -154,7 +154,7 @@ impl Reconcile<'_> {
         view: View<'_>,
         jobs: &ObservedJobs,
     ) -> Result<(), ReconcileError> {
-        let cluster = view.cluster;
+        let cluster = &Box::new(view.with_proven_image());
         if let Some(uid) = view.unwanted_cron_job(jobs) {
             self.delete::<CronJob>(&cluster.namespace, &cluster.names().backup(), uid).await?;
         }
