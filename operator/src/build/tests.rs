@@ -365,7 +365,7 @@ fn autoscaled_routers_keep_their_number_except_around_hibernation() {
     ] {
         let found =
             json!({ "metadata": { "resourceVersion": "9" }, "spec": { "replicas": current } });
-        let rollout = ObservedRollout::of(Some(&serde_json::from_value(found).unwrap()), []);
+        let rollout = ObservedRollout::of(Some(&serde_json::from_value(found).unwrap()), [], 0);
         let observed = ObservedState { rollout, ..ObservedState::default() };
         let cluster = valid(&json!({ "router": { "autoscaled": is_autoscaled } }));
         let built = router::build(&cluster, &observed, planned).object;

@@ -98,7 +98,8 @@ impl Watched {
         let routers = self.deployments.get(&ObjectRef::new(&names.router()).within(namespace));
         let is_rolled_out = routers.as_deref().is_some_and(is_rolled_out);
         let pods = of_cluster(&self.pods, namespace, cluster);
-        let rollout = ObservedRollout::of(routers.as_deref(), pods.iter().map(Arc::as_ref));
+        let now = Timestamp::now().as_second();
+        let rollout = ObservedRollout::of(routers.as_deref(), pods.iter().map(Arc::as_ref), now);
         let routers = routers.and_then(|routers| routers.status.as_ref()?.available_replicas);
         // A Deployment that is only scaled keeps reporting that its rollout has finished.
         let is_router_pending = pods.iter().any(|pod| {
@@ -106,7 +107,6 @@ impl Watched {
                 && pod.metadata.deletion_timestamp.is_none()
                 && pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
         });
-        let now = Timestamp::now().as_second();
         let mut revoked_tokens = vec![Component::Storage, Component::Router];
         revoked_tokens.retain(|component| {
             let account = self.metadata("ServiceAccount", namespace, &names.account(*component));

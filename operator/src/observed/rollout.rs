@@ -21,6 +21,8 @@ pub(crate) struct ObservedRollout {
     pub(crate) deployment_failure: Option<String>,
     /// Why the StatefulSet cannot create a pod.
     pub(crate) failed_create: Option<String>,
+    /// Whether a router is terminating, and its grace period has not ended.
+    pub(crate) is_router_draining: bool,
     /// Why the next storage pod must not be restarted.
     pub(crate) restart_refusal: Option<String>,
 }
@@ -32,6 +34,7 @@ pub(crate) struct ObservedDeployment {
     pub(crate) replicas: i32,
     /// Whether its template has been rolled out, however many pods it has at the moment.
     pub(crate) is_updated: bool,
+    is_paused: bool,
 }
 
 impl ObservedDeployment {
@@ -40,6 +43,7 @@ impl ObservedDeployment {
             resource_version: deployment.resource_version(),
             replicas: deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(0),
             is_updated: is_updated(deployment),
+            is_paused: deployment.spec.as_ref().is_some_and(|spec| spec.paused == Some(true)),
         }
     }
 }
@@ -60,10 +64,19 @@ fn is_updated(deployment: &Deployment) -> bool {
 }
 
 impl ObservedRollout {
-    /// Collects what the routers' Deployment and the cluster's pods tell.
+    /// Whether routers are being replaced. One that drains retries too briefly to outlast a
+    /// failover, so no storage pod is restarted meanwhile. Stuck routers hold nothing back.
+    pub(crate) fn are_routers_rolling(&self) -> bool {
+        let is_stuck = self.deployment_failure.is_some() || !self.router_failures.is_empty();
+        self.is_router_draining
+            || !is_stuck && self.routers.as_ref().is_some_and(|it| !it.is_updated && !it.is_paused)
+    }
+
+    /// Collects what the routers' Deployment and the cluster's pods tell. `now` is in Unix seconds.
     pub(crate) fn of<'a>(
         routers: Option<&Deployment>,
         pods: impl IntoIterator<Item = &'a Pod>,
+        now: i64,
     ) -> Self {
         let mut rollout = Self {
             routers: routers.map(ObservedDeployment::of),
@@ -74,6 +87,8 @@ impl ObservedRollout {
             let Some(spec) = &pod.spec else { continue };
             let observed = ObservedPod::of(pod);
             let router = image(spec, Component::Router);
+            let deadline = pod.metadata.deletion_timestamp.as_ref().filter(|_| router.is_some());
+            rollout.is_router_draining |= deadline.is_some_and(|time| now < time.0.as_second());
             if observed.is_ready {
                 rollout.proven_images.extend(router.or_else(|| image(spec, Component::Storage)));
             } else {
@@ -153,11 +168,27 @@ mod tests {
             let status = json!({ "conditions": [{ "type": "Ready", "status": ready }] });
             from_value(json!({ "spec": spec, "status": status })).unwrap()
         });
-        let stuck = ObservedRollout::of(Some(&deployment("FailedCreate")), &pods);
+        let stuck = ObservedRollout::of(Some(&deployment("FailedCreate")), &pods, 0);
         assert_eq!(Vec::from_iter(stuck.proven_images), ["a"]);
         assert_eq!(stuck.deployment_failure.unwrap(), "Deployment r is stuck: exceeded quota");
-        let finished = ObservedRollout::of(Some(&deployment("NewReplicaSetAvailable")), &pods);
+        let finished = ObservedRollout::of(Some(&deployment("NewReplicaSetAvailable")), &pods, 0);
         assert_eq!(Vec::from_iter(finished.proven_images), ["a", "new"]);
         assert_eq!(finished.deployment_failure, None);
+    }
+
+    #[test]
+    fn routers_roll_until_the_last_has_drained_unless_they_are_stuck() {
+        let metadata = json!({ "deletionTimestamp": "1970-01-01T00:00:30Z" });
+        let spec = json!({ "containers": [{ "name": "router", "image": "old" }] });
+        let draining: Pod = from_value(json!({ "metadata": metadata, "spec": spec })).unwrap();
+        for (reason, now, expected) in [
+            ("ReplicaSetUpdated", 30, true),
+            ("ProgressDeadlineExceeded", 30, false),
+            ("NewReplicaSetAvailable", 29, true),
+            ("NewReplicaSetAvailable", 30, false),
+        ] {
+            let rollout = ObservedRollout::of(Some(&deployment(reason)), [&draining], now);
+            assert_eq!(rollout.are_routers_rolling(), expected, "{reason} {now}");
+        }
     }
 }

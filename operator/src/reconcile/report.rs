@@ -75,6 +75,7 @@ impl Reconcile<'_> {
         } else if has_commands || replicas.is_waiting(*view) {
             Some(POLL_INTERVAL)
         } else if view.observed.rollout.restart_refusal.is_some()
+            || view.observed.rollout.is_router_draining
             || view.is_pod_missing()
             || has_deadline
         {

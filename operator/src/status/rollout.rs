@@ -26,6 +26,9 @@ impl<'a> View<'a> {
         if self.ring.shards.iter().any(|shard| shard.has_open_snapshot) {
             parts.push("waiting for a backup or export to finish".to_owned());
         }
+        if self.observed.rollout.are_routers_rolling() {
+            parts.push("waiting for the routers to be replaced".to_owned());
+        }
         parts.extend(self.describe_unproven_image());
         parts.join("; ")
     }
@@ -77,6 +80,9 @@ mod tests {
         assert!(outcome(&case).starts_with("0 Blocked: a new router is not running: ErrImagePull"));
         case.observed.rollout.proven_images.insert("new".to_owned());
         assert!(outcome(&case).starts_with("1 AsSpecified"));
+        case.observed.rollout.is_router_draining = true;
+        assert!(outcome(&case).starts_with("0 AsSpecified"));
+        case.observed.rollout.is_router_draining = false;
         case.observed.rollout.restart_refusal = Some("no quota".to_owned());
         assert_eq!(outcome(&case), "0 Blocked: no quota");
 
