@@ -6,6 +6,7 @@ mod health;
 mod recovery;
 mod replication;
 mod rollout;
+mod routine;
 mod volumes;
 
 use crd::{
@@ -17,6 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::{ClusterState, Rebalance, ShardRole, ShardStatus, UpgradeStage};
 
 pub(crate) use self::balance::balance_request;
+pub(crate) use self::routine::has_routine_deadline;
 pub(crate) use self::volumes::without_announcements;
 use crate::condition::{ConditionState, summarize};
 use crate::upgrade::version_status;
@@ -45,9 +47,9 @@ impl View<'_> {
         // Count only desired shards: a shard that is leaving may be ready too.
         let ready = self.of_role(ShardRole::Member).filter(|one| one.ready);
         let ready = ready.filter(|one| self.is_desired(&one.name)).count();
-        let (available, progressing) = (self.available(), self.progressing(pending));
         let spread = self.spread(before);
-        let degraded = self.degraded(before, spread.as_ref(), now);
+        let [available, progressing, degraded] =
+            self.main_conditions(pending, spread.as_ref(), before, now);
         let activity = match &self.ring.rebalance {
             Some(rebalance) if progressing.reason == reason::SCALING => {
                 format!("Scaling {} to {}", rebalance.from, rebalance.to)
@@ -100,6 +102,25 @@ impl View<'_> {
                 .collect(),
         };
         summarize(status, before, now)
+    }
+
+    /// Builds `Available`, `Progressing` and `Degraded`.
+    fn main_conditions(
+        &self,
+        pending: Pending,
+        spread: Option<&ConditionState>,
+        before: &KvClusterStatus,
+        now: &Time,
+    ) -> [ConditionState; 3] {
+        let available = self.available();
+        if self.is_first_start(&available, before, now) {
+            return [
+                ConditionState::no(reason::BOOTSTRAPPING, &available.message),
+                ConditionState::yes(reason::BOOTSTRAPPING, available.message),
+                ConditionState::no(reason::AS_SPECIFIED, self.warnings(None)),
+            ];
+        }
+        [available, self.progressing(pending, before, now), self.degraded(before, spread, now)]
     }
 
     fn of_role(&self, role: ShardRole) -> impl Iterator<Item = &ShardStatus> {
@@ -162,7 +183,12 @@ impl View<'_> {
         ConditionState::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
     }
 
-    fn progressing(&self, pending: Pending) -> ConditionState {
+    fn progressing(
+        &self,
+        pending: Pending,
+        before: &KvClusterStatus,
+        now: &Time,
+    ) -> ConditionState {
         let Pending { outdated_pods, growing_volumes, is_workload_stale } = pending;
         if !self.is_bootstrapped() {
             let message = self.waiting_reason_or("bootstrapping the ring");
@@ -180,19 +206,12 @@ impl View<'_> {
             return ConditionState::yes(reason::BALANCING, message);
         }
         if self.is_scaling() {
-            let message = match &self.ring.rebalance {
-                Some(rebalance @ Rebalance { from, to, .. }) => {
-                    format!("scaling from {from} to {to} shards: {}", progress(rebalance))
-                }
-                None => self.waiting_reason_or(&format!(
-                    "scaling to {} shards",
-                    self.cluster.spec.replicas
-                )),
-            };
-            return ConditionState::yes(reason::SCALING, message);
+            return ConditionState::yes(reason::SCALING, self.scaling_progress());
         }
         if outdated_pods > 0 {
-            return ConditionState::yes(reason::ROLLING, self.rollout_progress(outdated_pods));
+            let is_routine = self.is_routine_outage(before, now);
+            let reason = if is_routine { reason::ROLLING } else { reason::RESTARTING };
+            return ConditionState::yes(reason, self.rollout_progress(outdated_pods));
         }
         let set = self.observed.stateful_set.as_ref();
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
@@ -201,6 +220,9 @@ impl View<'_> {
         }
         if let Some(message) = self.class_progress() {
             return ConditionState::yes(reason::CHANGING_CLASS, message);
+        }
+        if self.is_rollout_ending(before, now) {
+            return ConditionState::yes(reason::ROLLING, "waiting for the last storage pod");
         }
         if let Some(message) = self.replication_progress() {
             return ConditionState::yes(reason::COPYING, message);
@@ -332,6 +354,17 @@ impl View<'_> {
             || to_i32(in_ring) != replicas
             || self.observed.stateful_set.as_ref().is_some_and(|set| set.replicas != replicas)
             || self.ring.shards.iter().any(|one| one.role != ShardRole::Member)
+    }
+
+    fn scaling_progress(&self) -> String {
+        match &self.ring.rebalance {
+            Some(rebalance @ Rebalance { from, to, .. }) => {
+                format!("scaling from {from} to {to} shards: {}", progress(rebalance))
+            }
+            None => {
+                self.waiting_reason_or(&format!("scaling to {} shards", self.cluster.spec.replicas))
+            }
+        }
     }
 
     fn is_restarting(&self) -> bool {

@@ -26,7 +26,7 @@ use crate::jobs::archive::{Archive, poll_in};
 use crate::jobs::backup::{Backups, due_in, with_backups};
 use crate::kubernetes::watches::{Cluster, api};
 use crate::replicas::hosting::Hosting;
-use crate::status::{rebalance_status, without_announcements};
+use crate::status::{has_routine_deadline, rebalance_status, without_announcements};
 use crate::upgrade::settings::with_erased;
 use crate::upgrade::stage_of;
 
@@ -68,6 +68,7 @@ impl Reconcile<'_> {
         let status = with_transition(status, obstacle, &self.stored_status(), &now());
         let has_deadline = status.autoscaler_resume_time.is_some()
             || status.selector.as_deref() == Some("")
+            || has_routine_deadline(&status)
             || status.condition(ConditionType::Hibernated).is_some();
         self.context.metrics.replication.set(&name_of(self.object), view);
         let requeue = if needs_retry {
