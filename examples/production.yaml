@@ -30,7 +30,7 @@ spec:
   storage:
     # Room for about 95 million sessions in each shard; see "Sizing" in docs/operate/production.md.
     size: 100Gi
-    # If omitted, the default class is used. The class is immutable, but the size can be increased.
+    # If omitted, the default class is used. The class can be changed, and the size increased.
     # class: fast
   pvcRetentionPolicy:
     # A shard's data has moved to the other shards by the time it leaves the ring.
@@ -50,8 +50,20 @@ spec:
     credentialsSecret: s3
     encryptionKeySecret: backup-key
     schedule: "0 3 * * *"
+    # Also archive every write, so that any moment can be restored.
+    continuous: true
     keepDays: 30
     keepLast: 7
+  # If the cluster is ever lost, applying this manifest again brings its data back. The first time,
+  # there is no backup yet, and the cluster starts empty.
+  restore:
+    location: s3://my-backups/orders
+    credentialsSecret: s3
+    encryptionKeySecret: backup-key
+    at: latest
+    ifExists: true
+    # Unless the nodes' own disks have room to rebuild a restore point:
+    # scratchSize: 250Gi
   rebalance:
     # Leaves disk and network bandwidth for clients during a rebalance.
     maxBytesPerSecond: 52428800
