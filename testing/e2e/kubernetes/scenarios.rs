@@ -14,6 +14,7 @@ mod guards;
 mod helm_release;
 mod image_roll;
 mod isolation;
+mod manifests;
 mod monitoring;
 mod operator_upgrade;
 mod partition;

@@ -1,0 +1,115 @@
+//! Shell. What administrators do with a cluster's manifests: copy them into another namespace, and
+//! hand `replicas` over to an autoscaler.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use super::small;
+use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
+use crate::harness::namespace::{Namespace, scenario};
+use crate::harness::{secrets, wait};
+
+/// In the order in which Velero restores them. Services are left out for their addresses, and the
+/// volumes' contents too.
+const COPIED_KINDS: [&str; 10] = [
+    "persistentvolumeclaims",
+    "secrets",
+    "serviceaccounts",
+    "roles",
+    "rolebindings",
+    "pods",
+    "statefulsets",
+    "deployments",
+    "poddisruptionbudgets",
+    "networkpolicies",
+];
+
+#[test]
+fn a_copy_in_another_namespace_starts_and_names_only_itself() -> anyhow::Result<()> {
+    scenario("original", |namespace| {
+        let mut spec = small(1);
+        spec["auth"] = json!({});
+        let original = Cluster::start(namespace, "demo", &spec)?;
+        require_host(namespace)?;
+        let pod = original.pod("demo-0")?["metadata"]["uid"].clone();
+
+        let staging = Namespace::create(namespace.settings, "copy")?;
+        for kind in COPIED_KINDS {
+            for object in namespace.kubectl.list(&[kind, "--selector=ringkv.dev/cluster=demo"])? {
+                // A router's pod would lack its ReplicaSet.
+                if kind != "pods" || object["metadata"]["name"] == "demo-0" {
+                    let object = restored(object).to_string();
+                    staging.kubectl.feed(&["create", "--filename=-"], Some(&object))?;
+                }
+            }
+        }
+        Cluster::start(&staging, "demo", &spec)?.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
+        require_host(&staging)?;
+        require_host(namespace)?;
+        ensure!(original.pod("demo-0")?["metadata"]["uid"] == pod, "the original was restarted");
+        Ok(())
+    })
+}
+
+/// An object without its status, its owners, and its ties to a node or a volume.
+fn restored(mut object: Value) -> Value {
+    let metadata = object["metadata"].take();
+    let annotations = (object["kind"] != "PersistentVolumeClaim").then(|| &metadata["annotations"]);
+    object["metadata"] = json!({
+        "name": metadata["name"],
+        "labels": metadata["labels"],
+        "annotations": annotations,
+    });
+    if let Some(status) = object.get_mut("status") {
+        *status = json!({});
+    }
+    if let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) {
+        spec.retain(|field, _| !["nodeName", "volumeName"].contains(&field.as_str()));
+    }
+    object
+}
+
+/// Waits until the default user's Secret names the Service in its own namespace.
+fn require_host(namespace: &Namespace) -> anyhow::Result<()> {
+    wait::until("the Secret names its own cluster", SETTLE_TIMEOUT, || {
+        let host = secrets::text(&namespace.kubectl, "demo-user-default", "host")?;
+        ensure!(host == format!("demo.{}.svc", namespace.name), "the host is {host}");
+        Ok(())
+    })
+}
+
+#[test]
+fn the_documented_steps_remove_replicas_from_a_manifest_without_scaling() -> anyhow::Result<()> {
+    scenario("replicas", |namespace| {
+        let client_side: &[&str] = &["apply"];
+        let server_side: &[&str] = &["apply", "--server-side"];
+        let forget: &[&str] = &["apply", "set-last-applied"];
+        let share: &[&str] = &["apply", "--server-side", "--field-manager=size"];
+        let five = json!({ "paused": true, "replicas": 5 });
+        let unset = json!({ "paused": true });
+        let only_five = json!({ "replicas": 5 });
+        let cases = [
+            ("client", client_side, None, 3),
+            ("client-safe", client_side, Some((forget, &unset)), 5),
+            ("server", server_side, None, 3),
+            ("server-safe", server_side, Some((share, &only_five)), 5),
+        ];
+        for (name, apply, precaution, expected) in cases {
+            for (command, spec) in
+                [Some((apply, &five)), precaution, Some((apply, &unset))].into_iter().flatten()
+            {
+                let manifest = json!({
+                    "apiVersion": "ringkv.dev/v1alpha1",
+                    "kind": "KvCluster",
+                    "metadata": { "name": name },
+                    "spec": spec,
+                });
+                let arguments = [command, &["--filename=-"]].concat();
+                namespace.kubectl.feed(&arguments, Some(&manifest.to_string()))?;
+            }
+            let replicas = Cluster::existing(namespace, name).get()?["spec"]["replicas"].clone();
+            ensure!(replicas == expected, "{name} has {replicas} replicas");
+        }
+        Ok(())
+    })
+}
