@@ -146,8 +146,11 @@ impl Onsets {
     fn lasting(&mut self, now: Duration, mut problems: Vec<Problem>) -> Vec<Problem> {
         let before = std::mem::take(&mut self.0);
         problems.retain(|problem| {
-            // An outage that spreads, or whose symptom changes, gets no new grace period.
-            let is_shared = problem.kind.is_outage() && !problem.grace.is_zero();
+            // An outage that spreads, or whose symptom changes, gets no new grace period. The
+            // advice to accept a loss always does.
+            let is_shared = problem.kind.is_outage()
+                && problem.kind != Kind::DataLost
+                && !problem.grace.is_zero();
             let identity = (!is_shared).then(|| problem.summary.clone());
             let onset = before.get(&identity).copied().unwrap_or(now);
             self.0.insert(identity, onset);

@@ -53,13 +53,10 @@ impl<'a> Shards<'a> {
         }));
         let (mut leaderless, mut stopped) = (Vec::new(), Vec::new());
         for shard in &down {
+            let survivor = shard.replication.as_ref().and_then(|group| group.survivor.as_ref());
+            problems.extend(survivor.and_then(|survivor| self.lost_quorum(&shard.name, survivor)));
             match &shard.replication {
-                Some(ReplicationStatus { survivor: Some(survivor), .. })
-                    if !self.is_starting(survivor) =>
-                {
-                    let host = survivor.has_data.then_some(&*survivor.host);
-                    problems.push(self.lost_quorum(&shard.name, host));
-                }
+                _ if survivor.is_some_and(|survivor| !survivor.is_starting) => {}
                 Some(ReplicationStatus { leader: None, .. }) => leaderless.push(*shard),
                 _ => stopped.push(*shard),
             }
@@ -94,15 +91,6 @@ impl<'a> Shards<'a> {
         })
     }
 
-    /// On Kubernetes, the status has no history, so the router's own start stands in for it.
-    fn is_starting(&self, survivor: &SurvivingReplica) -> bool {
-        survivor.is_starting
-            || self.facts.kubernetes.is_some()
-                && self.facts.uptime < SurvivingReplica::STARTUP_GRACE
-                && survivor.has_data
-                && survivor.leaderless_since_ms.is_none()
-    }
-
     fn accept_loss(&self, shard: &str) -> Option<String> {
         match &self.facts.kubernetes {
             Some(cluster) => cluster.loss_commands.get(shard).cloned(),
@@ -121,7 +109,13 @@ impl<'a> Shards<'a> {
             .with_topic("all-replicas-of-a-shard-are-lost")
     }
 
-    fn lost_quorum(&self, shard: &str, survivor: Option<&str>) -> Problem {
+    fn lost_quorum(&self, shard: &str, survivor: &SurvivingReplica) -> Option<Problem> {
+        let grace = match survivor.is_starting {
+            false => self.grace,
+            // On Kubernetes, the status has no history, so the router measures the time itself.
+            true => self.facts.kubernetes.as_ref().map(|_| SurvivingReplica::GRACE)?,
+        };
+        let survivor = survivor.has_data.then_some(&survivor.host);
         let problem = match survivor {
             Some(host) => Problem::new(
                 Kind::DataLost,
@@ -138,7 +132,7 @@ impl<'a> Shards<'a> {
             )
             .with_topic("all-replicas-of-a-shard-are-lost"),
         };
-        problem.with_command(survivor.and_then(|_| self.accept_loss(shard))).with_grace(self.grace)
+        Some(problem.with_command(survivor.and_then(|_| self.accept_loss(shard))).with_grace(grace))
     }
 
     fn leaderless(&self, shards: &[&ShardStatus]) -> Option<Problem> {

@@ -230,13 +230,15 @@ fn a_failed_host_is_one_problem_however_many_shards_it_affects() {
         is_starting: false,
     };
     case.group(1).survivor = Some(SurvivingReplica { is_starting: true, ..survivor.clone() });
+    assert_eq!(case.problems().len(), 1);
+    case.is_on_kubernetes = true;
     assert_eq!(case.summaries(), ["Shard kv-1 has no leader."]);
+    let advice = case.problems().into_iter().find(|problem| problem.kind == Kind::DataLost);
+    assert_eq!(advice.unwrap().grace, SurvivingReplica::GRACE);
     case.group(1).survivor = Some(survivor.clone());
     let summary = "Shard kv-1 has lost its quorum: only the replica on kv-2 is left.";
     assert_eq!(case.summaries(), [summary]);
     assert_eq!(case.commands()[1], "kubectl annotate");
-    case.uptime = SurvivingReplica::STARTUP_GRACE / 2;
-    assert_eq!(case.commands()[1], "kubectl describe pod/kv-1 -n apps");
     case.group(1).survivor = Some(SurvivingReplica { has_data: false, ..survivor });
     assert_eq!(case.summaries(), ["All replicas of kv-1 are empty."]);
 }

@@ -53,19 +53,12 @@ pub struct ReplicaGroup {
     /// A host that would get a replica if it had room.
     lacks_room: Option<String>,
     version: u64,
-    startup: Startup,
+    /// Since when the group has had neither a leader nor a report from every replica.
+    silent_since: Option<Duration>,
+    /// Whether that has lasted longer than [`SurvivingReplica::GRACE`].
+    is_overdue: bool,
     /// Whether a running host withholds its report. Any such host may have a replica.
     pub(crate) may_have_hidden_replicas: bool,
-}
-
-/// Whether unreachable replicas may simply not have started yet.
-#[derive(Clone, Copy, Debug)]
-enum Startup {
-    /// Nothing has been planned yet.
-    Unknown,
-    /// The group has had neither a leader nor a report from all replicas since this time.
-    Since(Duration),
-    Over,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +82,8 @@ impl ReplicaGroup {
             overfull_hosts: Vec::new(),
             lacks_room: None,
             version: 0,
-            startup: Startup::Unknown,
+            silent_since: None,
+            is_overdue: false,
             may_have_hidden_replicas: false,
         }
     }
@@ -168,7 +162,7 @@ impl ReplicaGroup {
     ) -> Option<PlacementStep> {
         self.track_missing(policy.replace_after, now);
         self.choose_hosts(placer);
-        self.track_startup(now);
+        self.track_silence(now);
         // Only a user may recover a leaderless group: an empty directory may be an unmounted disk.
         self.leader_state()?;
         if let Some(new) = self.desired_hosts.iter().find(|host| !self.replicas.contains_key(*host))
@@ -283,8 +277,7 @@ impl ReplicaGroup {
             _ => return None,
         };
         let ReplicaState { has_data, leaderless_since_ms, .. } = *state;
-        let is_starting =
-            leaderless_since_ms.is_none() && matches!(self.startup, Startup::Since(_));
+        let is_starting = !self.is_overdue && !self.do_all_report();
         Some(SurvivingReplica { host: host.clone(), has_data, leaderless_since_ms, is_starting })
     }
 
@@ -337,21 +330,16 @@ impl ReplicaGroup {
         }
     }
 
-    fn track_startup(&mut self, now: Duration) {
+    fn track_silence(&mut self, now: Duration) {
+        let is_silent = self.leader().is_none() && !self.do_all_report();
+        self.silent_since = is_silent.then(|| self.silent_since.unwrap_or(now));
+        self.is_overdue =
+            self.silent_since.is_some_and(|it| now.saturating_sub(it) >= SurvivingReplica::GRACE);
+    }
+
+    fn do_all_report(&self) -> bool {
         // A new planner knows only the replicas whose hosts have reported.
-        let all_report =
-            self.hosts().chain(&self.desired_hosts).all(|host| self.state(host).is_some());
-        let is_up = self.leader().is_some() || all_report;
-        self.startup = match self.startup {
-            _ if is_up => Startup::Over,
-            Startup::Unknown => Startup::Since(now),
-            Startup::Since(start)
-                if now.saturating_sub(start) < SurvivingReplica::STARTUP_GRACE =>
-            {
-                self.startup
-            }
-            Startup::Since(_) | Startup::Over => Startup::Over,
-        };
+        self.hosts().chain(&self.desired_hosts).all(|host| self.state(host).is_some())
     }
 
     fn sync_state(&self, host: &str) -> SyncState {

@@ -215,16 +215,20 @@ fn a_host_is_vacated_only_if_enough_others_are_left() {
 }
 
 #[test]
-fn accepting_a_loss_is_not_advised_while_replicas_may_be_starting() {
-    let grace = SurvivingReplica::STARTUP_GRACE.as_secs();
-    for (had_leader, seconds, is_advised) in
-        [(false, grace - 1, false), (false, grace, true), (true, 1, true)]
-    {
+fn accepting_a_loss_is_advised_only_after_minutes_without_a_leader() {
+    let grace = SurvivingReplica::GRACE.as_secs();
+    for (had_leader, seconds, is_advised) in [
+        (false, grace - 1, false),
+        (false, grace, true),
+        (true, grace, false),
+        (true, grace + 1, true),
+    ] {
         let mut group = ReplicaGroup::new("a", names("a"));
         report(&mut group, "a", "abc");
         state(&mut group, "a").is_leader = had_leader;
         plan(&mut group, "abc", 3, 0);
         state(&mut group, "a").is_leader = false;
+        plan(&mut group, "abc", 3, 1);
         plan(&mut group, "abc", 3, seconds);
         assert_eq!(group.reasons().concat().contains("accept-loss"), is_advised);
         assert_eq!(group.survivor().unwrap().is_starting, !is_advised);
