@@ -36,10 +36,11 @@ const WITHOUT_VARIABLE: [(&str, &str); 7] = [
     ("router", "max-clients-bytes"),
 ];
 /// The variables that are read where they are needed, rather than turned into options.
-const OTHER_VARIABLES: [&str; 4] = [
+const OTHER_VARIABLES: [&str; 5] = [
     "RINGKV_INTERNAL_TLS_DIR",
     "RINGKV_METRICS_ADDRESS",
     "RINGKV_REQUIRE_COLOCATION",
+    "RINGKV_REQUIRE_NAMESPACE",
     invariant::VARIABLE,
 ];
 /// Parts of the names that Kubernetes and Docker define for a service such as `ringkv-http`.

@@ -30,6 +30,8 @@ const MAX_RECORD_TIME: Duration = Duration::from_secs(5);
 /// Guesses at a subcommand, which would otherwise be taken for a directory to create.
 const GUESSED_COMMANDS: [&str; 9] =
     ["check", "create", "delete", "info", "ls", "restore", "rm", "show", "status"];
+/// The variable in which the operator's pods get their own namespace.
+const NAMESPACE: &str = "RINGKV_REQUIRE_NAMESPACE";
 
 /// Back up a running cluster to a directory or to object storage
 #[derive(Debug, Args)]
@@ -199,6 +201,7 @@ async fn follow(args: &BackupArgs) -> Result<(), Failure> {
         retention: args.retention.into(),
         max_pause: Duration::from_millis(args.max_pause_ms),
         interval: Duration::from_secs(args.interval_seconds),
+        namespace: std::env::var(NAMESPACE).ok(),
     };
     follow::run(&args.cluster, &open_destination(args)?, &options, args.job.json).await
 }
@@ -212,6 +215,7 @@ async fn create(args: &BackupArgs) -> Result<Report, Failure> {
         retention: args.retention.into(),
         verify: !args.no_verify,
         max_pause: Duration::from_millis(args.max_pause_ms),
+        namespace: std::env::var(NAMESPACE).ok(),
     };
     let progress = Progress::new();
     let mut creation = Creation::new(&storage, &options, &progress);

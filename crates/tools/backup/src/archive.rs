@@ -31,7 +31,7 @@ pub use rebuild::Scratch;
 #[cfg(feature = "testing")]
 pub use rebuild::pages_of;
 pub(crate) use rebuild::rebuild;
-pub(crate) use select::{Wanted, select};
+pub(crate) use select::{Wanted, newest_points, select};
 pub use timeline::{Flush, Interval};
 pub use verify::{Verified, verify};
 

@@ -43,6 +43,13 @@ pub async fn list(storage: &Storage) -> Result<Vec<Listed>, Error> {
     read_states(storage, paths(storage).await?).await
 }
 
+/// Like [`list`], but if a cluster is named, leaves out the backups of all others.
+pub(crate) async fn list_of(storage: &Storage, own: Option<&str>) -> Result<Vec<Listed>, Error> {
+    let mut backups = list(storage).await?;
+    backups.retain(|backup| !own.is_some_and(|own| backup.is_foreign_to(own)));
+    Ok(backups)
+}
+
 /// Applies `retention` to each lineage of one cluster ID. A dry run deletes nothing.
 /// `cluster_id` may be omitted if the location has backups of only one cluster.
 ///
@@ -138,14 +145,16 @@ pub(crate) async fn delete(storage: &Storage, path: &BackupPath) -> Result<(), E
     Ok(())
 }
 
+/// Finds the selected backup. If `own` names a cluster, the latest is one of its backups.
 pub(crate) async fn select(
     storage: &Storage,
     selector: Selector,
+    own: Option<&str>,
     progress: &Progress,
 ) -> Result<BackupPath, Error> {
     let selected = match selector {
         Selector::Latest => {
-            let backups = list(storage).await?;
+            let backups = list_of(storage, own).await?;
             let latest = policy::latest(&backups, SystemClock::new().unix_ms());
             latest.iter().flat_map(|it| &it.warnings).for_each(|warning| progress.warn(warning));
             latest.map(|it| it.path.clone()).map_err(|doubt| doubt.to_string())

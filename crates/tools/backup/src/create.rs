@@ -13,7 +13,7 @@ use crate::catalog;
 use crate::crypto::Key;
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, MANIFEST};
-use crate::lineage::stored;
+use crate::lineage::{check_namespace, stored};
 use crate::location::Location;
 use crate::manifest::Summary;
 use crate::policy::Retention;
@@ -37,6 +37,8 @@ pub struct CreationOptions {
     pub verify: bool,
     /// How long clients may be paused for the snapshot.
     pub max_pause: Duration,
+    /// The Kubernetes namespace in which the cluster must be.
+    pub namespace: Option<String>,
 }
 
 /// A new, complete backup.
@@ -121,6 +123,10 @@ impl<'a> Creation<'a> {
     /// Takes a snapshot, stores its chunks, and ends it. Also returns how long clients paused.
     async fn copy_snapshot(&mut self, cluster: &Cluster) -> Result<(Backup<'a>, Duration), Error> {
         let snapshot = cluster.snapshot(self.options.max_pause).await?;
+        check_namespace(
+            snapshot.info().cluster_name.as_deref(),
+            self.options.namespace.as_deref(),
+        )?;
         let pause = Duration::from_micros(snapshot.info().pause_us);
         let new_id = u64::from_le_bytes(random());
         let lineage = stored::establish(cluster, snapshot.info(), new_id, self.progress).await?;

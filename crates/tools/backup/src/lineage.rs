@@ -9,6 +9,7 @@ pub(crate) mod stored;
 use ring::Point;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Error;
 use crate::layout::BackupId;
 
 /// Where the data of a backup comes from.
@@ -89,9 +90,29 @@ impl Owner {
     }
 }
 
+/// Fails if the cluster with this name is not in the `expected` namespace. A Job in a copy of a
+/// namespace has the original's address at first, and must not prune the original's backups.
+pub(crate) fn check_namespace(name: Option<&str>, expected: Option<&str>) -> Result<(), Error> {
+    match name.and_then(|name| name.split_once('/')).zip(expected) {
+        Some(((found, _), expected)) if found != expected => Err(Error::Usage(format!(
+            "--url leads to a cluster in the namespace {found:?}, but this pod runs in \
+             {expected:?}; the operator corrects the address unless the KvCluster is paused"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_job_does_not_back_up_the_cluster_of_another_namespace() {
+        assert!(check_namespace(Some("prod/x"), Some("staging")).is_err());
+        for (name, expected) in [(Some("a/x"), Some("a")), (Some("a/x"), None), (None, Some("a"))] {
+            assert!(check_namespace(name, expected).is_ok(), "{name:?} {expected:?}");
+        }
+    }
 
     #[test]
     fn stored_lineages_stay_readable() {

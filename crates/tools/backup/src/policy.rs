@@ -56,6 +56,11 @@ impl Listed {
         }
     }
 
+    /// Whether the backup is known to come from another cluster than the one named `own`.
+    pub(crate) fn is_foreign_to(&self, own: &str) -> bool {
+        self.summary().is_some_and(|summary| summary.cluster_name.as_deref() != Some(own))
+    }
+
     pub(crate) fn complete(&self) -> Option<Complete<'_>> {
         Some(Complete { path: &self.path, summary: self.summary()? })
     }

@@ -5,6 +5,7 @@ mod check;
 mod target;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bulk::{
@@ -95,7 +96,20 @@ pub async fn restore(
     let target = observe_unless_merging(cluster, options).await?;
     let pinned = target.as_ref().and_then(Target::pinned);
     let is_selected = |database: &u8| options.databases.target((*database).into()).is_some();
+    let own = match options.selector {
+        Selector::Latest => Box::pin(own_name(cluster, storage)).await?,
+        Selector::Id(_) => None,
+    };
+    let own = own.as_deref();
+    if let Some(own) = own {
+        progress.warn(format!(
+            "the location is shared with other clusters, so only the backups of {} count; for \
+             another one, pass --id with an ID from `ringkv backup list`",
+            own.escape_debug()
+        ));
+    }
     let wanted = Wanted {
+        own,
         selector: options.selector,
         moment: options.moment,
         pinned,
@@ -104,7 +118,7 @@ pub async fn restore(
     };
     let Some((archive, id)) = Box::pin(archive::select(storage, cluster, wanted, progress)).await?
     else {
-        let path = select(storage, options.selector, pinned, progress).await?;
+        let path = select(storage, options.selector, pinned, own, progress).await?;
         return load(cluster, storage, &path, target, options, progress).await;
     };
     // A refusal must not wait for the replay, during which the cluster may also change.
@@ -122,6 +136,23 @@ pub async fn restore(
     let restored =
         load(cluster, &rebuilt.storage, &rebuilt.path, target, options, progress).await?;
     Ok(Restored { is_point: true, ..restored })
+}
+
+/// The name of the cluster, if the location has both its data and that of others, such as a copy in
+/// another namespace.
+async fn own_name(cluster: &Cluster, storage: &Storage) -> Result<Option<String>, Error> {
+    let all = [catalog::list(storage).await?, archive::newest_points(storage).await?].concat();
+    let names = BTreeSet::from_iter(all.iter().filter_map(|it| Some(&it.summary()?.cluster_name)));
+    if names.len() < 2 {
+        return Ok(None);
+    }
+    // Without the name, an ambiguous selection is refused, and any other needs no snapshot.
+    let Ok(snapshot) = cluster.snapshot_for_restore(MAX_PAUSE_IN_USE).await else {
+        return Ok(None);
+    };
+    let name = snapshot.info().cluster_name.clone();
+    snapshot.close().await;
+    Ok(names.contains(&name).then_some(name).flatten())
 }
 
 async fn observe_unless_merging(
@@ -196,6 +227,7 @@ async fn select(
     storage: &Storage,
     selector: Selector,
     pinned: Option<BackupId>,
+    own: Option<&str>,
     progress: &Progress,
 ) -> Result<BackupPath, Error> {
     if let (Selector::Latest, Some(id)) = (selector, pinned)
@@ -203,7 +235,7 @@ async fn select(
     {
         return Ok(path);
     }
-    catalog::select(storage, selector, progress).await
+    catalog::select(storage, selector, own, progress).await
 }
 
 struct Run<'a> {

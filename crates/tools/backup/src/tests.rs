@@ -65,7 +65,13 @@ async fn copy<'a>(storage: &'a Storage, day: u64, key: Option<&Key>, value: &[u8
 
 async fn complete(backup: &mut Backup<'_>, verify: bool) -> Result<(), Error> {
     let retention = Retention::default();
-    let options = CreationOptions { key: None, retention, verify, max_pause: Duration::ZERO };
+    let options = CreationOptions {
+        key: None,
+        retention,
+        verify,
+        max_pause: Duration::ZERO,
+        namespace: None,
+    };
     Creation::new(backup.storage, &options, &Progress::new()).complete(backup, &[].into()).await
 }
 
@@ -85,7 +91,7 @@ async fn verify_latest(storage: &Storage, key: Option<&Key>) -> Result<Summary, 
 }
 
 async fn contents(storage: &Storage, key: Option<&Key>) -> Vec<Item> {
-    let path = catalog::select(storage, Selector::Latest, &Progress::new()).await.unwrap();
+    let path = catalog::select(storage, Selector::Latest, None, &Progress::new()).await.unwrap();
     let items = RefCell::new(Vec::new());
     let collect = async |rdb, ()| {
         items.borrow_mut().extend(Reader::from_bytes(rdb, chunk::LIMITS).map(Result::unwrap));
@@ -320,7 +326,7 @@ async fn backups_of_format_3_stay_readable() {
 #[tokio::test]
 async fn the_cohorts_and_settings_of_a_manifest_stay_readable() {
     let storage = open(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/settings"));
-    let path = catalog::select(&storage, Selector::Latest, &Progress::new()).await.unwrap();
+    let path = catalog::select(&storage, Selector::Latest, None, &Progress::new()).await.unwrap();
     let (manifest, file) = catalog::read_manifest(&storage, &path).await.unwrap();
     assert_eq!(manifest.encode(None).unwrap(), file);
     let settings = manifest.settings.unwrap();

@@ -53,6 +53,8 @@ pub struct FollowOptions {
     pub max_pause: Duration,
     /// The time from one cut to the next. Shards allow one a second.
     pub interval: Duration,
+    /// The Kubernetes namespace in which the cluster must be.
+    pub namespace: Option<String>,
 }
 
 /// What an archiver reports.

@@ -22,11 +22,13 @@ const MAX_POINT_WAIT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a restore has been asked for.
-pub(crate) struct Wanted {
+pub(crate) struct Wanted<'a> {
     pub(crate) selector: Selector,
     pub(crate) moment: Option<Moment>,
     /// What the cluster is being restored from, which is then the latest.
     pub(crate) pinned: Option<BackupId>,
+    /// The name of the cluster, if the location has its data beside that of others.
+    pub(crate) own: Option<&'a str>,
     /// The selected databases of the source.
     pub(crate) databases: DatabaseSet,
     /// Whether keys go into databases that may be in use, and the user has not named any.
@@ -42,7 +44,7 @@ type Head = (ArchivePath, PointName);
 pub(crate) async fn select<'a>(
     storage: &'a Storage,
     cluster: &Cluster,
-    wanted: Wanted,
+    wanted: Wanted<'_>,
     progress: &Progress,
 ) -> Result<Option<Selected<'a>>, Error> {
     let pinned = wanted.pinned.filter(|_| wanted.moment == Some(Moment::Latest));
@@ -53,13 +55,15 @@ pub(crate) async fn select<'a>(
     let mut heads = Vec::new();
     let mut unfinished = None;
     for path in paths(storage).await? {
-        match newest(storage, &path, now_ms).await? {
-            Some(name) => heads.push((path, name)),
-            None => unfinished = Some(path),
+        match (newest(storage, &path, now_ms).await?, wanted.own) {
+            (Some(name), Some(own))
+                if as_backup(storage, &path, name).await?.is_foreign_to(own) => {}
+            (Some(name), _) => heads.push((path, name)),
+            (None, _) => unfinished = Some(path),
         }
     }
     heads.sort_by_key(|(_, name)| name.id);
-    let search = Search { storage, cluster, heads, now_ms, progress };
+    let search = Search { storage, cluster, own: wanted.own, heads, now_ms, progress };
     if let Some(path) = unfinished
         && search.heads.is_empty()
         && search.newest_backup().await?.is_none()
@@ -79,6 +83,35 @@ pub(crate) async fn select<'a>(
         Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms)).await.map(Some),
         Some(Moment::BeforeFlush) => search.before_flush(&wanted).await.map(Some),
     }
+}
+
+/// The newest point of each archive, described as a backup.
+pub(crate) async fn newest_points(storage: &Storage) -> Result<Vec<Listed>, Error> {
+    let mut points = Vec::new();
+    for path in paths(storage).await? {
+        if let Some(name) = newest(storage, &path, SystemClock::new().unix_ms()).await? {
+            points.push(as_backup(storage, &path, name).await?);
+        }
+    }
+    Ok(points)
+}
+
+async fn as_backup(
+    storage: &Storage,
+    path: &ArchivePath,
+    name: PointName,
+) -> Result<Listed, Error> {
+    let state = match peek(storage, path, name).await {
+        Ok((point, _)) => State::Complete(Summary {
+            cluster_name: point.source.cluster_name,
+            lineage: Some(point.source.lineage),
+            is_uncounted: true,
+            ..Summary::default()
+        }),
+        Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
+        Err(error) => return Err(error),
+    };
+    Ok(Listed { path: BackupPath { id: name.id, cluster_id: path.cluster_id.clone() }, state })
 }
 
 /// Finds the archive with this point, unless the ID is that of an ordinary backup.
@@ -111,6 +144,7 @@ fn check_is_current(newest_ms: u64, now_ms: u64) -> Result<(), String> {
 struct Search<'a, 'b> {
     storage: &'a Storage,
     cluster: &'b Cluster,
+    own: Option<&'b str>,
     /// Oldest first.
     heads: Vec<Head>,
     now_ms: u64,
@@ -135,7 +169,7 @@ impl<'a> Search<'a, '_> {
     }
 
     async fn newest_backup(&self) -> Result<Option<BackupId>, Error> {
-        let backups = catalog::list(self.storage).await?;
+        let backups = catalog::list_of(self.storage, self.own).await?;
         Ok(backups.iter().rfind(|it| it.state != State::Unfinished).map(|it| it.path.id))
     }
 
@@ -162,21 +196,10 @@ impl<'a> Search<'a, '_> {
     /// The archive with the newest point, if that passes the checks of lineage for a latest backup.
     async fn newest_head(&self) -> Result<&Head, Error> {
         let head = self.heads.last().ok_or_else(|| self.no_points())?;
-        let mut history = catalog::list(self.storage).await?;
+        let mut history = catalog::list_of(self.storage, self.own).await?;
         history.retain(|backup| backup.path.id < head.1.id);
         for (path, name) in &self.heads {
-            let state = match peek(self.storage, path, *name).await {
-                Ok((point, _)) => State::Complete(Summary {
-                    cluster_name: point.source.cluster_name,
-                    lineage: Some(point.source.lineage),
-                    is_uncounted: true,
-                    ..Summary::default()
-                }),
-                Err(Error::Unusable { defect, .. }) => State::Unreadable(defect),
-                Err(error) => return Err(error),
-            };
-            let path = BackupPath { id: name.id, cluster_id: path.cluster_id.clone() };
-            history.push(Listed { path, state });
+            history.push(as_backup(self.storage, path, *name).await?);
         }
         history.sort_by_key(|backup| backup.path.id);
         let latest = policy::latest(&history, self.now_ms).map_err(|doubt| self.refuse(doubt))?;
@@ -246,7 +269,7 @@ impl<'a> Search<'a, '_> {
         Ok(point)
     }
 
-    async fn before_flush(&self, wanted: &Wanted) -> Result<Selected<'a>, Error> {
+    async fn before_flush(&self, wanted: &Wanted<'_>) -> Result<Selected<'a>, Error> {
         let databases = wanted.databases;
         let (path, newest) = match self.own_head().await? {
             Some((path, point)) => (path.clone(), self.await_point(path, *point).await?),

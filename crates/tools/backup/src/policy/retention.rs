@@ -93,7 +93,13 @@ impl Retention {
             |it: &Listed| it.complete().is_some_and(|it| Some(it.lineage()) != lineage);
         let own: Vec<_> = backups.iter().filter(|it| !is_foreign(it)).cloned().collect();
         let mut pruning = self.apply(&own, now_ms);
-        let previous = backups.iter().rev().skip(1).find(|it| it.summary().is_some());
+        // A cluster with another name, such as a copy in another namespace, causes no ambiguity.
+        let name = lineage.and_then(|(_, name, _)| name);
+        let mut earlier = backups.iter().rev().skip(1).filter(|it| it.summary().is_some());
+        let previous = earlier.find(|it| {
+            let other = it.summary().and_then(|summary| summary.cluster_name.as_deref());
+            name.zip(other).is_none_or(|(name, other)| name == other)
+        });
         if lineage.is_none() {
             pruning
                 .warnings

@@ -64,6 +64,19 @@ fn retention_deletes_only_what_no_rule_keeps() {
 }
 
 #[test]
+fn a_cluster_tells_its_own_backups_from_those_of_a_copy() {
+    let mut backups = vec![
+        backup(1, "a", complete(Some("prod/x"), 5)),
+        backup(2, "a", complete(Some("staging/x"), 5)),
+    ];
+    assert!(latest(&backups).unwrap_err().contains("several clusters"));
+    backups.retain(|it| !it.is_foreign_to("prod/x"));
+    assert_eq!(latest(&backups), Ok(1));
+    let unreadable = backup(3, "a", State::Unreadable(Defect::NewerFormat(9)));
+    assert!(!unreadable.is_foreign_to("prod/x"), "it must not be skipped silently");
+}
+
+#[test]
 fn latest_follows_a_name_across_clusters_and_skips_only_unfinished_backups() {
     let mut backups = vec![
         backup(1, "a", complete(Some("n/x"), 5)),

@@ -133,6 +133,7 @@ impl Archiver<'_> {
             retention: Retention::default(),
             max_pause: Duration::from_millis(DEFAULT_PAUSE_MS),
             interval: CUT_INTERVAL,
+            namespace: None,
         };
         let reconnect = || Some(self.connect());
         let report = |event: Event| self.on_event(&event, on_point);

@@ -14,7 +14,7 @@ use crate::archive::names::is_lineage;
 use crate::archive::point::Source;
 use crate::error::Error;
 use crate::layout::{BackupId, is_cluster_id};
-use crate::lineage::stored;
+use crate::lineage::{check_namespace, stored};
 use crate::manifest::Settings;
 use crate::settings;
 
@@ -85,6 +85,7 @@ async fn take(
     (archiver.report)(Event::Cutting);
     let (ClusterCut { instant, committed, table_bytes }, during_import) =
         cluster.cut(&request).await?;
+    check_namespace(instant.cluster_name.as_deref(), archiver.options.namespace.as_deref())?;
     let invalid = |what| Error::InvalidSnapshot(format!("its {what} is invalid"));
     let id = BackupId::new(instant.created_at_ms, archiver.run as u32);
     let id = id.ok_or_else(|| invalid("time"))?;
