@@ -67,6 +67,11 @@ spec:
       openAPIV3Schema:
         description: A durable key-value store for Redis clients, sharded by consistent hashing.
         properties:
+          metadata:
+            properties:
+              name:
+                type: string
+            type: object
           spec:
             description: The desired state of the cluster.
             properties:
@@ -140,8 +145,8 @@ spec:
                 type: object
               backup:
                 description: |-
-                  Backs the cluster up on a schedule. Removing this field stops the schedule and keeps the
-                  stored backups.
+                  Backs the cluster up on a schedule, continuously, or both. Removing this field stops that,
+                  and keeps the stored backups.
                 nullable: true
                 properties:
                   annotations:
@@ -226,11 +231,23 @@ spec:
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
                         'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   location:
                     description: |-
                       Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
@@ -247,10 +264,44 @@ spec:
                     default: 93600
                     description: |-
                       How long the cluster may go without a successful backup before it is reported as overdue.
-                      The default of 26 hours suits a daily schedule.
+                      The default of 26 hours suits a daily schedule. Without a schedule, restore points count.
                     format: int32
                     minimum: 60.0
                     type: integer
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: |-
+                      Labels that a node must have to run the Job's pods. If set, it replaces the node selector
+                      and the node affinity of the routers, which apply otherwise.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  priorityClassName:
+                    description: |-
+                      Name of the PriorityClass of the Job's pods. Defaults to the one that routers and storage
+                      pods have in common, if any.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   resources:
                     description: |-
                       Resource requests and limits for the container. By default, it requests 100m of CPU and
@@ -264,6 +315,9 @@ spec:
                         description: Maximum resources that the container may use.
                         maxProperties: 16
                         type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
                       requests:
                         additionalProperties:
                           maxLength: 32
@@ -271,10 +325,16 @@ spec:
                         description: Resources that a node must have available to run the pod.
                         maxProperties: 16
                         type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
                     type: object
                   schedule:
-                    description: When to back up, in cron format, such as `0 3 * * *`.
+                    description: |-
+                      When to back up, in cron format, such as `0 3 * * *`. From cluster version 0.5 on, it may be
+                      omitted if `continuous` is set. Ordinary backups then run only on request.
                     maxLength: 128
+                    nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: >-
@@ -282,6 +342,8 @@ spec:
                         @daily; set the time zone in backup.timeZone
                       rule: >-
                         self.matches('^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[-0-9A-Za-z*?,/]+( +[-0-9A-Za-z*?,/]+){4})$')
+                    - message: "backup.schedule has a value out of range: its fields are minute (0-59), hour (0-23), day (1-31), month (1-12) and weekday (0-6, from Sunday)"
+                      rule: "!self.matches('^(([^ ]*[-,])?0*([6-9][0-9]|[1-9][0-9]{2})|[^ ]+ +([^ ]*[-,])?0*(2[4-9]|[3-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){2}([^ ]*[-,])?0*(0[-,/ ]|3[2-9]|[4-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){3}([^ ]*[-,])?0*(0[-,/ ]|1[3-9]|[2-9][0-9]|[1-9][0-9]{2})|([^ ]+ +){4}([^ ]*[-,])?0*([7-9]|[1-9][0-9]))')"
                   serviceAccountName:
                     description: |-
                       Name of a ServiceAccount that has access to the storage through workload identity. Only if
@@ -301,6 +363,35 @@ spec:
                     description: The time zone of the schedule, such as `Europe/Berlin`.
                     maxLength: 64
                     type: string
+                  tolerations:
+                    description: Tolerations for the Job's pods, in addition to those of the routers.
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
                   volumeClaim:
                     description: >-
                       Name of the PersistentVolumeClaim that holds the backups, if `location` is a
@@ -313,9 +404,10 @@ spec:
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                 required:
                 - location
-                - schedule
                 type: object
                 x-kubernetes-validations:
+                - message: backup needs a schedule, such as 0 3 * * *, or continuous set to true
+                  rule: has(self.schedule) || has(self.continuous) && self.continuous
                 - message: volumeClaim must be set if location is a directory, and only then
                   rule: "has(self.volumeClaim) ? !self.location.matches('^(s3|gs|az)://') : !self.location.startsWith('/')"
                 - message: "object storage needs credentials: set credentialsSecret, or serviceAccountName for workload identity"
@@ -2090,11 +2182,23 @@ spec:
                     maxProperties: 64
                     type: object
                     x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
                     - message: "keys that start with ringkv.dev/ or kubernetes.io/, and name, instance, component and managed-by under app.kubernetes.io/, are reserved for the operator: use your own prefix, such as example.com/"
                       rule: >-
                         self.all(key, !key.startsWith('ringkv.dev/') &&
                         !key.startsWith('kubernetes.io/') && !(key in ['app.kubernetes.io/name', 'app.kubernetes.io/instance',
                         'app.kubernetes.io/component', 'app.kubernetes.io/managed-by']))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   location:
                     description: |-
                       Where the backups are stored: `s3://bucket/prefix`, `gs://bucket/prefix`,
@@ -2107,6 +2211,40 @@ spec:
                         or a directory on volumeClaim, such as /demo; an endpoint belongs in
                         credentialsSecret
                       rule: self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')
+                  nodeSelector:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: |-
+                      Labels that a node must have to run the Job's pods. If set, it replaces the node selector
+                      and the node affinity of the routers, which apply otherwise.
+                    maxProperties: 64
+                    type: object
+                    x-kubernetes-validations:
+                    - message: >-
+                        a key must consist of at most 63 letters, digits, hyphens, underscores and
+                        dots, with an optional prefix such as example.com/
+                      rule: >-
+                        self.all(key,
+                        key.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))
+                    - message: >-
+                        a label value must be empty or consist of letters, digits, hyphens, underscores
+                        and dots, and start and end with a letter or digit
+                      rule: >-
+                        self.all(key,
+                        self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
+                  priorityClassName:
+                    description: |-
+                      Name of the PriorityClass of the Job's pods. Defaults to the one that routers and storage
+                      pods have in common, if any.
+                    maxLength: 253
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        priorityClassName must be the name of a PriorityClass, as listed by kubectl get
+                        priorityclass; omit it to use the default
+                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                   resources:
                     description: |-
                       Resource requests and limits for the container. By default, it requests 100m of CPU and
@@ -2120,6 +2258,9 @@ spec:
                         description: Maximum resources that the container may use.
                         maxProperties: 16
                         type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
                       requests:
                         additionalProperties:
                           maxLength: 32
@@ -2127,6 +2268,9 @@ spec:
                         description: Resources that a node must have available to run the pod.
                         maxProperties: 16
                         type: object
+                        x-kubernetes-validations:
+                        - message: "requests and limits must be non-negative quantities, such as cpu: 500m and memory: 1Gi"
+                          rule: "['cpu', 'memory', 'ephemeral-storage'].all(kind, !(kind in self) || isQuantity(string(self[kind])) && quantity(string(self[kind])).compareTo(quantity('0')) >= 0)"
                     type: object
                   scratchSize:
                     description: |-
@@ -2149,6 +2293,35 @@ spec:
                     x-kubernetes-validations:
                     - message: "this must be the name of an object in the cluster's namespace: correct it, or omit the field"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  tolerations:
+                    description: Tolerations for the Job's pods, in addition to those of the routers.
+                    items:
+                      properties:
+                        effect:
+                          type: string
+                        key:
+                          type: string
+                        operator:
+                          type: string
+                        tolerationSeconds:
+                          format: int64
+                          type: integer
+                        value:
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-validations:
+                    - message: >-
+                        a toleration must use operator Equal with a key, or Exists without a value;
+                        effect must be NoSchedule, PreferNoSchedule or NoExecute; tolerationSeconds requires
+                        NoExecute
+                      rule: >-
+                        self.all(t, (!has(t.operator) || t.operator in ['', 'Equal', 'Exists']) &&
+                        (!has(t.effect) || t.effect in ['', 'NoSchedule', 'PreferNoSchedule', 'NoExecute'])
+                        && (!has(t.value) || t.value == '' || !has(t.operator) || t.operator != 'Exists')
+                        && ((has(t.key) && t.key != '') || (has(t.operator) && t.operator == 'Exists'))
+                        && (!has(t.tolerationSeconds) || (has(t.effect) && t.effect == 'NoExecute')))
                   volumeClaim:
                     description: >-
                       Name of the PersistentVolumeClaim that holds the backups, if `location` is a
@@ -3732,8 +3905,8 @@ spec:
             properties:
               attemptedMoves:
                 description: |-
-                  Unsuccessful attempts to move a pod away from another replica of the same shard, as
-                  `<pod>/<node or zone>`. The operator does not retry them.
+                  Unsuccessful attempts to move a pod off a node or zone that it shares with other storage
+                  pods, as `<pod>/<node or zone>`. The operator does not retry them.
                 items:
                   type: string
                 type: array
@@ -3930,12 +4103,15 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               copies:
-                description: |-
-                  The lowest number of in-sync replicas of any shard, out of the replication factor, such as
-                  `2/3`.
+                description: "Text for people, such as `2/3`: `inSyncCopies` out of the replication factor."
                 maxLength: 32
                 nullable: true
                 type: string
+              inSyncCopies:
+                description: The lowest number of in-sync replicas of any shard.
+                format: int32
+                nullable: true
+                type: integer
               observedGeneration:
                 description: >-
                   The generation of the spec that this status describes, or -1 before the first
@@ -3956,7 +4132,9 @@ spec:
                 nullable: true
                 type: string
               ready:
-                description: Number of serving shards out of the desired number, such as `2/3`.
+                description: |-
+                  Text for people, such as `2/3`: the serving shards out of the desired number. Programs
+                  should read `readyReplicas`.
                 nullable: true
                 type: string
               readyReplicas:
@@ -3993,7 +4171,9 @@ spec:
                     format: int64
                     type: integer
                   progress:
-                    description: Percentage completed, such as `42 %`.
+                    description: >-
+                      Text for people, such as `42 %`. Programs should compare `bytesMoved` with
+                      `bytesTotal`.
                     type: string
                   to:
                     description: Number of shards after the rebalance.
@@ -4050,9 +4230,9 @@ spec:
                 - time
                 type: object
               ring:
-                description: >-
-                  The committed ring document. Only the operator writes it, using
-                  compare-and-swap.
+                description: |-
+                  Internal: the committed ring document, whose format changes between releases. Only the
+                  operator writes it, using compare-and-swap.
                 nullable: true
                 properties:
                   format:
@@ -4101,7 +4281,7 @@ spec:
                       description: "The shard's role in the ring: `Member`, `Joining`, `Leaving` or `Retired`."
                       type: string
                     share:
-                      description: The share of the ring that the shard owns, such as `33.3 %`.
+                      description: "Text for people, such as `33.3 %`: the share of the ring that the shard owns."
                       type: string
                   required:
                   - name
@@ -4219,40 +4399,60 @@ spec:
         title: KvCluster
         type: object
         x-kubernetes-validations:
-        - message: >-
+        - fieldPath: .metadata.name
+          message: >-
             the name of a KvCluster is used for its Services, so it must have at most 40
             characters, contain only lowercase letters, digits and hyphens, start with a
             letter, and end with a letter or digit
           rule: >-
             self.metadata.name.size() <= 40 &&
             self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: "the suffixes -nodes and -router are reserved for objects that the operator creates: choose another name"
+        - fieldPath: .metadata.name
+          message: "the suffixes -nodes and -router are reserved for objects that the operator creates: choose another name"
           rule: "!self.metadata.name.matches('-(nodes|router)$')"
-        - message: "the Secrets <name>-auth and <name>-internal are managed by the operator: give your Secret another name, or omit existingSecret to have a password generated in <name>-auth"
+        - fieldPath: .spec.auth.existingSecret
+          message: "the Secrets <name>-auth and <name>-internal are managed by the operator: give your Secret another name, or omit existingSecret to have a password generated in <name>-auth"
           rule: "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || !(self.spec.auth.existingSecret in [self.metadata.name + '-auth', self.metadata.name + '-internal'])"
-        - message: "the operator writes the Secrets <name>-internal-tls, <name>-router-tls, <name>-router-users, <name>-ca and <name>-ca-keys itself: give your Secret another name"
+        - fieldPath: .spec
+          message: "the operator writes the Secrets <name>-internal-tls, <name>-router-tls, <name>-router-users, <name>-ca and <name>-ca-keys itself: give your Secret another name"
           rule: "['-internal-tls', '-router-tls', '-router-users', '-ca', '-ca-keys'].all(suffix, (!has(self.spec.auth) || !has(self.spec.auth.usersSecret) || self.spec.auth.usersSecret != self.metadata.name + suffix) && (!has(self.spec.tls) || (!has(self.spec.tls.internal.secretName) || self.spec.tls.internal.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.secretName) || self.spec.tls.clients.secretName != self.metadata.name + suffix) && (!has(self.spec.tls.clients.clientCaSecret) || self.spec.tls.clients.clientCaSecret != self.metadata.name + suffix)))"
-        - message: "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
+        - fieldPath: .spec.auth
+          message: "removing auth would let anyone read and write: keep it (with Helm, repeat the auth values), or first set auth.allowRemoval to true"
           rule: "!has(oldSelf.spec.auth) || has(self.spec.auth) || (has(oldSelf.spec.auth.allowRemoval) && oldSelf.spec.auth.allowRemoval)"
-        - message: "adding tls would lock out the clients that still use plaintext: set tls.clients.allowPlaintext to true until they have moved, or to false to lock them out"
+        - fieldPath: .spec.tls
+          message: "adding tls would lock out the clients that still use plaintext: set tls.clients.allowPlaintext to true until they have moved, or to false to lock them out"
           rule: >-
             has(oldSelf.spec.tls) || !has(self.spec.tls) ||
             has(self.spec.tls.clients.allowPlaintext)
-        - message: "removing tls would lock out the clients that use it: first set tls.clients.allowPlaintext to true, and move them to plaintext"
+        - fieldPath: .spec.tls
+          message: "removing tls would lock out the clients that use it: first set tls.clients.allowPlaintext to true, and move them to plaintext"
           rule: "!has(oldSelf.spec.tls) || has(self.spec.tls) || (has(oldSelf.spec.tls.clients.allowPlaintext) && oldSelf.spec.tls.clients.allowPlaintext)"
-        - message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
+        - fieldPath: .spec.tls.clients.clientCaSecret
+          message: "removing tls.clients.clientCaSecret would admit clients without a certificate: keep it, or first set tls.clients.allowClientCaRemoval to true"
           rule: "!has(oldSelf.spec.tls) || !has(oldSelf.spec.tls.clients.clientCaSecret) || !has(self.spec.tls) || has(self.spec.tls.clients.clientCaSecret) || (has(oldSelf.spec.tls.clients.allowClientCaRemoval) && oldSelf.spec.tls.clients.allowClientCaRemoval)"
-        - message: "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\""
+        - fieldPath: .spec.clusterVersion
+          message: "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\""
           rule: "[oldSelf.spec, self.spec].map(spec, has(spec.networkPolicy) && (has(spec.networkPolicy.clients) || has(spec.networkPolicy.enabled) && !spec.networkPolicy.enabled) || has(spec.router) && has(spec.router.service) && (has(spec.router.service.loadBalancerClass) || has(spec.router.service.loadBalancerSourceRanges) && size(spec.router.service.loadBalancerSourceRanges) > 0 || has(spec.router.service.publishHttp) && !spec.router.service.publishHttp)) != [false, true] || (has(self.spec.clusterVersion) ? self.spec.clusterVersion != '0.3' : !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 15)"
-        - message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
+        - fieldPath: .spec.backup.schedule
+          message: "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting clusterVersion to \"0.5\""
+          rule: "!has(self.spec.backup) || has(self.spec.backup.schedule) || !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])"
+        - fieldPath: .spec.backup.schedule
+          message: "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting clusterVersion to \"0.5\""
+          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.backup) && !has(spec.backup.schedule)) != [false, true] || has(self.spec.clusterVersion) || !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 16"
+        - fieldPath: .spec.storage.class
+          message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
           rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"
-        - message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"
+        - fieldPath: .spec.rebalance.auto
+          message: "the placement Classic derives every token from a shard's name, so it cannot be balanced: remove rebalance.auto"
           rule: "!has(self.spec.rebalance.auto) || self.spec.placement != 'Classic'"
-        - message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"
+        - fieldPath: .spec.replicas
+          message: "a replication factor of 3 needs at least 3 storage pods: set replicas to 3 or more, or set copies to 1"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || self.spec.replicas >= 3"
-        - message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"
+        - fieldPath: .spec.storage.size
+          message: "with a replication factor of 3, each volume holds the data and reserved space of three replicas: set storage.size to 1Gi or more"
           rule: "!has(self.spec.copies) || self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0"
-        - message: "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 or more, or set copies to 1"
+        - fieldPath: .spec.replicas
+          message: "the cluster keeps its replication factor of 3 while spec.copies is unset: set replicas to 3 or more, or set copies to 1"
           rule: >-
             has(self.spec.copies) || self.spec.replicas >= 3 || self.spec.replicas ==
             oldSelf.spec.replicas || !has(self.status) || !has(self.status.copies) ||

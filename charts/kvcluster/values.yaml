@@ -262,7 +262,7 @@ rebalance:
   autoscalerUpWindowSeconds: null
   autoscalerDownWindowSeconds: null
 
-# Scheduled backups. To enable them, set location, schedule, and either credentialsSecret,
+# Backups. To enable them, set location, schedule or continuous, and either credentialsSecret,
 # serviceAccountName or volumeClaim.
 backup:
   # s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, or a directory on volumeClaim.
@@ -293,6 +293,10 @@ backup:
   # How long a Job may take. Defaults to six hours.
   deadlineSeconds: null
   resources: {}
+  # By default, the routers' nodes and tolerations apply, and the priority that all pods share.
+  nodeSelector: {}
+  priorityClassName: ""
+  tolerations: []
   labels: {}
   annotations: {}
 
@@ -317,6 +321,9 @@ restore:
   volumeClaim: ""
   deadlineSeconds: null
   resources: {}
+  nodeSelector: {}
+  priorityClassName: ""
+  tolerations: []
   labels: {}
   annotations: {}
 

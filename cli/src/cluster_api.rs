@@ -32,6 +32,9 @@ pub(crate) struct ScaleRequest {
     /// The desired number of shards. The newest shards are removed first.
     #[serde(rename(serialize = "servers"), alias = "servers")]
     pub(crate) shards: u16,
+    /// Whether to scale in even if that leaves a volume almost full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) force: bool,
 }
 
 /// The response to `POST /balance`.
@@ -123,7 +126,7 @@ mod tests {
 
     #[test]
     fn requests_use_the_fields_that_older_releases_accept() {
-        let scale = serde_json::to_string(&ScaleRequest { shards: 5 });
+        let scale = serde_json::to_string(&ScaleRequest { shards: 5, force: false });
         assert_eq!(scale.unwrap(), r#"{"servers":5}"#);
         let replication = serde_json::to_string(&ReplicationRequest { replication_factor: 3 });
         assert_eq!(replication.unwrap(), r#"{"copies":3}"#);

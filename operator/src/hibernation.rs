@@ -73,6 +73,7 @@ pub(crate) fn stopped_status(
         ready: Some(format!("0/{}", cluster.spec.replicas)),
         // The replication factor is kept here while the spec omits it.
         copies: Some(format!("0/{}", if before.is_replicated() { 3 } else { 1 })),
+        in_sync_copies: Some(0),
         // Only an empty selector also stops an autoscaler whose metrics do not come from pods.
         selector: Some(String::new()),
         autoscaler_resume_time: None,

@@ -135,6 +135,8 @@ pub(crate) struct ObservedPod {
     pub(crate) demand: Demand,
     pub(crate) is_ready: bool,
     pub(crate) is_terminating: bool,
+    /// When it was created or, if it is terminating, is due to end, in Unix seconds.
+    pub(crate) changed_at: i64,
     pub(crate) address: Option<String>,
     /// Whether the storage container is running.
     pub(crate) is_running: bool,
@@ -226,12 +228,15 @@ impl ObservedPod {
         let container = containers.find(|one| one.name == Component::Storage.as_str());
         let exit = container.filter(|one| one.started != Some(true)).and_then(exit_report);
         let runs = |one: &ContainerStatus| one.state.as_ref()?.running.as_ref().map(drop);
+        let ObjectMeta { creation_timestamp, deletion_timestamp, .. } = &pod.metadata;
+        let changed_at = deletion_timestamp.as_ref().or(creation_timestamp.as_ref());
         Self {
             uid: pod.uid().unwrap_or_default(),
             revision: pod.labels().get(REVISION_LABEL).cloned().unwrap_or_default(),
             demand: pod.spec.as_ref().map(Demand::of).unwrap_or_default(),
             is_ready,
-            is_terminating: pod.metadata.deletion_timestamp.is_some(),
+            is_terminating: deletion_timestamp.is_some(),
+            changed_at: changed_at.map_or(0, |time| time.0.as_second()),
             address: status.pod_ip.clone().filter(|_| !has_ended),
             is_running: container.and_then(runs).is_some(),
             is_started: container.is_some_and(|one| one.started == Some(true)),

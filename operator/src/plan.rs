@@ -5,6 +5,7 @@
 //! shards is planned separately, by the coordinator.
 
 mod healing;
+mod scale_in;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -178,6 +179,9 @@ impl<'a> View<'a> {
 
     /// The desired members of the ring. A shard with a retired or terminating PVC cannot join.
     fn members(&self) -> Vec<String> {
+        if let Some(document) = self.document.filter(|_| self.scale_in_hold().is_some()) {
+            return document.members.iter().map(|member| member.name.clone()).collect();
+        }
         let can_join = |shard: &String| {
             let pvc = self.observed.pvcs.get(shard);
             pvc.is_none_or(|pvc| !pvc.is_terminating && pvc.retired_annotation.is_none())

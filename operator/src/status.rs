@@ -77,6 +77,7 @@ impl View<'_> {
             ready_replicas: to_i32(ready),
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
             copies: Some(format!("{in_sync}/{}", self.cluster.replication_factor)),
+            in_sync_copies: Some(to_i32(in_sync)),
             phase: Some(activity),
             volume_size: self.observed.smallest_volume(&self.cluster.shards()).map(str::to_owned),
             pending_storage_class: self.pending_class().cloned(),
@@ -120,7 +121,14 @@ impl View<'_> {
                 ConditionState::no(reason::AS_SPECIFIED, self.warnings(None)),
             ];
         }
-        [available, self.progressing(pending, before, now), self.degraded(before, spread, now)]
+        let progressing = self.progressing(pending, before, now);
+        let is_routine = match progressing.reason {
+            reason::BOOTSTRAPPING => self.is_being_created(before, now),
+            reason::ROLLING => self.is_routine_outage(now),
+            _ => false,
+        };
+        let missing_replicas = self.missing_replicas(before).filter(|_| !is_routine);
+        [available, progressing, self.degraded(missing_replicas, spread, now)]
     }
 
     fn of_role(&self, role: ShardRole) -> impl Iterator<Item = &ShardStatus> {
@@ -209,7 +217,7 @@ impl View<'_> {
             return ConditionState::yes(reason::SCALING, self.scaling_progress());
         }
         if outdated_pods > 0 {
-            let is_routine = self.is_routine_outage(before, now);
+            let is_routine = self.is_routine_outage(now);
             let reason = if is_routine { reason::ROLLING } else { reason::RESTARTING };
             return ConditionState::yes(reason, self.rollout_progress(outdated_pods));
         }
@@ -225,7 +233,9 @@ impl View<'_> {
             return ConditionState::yes(reason::ROLLING, "waiting for the last storage pod");
         }
         if let Some(message) = self.replication_progress() {
-            return ConditionState::yes(reason::COPYING, message);
+            let is_new = self.is_being_created(before, now);
+            let reason = if is_new { reason::BOOTSTRAPPING } else { reason::COPYING };
+            return ConditionState::yes(reason, message);
         }
         if self.is_restarting() {
             return ConditionState::yes(reason::RESTARTING, "a storage pod is starting");
@@ -253,11 +263,11 @@ impl View<'_> {
     /// Builds `Degraded` from the worst problem. Its message starts with any volume decisions.
     fn degraded(
         &self,
-        before: &KvClusterStatus,
+        missing_replicas: Option<String>,
         spread: Option<&ConditionState>,
         now: &Time,
     ) -> ConditionState {
-        let mut worst = self.worst_problem(before, spread, now);
+        let mut worst = self.worst_problem(missing_replicas, spread, now);
         if let Some(volumes) = self.volume_decisions() {
             worst.message = format!("{volumes}; {}", worst.message);
         }
@@ -266,7 +276,7 @@ impl View<'_> {
 
     fn worst_problem(
         &self,
-        before: &KvClusterStatus,
+        missing_replicas: Option<String>,
         spread: Option<&ConditionState>,
         now: &Time,
     ) -> ConditionState {
@@ -285,7 +295,7 @@ impl View<'_> {
         if self.is_bootstrapped() && self.observed.routers_available == 0 {
             return ConditionState::yes(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
-        if let Some(missing) = self.missing_replicas(before) {
+        if let Some(missing) = missing_replicas {
             return ConditionState::yes(reason::COPIES_MISSING, missing);
         }
         let serving = self.ring.shards.iter().filter(|one| one.ready);
@@ -343,14 +353,20 @@ impl View<'_> {
         let is_blocked = self.ring.state == ClusterState::Blocked && !is_starting;
         let reasons =
             self.ring.reasons.iter().filter(|_| is_blocked && self.unavailable_shards().is_none());
-        joined(reasons.cloned())
+        let reasons = joined(reasons.cloned())?;
+        joined([reasons].into_iter().chain(self.observed.replication.scale_in_risks.clone()))
     }
 
     fn is_scaling(&self) -> bool {
         let replicas = self.cluster.spec.replicas;
         let in_ring = self.document.map_or(0, |document| document.members.len());
+        // The coordinator is also busy after a leader change, which moves no data.
+        let is_changing_ring = self.ring.is_balance_pending
+            || self.document.is_some_and(|document| {
+                document.tag_migration.is_some() || document.dead.iter().any(|it| !it.settled)
+            });
         self.ring.rebalance.is_some()
-            || self.ring.state == ClusterState::Moving
+            || self.ring.state == ClusterState::Moving && is_changing_ring
             || to_i32(in_ring) != replicas
             || self.observed.stateful_set.as_ref().is_some_and(|set| set.replicas != replicas)
             || self.ring.shards.iter().any(|one| one.role != ShardRole::Member)
@@ -361,9 +377,9 @@ impl View<'_> {
             Some(rebalance @ Rebalance { from, to, .. }) => {
                 format!("scaling from {from} to {to} shards: {}", progress(rebalance))
             }
-            None => {
+            None => self.scale_in_hold().unwrap_or_else(|| {
                 self.waiting_reason_or(&format!("scaling to {} shards", self.cluster.spec.replicas))
-            }
+            }),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crd::names::Names;
-use crd::{Backup, JobSettings, KvCluster, KvClusterSpec, SKIP_NODE_CHECK};
+use crd::{Backup, FORCE_SCALE_IN, JobSettings, KvCluster, KvClusterSpec, SKIP_NODE_CHECK};
 use handoff::ClusterId;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt};
@@ -40,6 +40,8 @@ pub(crate) struct ValidCluster {
     pub(crate) stored_version: Option<ClusterVersion>,
     /// Whether [`SKIP_NODE_CHECK`] is set.
     pub(crate) skips_node_check: bool,
+    /// Whether [`FORCE_SCALE_IN`] has the value of `spec.replicas`.
+    pub(crate) is_scale_in_forced: bool,
     /// The spec, with `image` always set.
     pub(crate) spec: KvClusterSpec,
 }
@@ -163,6 +165,10 @@ pub(crate) fn validate(
             .annotations()
             .get(SKIP_NODE_CHECK)
             .is_some_and(|value| value == "true"),
+        is_scale_in_forced: cluster
+            .annotations()
+            .get(FORCE_SCALE_IN)
+            .is_some_and(|value| value.trim().parse() == Ok(spec.replicas)),
         spec,
     })
 }
@@ -240,6 +246,9 @@ pub(crate) fn check_backup(backup: &Backup) -> Result<(), String> {
         if let Some(value) = value.filter(|value| *value < 1) {
             return Err(format!("spec.backup.{field} is {value}; set it to 1 or more, or omit it"));
         }
+    }
+    if backup.schedule.is_none() && !backup.is_continuous() {
+        return Err("spec.backup needs a schedule, or continuous set to true".to_owned());
     }
     check_job("backup", &backup.job)
 }

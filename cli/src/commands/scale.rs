@@ -19,6 +19,9 @@ pub(crate) struct ScaleArgs {
     cluster: ClusterOptions,
     #[command(flatten)]
     shards: DesiredShards,
+    /// Scale in even if that leaves a volume more than 85% full
+    #[arg(long)]
+    force: bool,
     /// Return without waiting for the rebalance to finish
     #[arg(long)]
     no_wait: bool,
@@ -45,8 +48,8 @@ pub(crate) fn run(args: &ScaleArgs) -> Result<(), Failure> {
 
 async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
     let client = ClusterClient::from_options(&args.cluster)?;
-    let change: MemberChange =
-        client.post("/scale", &ScaleRequest { shards: args.shards.get() }).await?;
+    let request = ScaleRequest { shards: args.shards.get(), force: args.force };
+    let change: MemberChange = client.post("/scale", &request).await?;
     Terminal::print_document(args.json, &change, text);
     if args.no_wait {
         return Ok(());

@@ -21,6 +21,45 @@ A `KvCluster` (`ringkv.dev/v1alpha1`) describes one ringkv cluster. Standard Kub
 as affinities and tolerations, are not expanded here. The quoted limits are validation rules, each
 shown as the message with which the API server rejects a value.";
 
+/// The value of an annotation that acts once whenever it changes.
+const TOKEN: &str = "Any text that differs from the last";
+/// The annotations of a KvCluster that act as commands, each with its value and its effect.
+const ANNOTATIONS: [(&str, &str, &str); 9] = [
+    (
+        crd::ACCEPT_DATA_LOSS,
+        "`<pod>/<incarnation>`, separated by commas",
+        "Continues without the \
+         [lost replicas](../troubleshooting.md#two-replicas-of-a-shard-are-lost) that the status \
+         names.",
+    ),
+    (
+        crd::ACTIVATE_CLIENT_CA,
+        "The text with which the CA was prepared",
+        "Switches the routers to that [client CA](../operate/security.md).",
+    ),
+    (
+        crd::BALANCE,
+        TOKEN,
+        "[Balances](../operate/scaling.md#balancing) the shards, or stops that if the value starts \
+         with `cancel`.",
+    ),
+    (
+        crd::FORCE_SCALE_IN,
+        "The value of `spec.replicas`",
+        "Releases a [scale-in that is held](../operate/scaling.md#scaling-in-safely) for safety.",
+    ),
+    (crd::PREPARE_CLIENT_CA, TOKEN, "Publishes a second client CA in the Secret `<cluster>-ca`."),
+    (crd::RENEW_CERTIFICATES, TOKEN, "Renews the certificates that the operator has issued."),
+    (crd::REPLACE_INTERNAL_CA, TOKEN, "Replaces the operator's internal CA."),
+    (crd::ROTATE_TOKEN, TOKEN, "Replaces the cluster token."),
+    (
+        crd::SKIP_NODE_CHECK,
+        "`true`",
+        "Lets a [rolling update](../operate/production.md#rolling-updates) replace a pod although \
+         no node matches the new one.",
+    ),
+];
+
 const METRICS_INTRODUCTION: &str = "\
 Each component serves Prometheus metrics at `/metrics` on its HTTP port. A host that runs several
 replicas serves the metrics of all of them, and adds the label `server` with the shard's name. A
@@ -97,7 +136,11 @@ pub(crate) fn kvcluster() -> String {
     for (title, name) in [("Spec", "spec"), ("Status", "status")] {
         page += &section(title, header, field_rows(&schema["properties"][name], ""));
     }
-    let rules = rules(schema).map(|message| [message]);
+    let annotations =
+        ANNOTATIONS.map(|(name, value, effect)| [code(name), value.into(), effect.into()]);
+    page += &section("Annotations", ["Annotation", "Value", "Effect"], annotations);
+    let mut rules = Vec::from_iter(rules(schema).map(|message| [message]));
+    rules.dedup();
     page + &section("Rules for the whole resource", ["Message when the rule is broken"], rules)
 }
 

@@ -45,9 +45,10 @@ pub(crate) fn backup(cluster: &ValidCluster, backup: &Backup, routers: IpAddr) -
     let mut job = job_spec(cluster, Component::Backup, &backup.job, routers, retention(backup));
     share_node(cluster, backup, Component::Archiver, &mut job["template"]["spec"]);
     let spec = json!({
-        "schedule": backup.schedule,
+        // Without a schedule, the CronJob is only the template for backups on request.
+        "schedule": backup.schedule.as_deref().unwrap_or("@yearly"),
         "timeZone": backup.time_zone,
-        "suspend": backup.suspend,
+        "suspend": backup.suspend || backup.schedule.is_none(),
         "concurrencyPolicy": "Forbid",
         "successfulJobsHistoryLimit": 3,
         "failedJobsHistoryLimit": 3,
@@ -73,7 +74,11 @@ pub(crate) fn archiver(
     secrets_hash: u128,
 ) -> Manifest {
     let component = Component::Archiver;
-    let options = ["--follow".to_owned()].into_iter().chain(retention(backup));
+    // Without a schedule, the last backups would keep every later point forever.
+    let keep_last =
+        backup.keep_last.filter(|_| backup.schedule.is_some() || backup.keep_days.is_none());
+    let options = retention(&Backup { keep_last, ..backup.clone() });
+    let options = ["--follow".to_owned()].into_iter().chain(options);
     let mut template = command_template(cluster, component, &backup.job, routers, options);
     template["metadata"]["annotations"][SECRETS_HASH] = json!(format!("{secrets_hash:032x}"));
     let pod = &mut template["spec"];
@@ -238,10 +243,14 @@ fn command_template(
     // The restore then names the databases to colocate. An older image ignores the variable.
     let colocation = (is_restore && cluster.colocated().is_none())
         .then(|| json!({ "name": "RINGKV_REQUIRE_COLOCATION", "value": "true" }));
+    // A copy of this pod in another namespace then refuses to back up the original.
+    let own = json!({ "fieldRef": { "apiVersion": "v1", "fieldPath": "metadata.namespace" } });
+    let namespace =
+        (!is_restore).then(|| json!({ "name": "RINGKV_REQUIRE_NAMESPACE", "valueFrom": own }));
     let container = json!({
         "name": component.as_str(),
         "args": args,
-        "env": Vec::from_iter(colocation),
+        "env": Vec::from_iter(colocation.or(namespace)),
         "envFrom": credentials.map(|name| json!([{ "secretRef": { "name": name } }])),
         "volumeMounts": Vec::from_iter(mount),
         // The log explains a failure that left no result, such as an image without the command.
@@ -264,8 +273,8 @@ fn secret_files(
         .filter_map(|(option, it)| it.map(|it| (format!("{option}={}", pod::file(&it)), it)))
 }
 
-/// The pod runs on the same nodes and as the same user as the routers. It does not get their
-/// labels, which a user's Services and anti-affinity rules may select.
+/// The pod runs as the same user as the routers and, by default, on the same nodes. It does not get
+/// their labels, which a user's Services and anti-affinity rules may select.
 fn template(
     cluster: &ValidCluster,
     component: Component,
@@ -286,8 +295,14 @@ fn template(
     let claim =
         claim.map(|it| json!({ "name": VOLUME, "persistentVolumeClaim": { "claimName": it } }));
     let volumes = secrets.iter().map(|secret| pod::volume(secret, &settings)).chain(claim);
-    let nodes = router.affinity.as_ref().and_then(|it| it.node_affinity.as_ref());
-    json!({
+    let has_own_nodes = !job.node_selector.is_empty();
+    let node_selector = if has_own_nodes { &job.node_selector } else { &router.node_selector };
+    let affinity = router.affinity.as_ref().filter(|_| !has_own_nodes);
+    let nodes = affinity.and_then(|it| it.node_affinity.as_ref());
+    // With a higher priority than the storage pods, a backup could preempt one.
+    let of_storage = cluster.spec.node.pod.priority_class_name.as_ref();
+    let shared = router.priority_class_name.as_ref().filter(|it| Some(*it) == of_storage);
+    let mut template = json!({
         "metadata": { "labels": labels, "annotations": non_empty(&job.annotations) },
         "spec": {
             // Each attempt gets its own pod, which keeps that attempt's result and log.
@@ -298,12 +313,17 @@ fn template(
             "securityContext": pod::security_context(&settings),
             "imagePullSecrets": non_empty(&cluster.spec.image_pull_secrets),
             "affinity": nodes.map(|it| json!({ "nodeAffinity": it })),
-            "tolerations": non_empty(&router.tolerations),
-            "nodeSelector": non_empty(&router.node_selector),
+            "tolerations": non_empty([&*router.tolerations, &*job.tolerations].concat()),
+            "nodeSelector": non_empty(node_selector),
             "containers": [pod::with_common_settings(cluster, &settings, secrets, container)],
             "volumes": non_empty(volumes.collect::<Value>()),
         },
-    })
+    });
+    // Even a null would change the hash of an earlier release's restore Job, and so restart it.
+    if let Some(name) = job.priority_class_name.as_ref().or(shared) {
+        template["spec"]["priorityClassName"] = json!(name);
+    }
+    template
 }
 
 /// The commands use at most 256 MiB, whatever the size of the cluster, if values have up to 16 MiB.

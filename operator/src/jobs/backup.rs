@@ -54,14 +54,19 @@ pub(crate) fn with_backups(
 }
 
 /// The Unix time, in seconds, at which the cluster is overdue unless another backup succeeds.
-pub(crate) fn due_at(spec: &Backup, record: &BackupStatus) -> i64 {
-    let since = record.last_success.as_ref().map_or(&record.enabled_time, |it| &it.time);
-    since.0.as_second().saturating_add(spec.max_age_seconds.into())
+/// Without a schedule, a restore point counts as one, and nothing is due unless those are expected.
+pub(crate) fn due_at(spec: &Backup, record: &BackupStatus) -> Option<i64> {
+    let since = match (&spec.schedule, &record.archive) {
+        (Some(_), _) => record.last_success.as_ref().map_or(&record.enabled_time, |it| &it.time),
+        (None, Some(archive)) => archive.restorable_time.as_ref().unwrap_or(&archive.enabled_time),
+        (None, None) => return None,
+    };
+    Some(since.0.as_second().saturating_add(spec.max_age_seconds.into()))
 }
 
-/// The time until the cluster is overdue, or `None` if it already is.
+/// The time until the cluster is overdue, or `None` if it already is or never will be.
 pub(crate) fn due_in(spec: &Backup, record: &BackupStatus, now: &Time) -> Option<Duration> {
-    let seconds = u64::try_from(due_at(spec, record).saturating_sub(now.0.as_second())).ok()?;
+    let seconds = u64::try_from(due_at(spec, record)?.saturating_sub(now.0.as_second())).ok()?;
     (seconds > 0).then(|| Duration::from_secs(seconds))
 }
 
@@ -96,6 +101,13 @@ impl Backups<'_> {
     fn condition(&self, record: &BackupStatus, now: &Time) -> ConditionState {
         if let Some(problem) = self.problem {
             return ConditionState::no(reason::BACKUP_BLOCKED, problem);
+        }
+        // No later run would clear the failure of a backup on request.
+        if self.spec.schedule.is_none() {
+            return match record.archive.as_ref().and_then(|it| it.restorable_time.as_ref()) {
+                Some(_) => ConditionState::yes(reason::BACKUP_SUCCEEDED, "the archive is current"),
+                None => ConditionState::no(reason::NO_BACKUP_YET, "no restore point is known"),
+            };
         }
         if let Some(failed) = &record.last_failure {
             let message = format!("Job {} failed: {}", failed.job, failed.message);

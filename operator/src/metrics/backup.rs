@@ -49,7 +49,7 @@ impl BackupMetrics {
         let continuous = record.archive.as_ref();
         let values = [
             Some(last.map_or(0, |it| it.time.0.as_second())),
-            Some(due_at(spec, record)),
+            due_at(spec, record),
             Some(last.and_then(|it| it.bytes).unwrap_or(0)),
             Some(condition.is_some_and(|it| failing.contains(&&*it.reason)).into()),
             continuous.map(|it| it.restorable_time.as_ref().map_or(0, |time| time.0.as_second())),

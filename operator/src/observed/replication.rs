@@ -25,6 +25,8 @@ pub(crate) struct ObservedReplication {
     pub(crate) rejections: Vec<String>,
     /// Why the number of shards wastes room in these zones, if it does.
     pub(crate) advice: Option<String>,
+    /// The fault tolerance that a scale-in will cost, until it starts.
+    pub(crate) scale_in_risks: Vec<String>,
 }
 
 impl ObservedReplication {

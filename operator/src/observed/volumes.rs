@@ -41,7 +41,7 @@ pub(crate) enum ReplacementCause {
     NodeUnreachable(String),
     /// Its driver cannot attach it, and reports this error.
     AttachFailed(String),
-    /// It ties its pod to a node that has another replica, while these nodes are free.
+    /// It ties its pod to a node that has another storage pod, while these nodes are free.
     SharedNode(Vec<String>),
     /// It ties its pod to a zone that has too many pods, while these zones have room.
     SharedZone(Vec<String>),
@@ -79,7 +79,7 @@ impl fmt::Display for ReplacementCause {
             Self::NodeGone => write!(f, "no remaining node can use its volume"),
             Self::NodeUnreachable(node) => write!(f, "its node {node} is unreachable"),
             Self::AttachFailed(error) => write!(f, "its volume cannot be attached ({error})"),
-            Self::SharedNode(_) => write!(f, "its volume ties two replicas to one node"),
+            Self::SharedNode(_) => write!(f, "its volume ties the pod to a node that it shares"),
             Self::SharedZone(_) => write!(f, "its volume ties the pod to a crowded zone"),
             Self::ClassChanged(class) => write!(f, "the storage class has changed to {class}"),
             Self::NeverBound => write!(f, "it waits for a volume of an earlier storage class"),

@@ -40,6 +40,7 @@ pub(super) struct Outcome {
 /// Sends the desired state of the ring to the coordinator.
 fn update_ring(coordinator: &Coordinator, view: &View<'_>, plan: &Plan<'_>, jobs: &ObservedJobs) {
     coordinator.set_sites(view.observed.sites().collect());
+    coordinator.force_scale_in(view.cluster.is_scale_in_forced.then_some(plan.members.len()));
     if let Err(error) = coordinator.set_members(&plan.members) {
         tracing::debug!(%error, "cannot set the members of the ring yet");
     }

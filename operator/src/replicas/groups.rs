@@ -19,6 +19,8 @@ pub(crate) struct Groups {
     placement: placement::Groups,
     /// The pod whose replicas should move to other pods before it gets a new volume.
     pub(crate) vacating: Option<String>,
+    /// The desired state of the last placement.
+    placed: Desired,
 }
 
 impl Groups {
@@ -47,16 +49,17 @@ impl Groups {
         self.placement.addresses(&self.desired(cluster), &infrastructure(cluster, observed))
     }
 
-    /// The observed state of the replicas.
+    /// The observed state of the replicas, compared with the last call of [`Self::commands`].
     pub(crate) fn observed(&self, cluster: &ValidCluster) -> ObservedReplication {
-        let desired = self.desired(cluster);
+        let desired = &self.placed;
         let reachable = self.placement.hosts().0.iter().filter(|(_, host)| host.is_reachable);
         let refusals = self.placement.hosts().refusals();
         ObservedReplication {
             refusals: refusals.map(|(name, refusal)| (name.clone(), *refusal)).collect(),
             advice: self.placement.layout().advice(),
-            is_enabled: self.placement.is_replication_enabled(&desired),
-            groups: self.placement.observed(&desired),
+            scale_in_risks: self.placement.layout().risks_of(&cluster.shards()),
+            is_enabled: self.placement.is_replication_enabled(desired),
+            groups: self.placement.observed(desired),
             reachable: reachable.map(|(name, host)| (name.clone(), host.replicas.len())).collect(),
             ..ObservedReplication::default()
         }
@@ -81,8 +84,9 @@ impl Groups {
         new_id: impl Fn() -> u64,
     ) -> Vec<HostCommand> {
         let terminating = view.observed.pvcs.keys().filter(|pod| view.is_pvc_terminating(pod));
+        self.placed = self.desired(view.cluster).with_remaining_members(view.document, view.ring);
         let view = placement::View {
-            desired: &self.desired(view.cluster),
+            desired: &self.placed,
             infrastructure: &Infrastructure {
                 terminating_volumes: terminating.cloned().collect(),
                 ..infrastructure(view.cluster, view.observed)

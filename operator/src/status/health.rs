@@ -6,6 +6,7 @@ use shard_api::health::{Kind, Outage};
 
 use super::joined;
 use crate::condition::ConditionState;
+use crate::quantity;
 use crate::view::View;
 
 impl View<'_> {
@@ -28,13 +29,29 @@ impl View<'_> {
             .warning
             .iter()
             .chain(replication.shortage())
+            .chain(&replication.scale_in_risks)
             .chain(&replication.advice);
         let all = reported.chain(shared_zone.map(|it| &it.message)).cloned();
         let tokens = self.observed.revoked_tokens.iter().map(|it| self.describe_revocation(*it));
-        joined(
-            all.chain(tokens).chain(self.describe_larger_volumes()).chain(self.describe_crowding()),
-        )
-        .unwrap_or_else(|| "no problems detected".to_owned())
+        let others =
+            [self.describe_larger_volumes(), self.describe_crowding(), self.describe_cache()];
+        joined(all.chain(tokens).chain(others.into_iter().flatten()))
+            .unwrap_or_else(|| "no problems detected".to_owned())
+    }
+
+    /// Warns if the caches of a storage pod's replicas cannot fit in its memory limit.
+    fn describe_cache(&self) -> Option<String> {
+        let node = &self.cluster.spec.node;
+        let limit = &node.pod.resources.as_ref()?.limits.as_ref()?.get("memory")?.0;
+        let cache_bytes = u128::from(node.cache_bytes?.unsigned_abs());
+        let total = cache_bytes * self.cluster.replication_factor as u128;
+        (total >= quantity::bytes(limit)?).then(|| {
+            format!(
+                "spec.node.cacheBytes lets the replicas of a storage pod cache {}, which its \
+                 memory limit of {limit} cannot hold; lower it, omit it, or raise the limit",
+                quantity::from_bytes(total)
+            )
+        })
     }
 
     fn describe_crowding(&self) -> Option<String> {
@@ -61,5 +78,25 @@ impl View<'_> {
             names.account(component),
             self.cluster.namespace
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::tests::replicated_cluster;
+
+    #[test]
+    fn caches_that_exceed_the_memory_limit_cause_a_warning() {
+        let warning = |cache_bytes: i64| {
+            let mut case = replicated_cluster(3);
+            let resources = json!({ "limits": { "memory": "1Gi" } });
+            let node = json!({ "cacheBytes": cache_bytes, "resources": resources });
+            case.cluster.spec.node = serde_json::from_value(node).unwrap();
+            case.view(|view| view.warnings(None))
+        };
+        assert_eq!(warning(128 << 20), "no problems detected");
+        assert!(warning(512 << 20).contains("cache 1536Mi, which its memory limit of 1Gi"));
     }
 }

@@ -210,10 +210,11 @@ impl Controller {
     fn plan(&self, accepted_losses: &[Shard]) -> anyhow::Result<Vec<HostCommand>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();
+        let document = membership.as_ref().map(|it| &it.document);
         let view = View {
-            desired: &self.desired(&cluster),
+            desired: &self.desired(&cluster).with_remaining_members(document, &ring),
             infrastructure: &self.infrastructure(&cluster),
-            document: membership.as_ref().map(|it| &it.document),
+            document,
             ring: &ring,
             is_ring_current: BTreeSet::from_iter(&ring.desired_members)
                 == BTreeSet::from_iter(&cluster.desired),

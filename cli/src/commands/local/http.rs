@@ -155,9 +155,13 @@ async fn scale(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
 ) -> ApiResult<MemberChange> {
-    let ScaleRequest { shards } = parse_json(&body?, "\"shards\", the number of shards")?;
+    let ScaleRequest { shards, force } = parse_json(&body?, "\"shards\", the number of shards")?;
     api.check_shard_count(shards.into())?;
-    api.change(|coordinator, _| Ok(coordinator.set_shard_count(check_max_shards(shards.into())?)?))
+    api.change(|coordinator, _| {
+        let shard_count = check_max_shards(shards.into())?;
+        coordinator.force_scale_in(force.then_some(shard_count));
+        Ok(coordinator.set_shard_count(shard_count)?)
+    })
 }
 
 /// Joins a request that is still waiting, so that neither replaces the other.

@@ -1,7 +1,9 @@
 //! Pure. Accessors for the KvCluster resource, used by the operator, storage pods and routers.
 
 use handoff::Incarnation;
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, JSONSchemaProps,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResourceExt, ResourceExt};
 
@@ -11,7 +13,18 @@ use crate::{ACCEPT_DATA_LOSS, ConditionType, KvCluster, KvClusterStatus};
 /// Returns the CustomResourceDefinition of KvCluster.
 #[must_use]
 pub fn definition() -> CustomResourceDefinition {
-    KvCluster::crd()
+    let mut definition = KvCluster::crd();
+    // A rule can report its error at a field only if the schema declares that field.
+    let of_type = |kind: &str| JSONSchemaProps { type_: Some(kind.into()), ..Default::default() };
+    let name = [("name".to_owned(), of_type("string"))];
+    let metadata = JSONSchemaProps { properties: Some(name.into()), ..of_type("object") };
+    for version in &mut definition.spec.versions {
+        let schema = version.schema.as_mut().and_then(|it| it.open_api_v3_schema.as_mut());
+        if let Some(properties) = schema.and_then(|it| it.properties.as_mut()) {
+            properties.insert("metadata".to_owned(), metadata.clone());
+        }
+    }
+    definition
 }
 
 /// A lost volume for which the user has accepted data loss.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -11,14 +11,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{rules, schemas};
 
-/// Scheduled backups.
+/// Scheduled and continuous backups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// When to back up, in cron format, such as `0 3 * * *`.
+    /// When to back up, in cron format, such as `0 3 * * *`. From cluster version 0.5 on, it may be
+    /// omitted if `continuous` is set. Ordinary backups then run only on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     #[x_kube(validation = rules::SCHEDULE)]
-    pub schedule: String,
+    #[x_kube(validation = rules::SCHEDULE_IN_RANGE)]
+    pub schedule: Option<String>,
     /// The time zone of the schedule, such as `Europe/Berlin`.
     #[serde(default = "defaults::time_zone")]
     #[schemars(length(max = 64))]
@@ -45,7 +48,7 @@ pub struct Backup {
     #[schemars(range(min = 1))]
     pub hold_days: Option<i32>,
     /// How long the cluster may go without a successful backup before it is reported as overdue.
-    /// The default of 26 hours suits a daily schedule.
+    /// The default of 26 hours suits a daily schedule. Without a schedule, restore points count.
     #[serde(default = "defaults::max_age_seconds")]
     #[schemars(range(min = 60))]
     pub max_age_seconds: i32,
@@ -157,10 +160,30 @@ pub struct JobSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::job_resources")]
     pub resources: Option<ResourceRequirements>,
+    /// Labels that a node must have to run the Job's pods. If set, it replaces the node selector
+    /// and the node affinity of the routers, which apply otherwise.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "schemas::labels")]
+    #[x_kube(validation = rules::KEYS)]
+    #[x_kube(validation = rules::LABEL_VALUES)]
+    pub node_selector: BTreeMap<String, String>,
+    /// Tolerations for the Job's pods, in addition to those of the routers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "schemas::tolerations")]
+    #[x_kube(validation = rules::TOLERATIONS)]
+    pub tolerations: Vec<Toleration>,
+    /// Name of the PriorityClass of the Job's pods. Defaults to the one that routers and storage
+    /// pods have in common, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    #[x_kube(validation = rules::PRIORITY_CLASS)]
+    pub priority_class_name: Option<String>,
     /// Additional labels for the Job's pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::labels")]
+    #[x_kube(validation = rules::KEYS)]
     #[x_kube(validation = rules::RESERVED_KEYS)]
+    #[x_kube(validation = rules::LABEL_VALUES)]
     pub labels: BTreeMap<String, String>,
     /// Additional annotations for the Job's pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -34,20 +34,22 @@ use crate::{rules, schemas};
         status_replicas_path = ".status.replicas",
         label_selector_path = ".status.selector"
     ),
-    validation = rules::NAME,
-    validation = rules::RESERVED_NAME_SUFFIX,
-    validation = rules::RESERVED_SECRET_NAME,
-    validation = rules::RESERVED_TLS_SECRET_NAMES,
-    validation = rules::AUTH_REMOVED,
-    validation = rules::TLS_ADDED,
-    validation = rules::TLS_REMOVED,
-    validation = rules::CLIENT_CA_REMOVED,
-    validation = rules::RESTRICTIONS_NEED_FINALIZATION,
-    validation = rules::CLASS_NEEDS_REPLICATION,
-    validation = rules::BALANCING_NEEDS_PLACEMENT,
-    validation = rules::REPLICATION_NEEDS_PODS,
-    validation = rules::REPLICATION_NEEDS_SPACE,
-    validation = rules::KEPT_REPLICATION_NEEDS_PODS,
+    validation = rules::at(".metadata.name", rules::NAME),
+    validation = rules::at(".metadata.name", rules::RESERVED_NAME_SUFFIX),
+    validation = rules::at(".spec.auth.existingSecret", rules::RESERVED_SECRET_NAME),
+    validation = rules::at(".spec", rules::RESERVED_TLS_SECRET_NAMES),
+    validation = rules::at(".spec.auth", rules::AUTH_REMOVED),
+    validation = rules::at(".spec.tls", rules::TLS_ADDED),
+    validation = rules::at(".spec.tls", rules::TLS_REMOVED),
+    validation = rules::at(".spec.tls.clients.clientCaSecret", rules::CLIENT_CA_REMOVED),
+    validation = rules::at(".spec.clusterVersion", rules::RESTRICTIONS_NEED_FINALIZATION),
+    validation = rules::at(".spec.backup.schedule", rules::PINNED_NEEDS_SCHEDULE),
+    validation = rules::at(".spec.backup.schedule", rules::UNFINALIZED_NEEDS_SCHEDULE),
+    validation = rules::at(".spec.storage.class", rules::CLASS_NEEDS_REPLICATION),
+    validation = rules::at(".spec.rebalance.auto", rules::BALANCING_NEEDS_PLACEMENT),
+    validation = rules::at(".spec.replicas", rules::REPLICATION_NEEDS_PODS),
+    validation = rules::at(".spec.storage.size", rules::REPLICATION_NEEDS_SPACE),
+    validation = rules::at(".spec.replicas", rules::KEPT_REPLICATION_NEEDS_PODS),
     printcolumn(name = "Servers", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready"),
     printcolumn(name = "Copies", type_ = "string", json_path = ".status.copies"),
@@ -193,9 +195,10 @@ pub struct KvClusterSpec {
     /// When and how fast data moves between shards.
     #[serde(default)]
     pub rebalance: Rebalance,
-    /// Backs the cluster up on a schedule. Removing this field stops the schedule and keeps the
-    /// stored backups.
+    /// Backs the cluster up on a schedule, continuously, or both. Removing this field stops that,
+    /// and keeps the stored backups.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = rules::SCHEDULE_OR_CONTINUOUS)]
     #[x_kube(validation = rules::DIRECTORY_NEEDS_CLAIM)]
     #[x_kube(validation = rules::BUCKET_NEEDS_CREDENTIALS)]
     pub backup: Option<Backup>,

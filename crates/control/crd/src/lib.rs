@@ -45,6 +45,9 @@ pub const GROUP: &str = "ringkv.dev";
 pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";
 /// The annotation that balances the shards once whenever its value changes.
 pub const BALANCE: &str = "ringkv.dev/balance";
+/// The annotation that lets a scale-in proceed although it is held for safety. Its value is the
+/// number of shards to which that applies.
+pub const FORCE_SCALE_IN: &str = "ringkv.dev/force-scale-in";
 /// The annotation that replaces the cluster token whenever its value changes.
 pub const ROTATE_TOKEN: &str = "ringkv.dev/rotate-token";
 /// The annotation that, if it is `true`, lets a rolling update replace a storage pod although no

@@ -6,6 +6,11 @@
 /// A CEL expression and its error message. A rule that uses `oldSelf` runs only on updates.
 pub(crate) type Rule = (&'static str, &'static str);
 
+/// A rule for the whole resource, whose error the API server reports at this field.
+pub(crate) fn at(field_path: &str, rule: Rule) -> kube::core::Rule {
+    kube::core::Rule::from(rule).field_path(field_path)
+}
+
 /// The name must leave room for pod names up to `<name>-255`, and must be a valid Service name.
 pub(crate) const NAME: Rule = (
     "self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')",
@@ -164,6 +169,23 @@ pub(crate) const RESTRICTIONS_NEED_FINALIZATION: Rule = (
      has(self.status.ring.format) && self.status.ring.format >= 15)",
     "a rollback to 0.3.0 would erase networkPolicy, publishHttp, loadBalancerSourceRanges and \
      loadBalancerClass: to use them, finalize the upgrade by setting clusterVersion to \"0.4\"",
+);
+
+/// Release 0.4.0 cannot read a backup without a schedule.
+pub(crate) const PINNED_NEEDS_SCHEDULE: Rule = (
+    "!has(self.spec.backup) || has(self.spec.backup.schedule) || \
+     !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])",
+    "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting \
+     clusterVersion to \"0.5\"",
+);
+/// A spec that already lacks a schedule passes, so this never rejects a status update. The ring's
+/// format is 16 from cluster version 0.5 on.
+pub(crate) const UNFINALIZED_NEEDS_SCHEDULE: Rule = (
+    "[oldSelf.spec, self.spec].map(spec, has(spec.backup) && !has(spec.backup.schedule)) != \
+     [false, true] || has(self.spec.clusterVersion) || \
+     !has(self.status) || !has(self.status.ring) || \
+     has(self.status.ring.format) && self.status.ring.format >= 16",
+    PINNED_NEEDS_SCHEDULE.1,
 );
 
 /// A lower version than before is accepted, so that `helm rollback` does not fail.
@@ -361,12 +383,26 @@ pub(crate) const RESERVED_VOLUMES: Rule = (
      reserved for the operator: choose another name",
 );
 
-/// The API server checks the values of the five fields when the operator applies the CronJob.
+pub(crate) const SCHEDULE_OR_CONTINUOUS: Rule = (
+    "has(self.schedule) || has(self.continuous) && self.continuous",
+    "backup needs a schedule, such as 0 3 * * *, or continuous set to true",
+);
+/// The API server checks the rest of the syntax when the operator applies the CronJob.
 pub(crate) const SCHEDULE: Rule = (
     "self.matches('^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|\
      [-0-9A-Za-z*?,/]+( +[-0-9A-Za-z*?,/]+){4})$')",
     "backup.schedule must be five cron fields, such as 0 3 * * *, or a macro such as @daily; set \
      the time zone in backup.timeZone",
+);
+/// Looks for a number that is too large or, as a day or month, 0. A step may have any size.
+pub(crate) const SCHEDULE_IN_RANGE: Rule = (
+    "!self.matches('^(([^ ]*[-,])?0*([6-9][0-9]|[1-9][0-9]{2})|\
+     [^ ]+ +([^ ]*[-,])?0*(2[4-9]|[3-9][0-9]|[1-9][0-9]{2})|\
+     ([^ ]+ +){2}([^ ]*[-,])?0*(0[-,/ ]|3[2-9]|[4-9][0-9]|[1-9][0-9]{2})|\
+     ([^ ]+ +){3}([^ ]*[-,])?0*(0[-,/ ]|1[3-9]|[2-9][0-9]|[1-9][0-9]{2})|\
+     ([^ ]+ +){4}([^ ]*[-,])?0*([7-9]|[1-9][0-9]))')",
+    "backup.schedule has a value out of range: its fields are minute (0-59), hour (0-23), day \
+     (1-31), month (1-12) and weekday (0-6, from Sunday)",
 );
 pub(crate) const LOCATION: Rule = (
     "self.matches('^((s3|gs|az)://[a-zA-Z0-9][-a-zA-Z0-9_.]*(/|$)|/)')",

@@ -62,15 +62,15 @@ pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
     resources_with(&[rules::RESOURCES_ARE_QUANTITIES, rules::MEMORY_AT_LEAST])
 }
 
-/// Has no rules, because those on quantities take much of the cost budget of Kubernetes 1.33. The
-/// API server validates the quantities when the operator applies the Job.
+/// Has only one rule, because those on quantities take much of the cost budget of Kubernetes 1.33.
+/// The API server validates the rest when the operator applies the Job.
 pub(crate) fn job_resources(_: &mut SchemaGenerator) -> Schema {
-    resources_with(&[])
+    resources_with(&[rules::RESOURCES_ARE_QUANTITIES])
 }
 
 fn resources_with(rules: &[Rule]) -> Schema {
     let side = |description: &str| {
-        let mut schema = json_schema!({
+        json_schema!({
             "description": description,
             "type": "object",
             "maxProperties": MAX_RESOURCES,
@@ -78,12 +78,8 @@ fn resources_with(rules: &[Rule]) -> Schema {
                 "x-kubernetes-int-or-string": true,
                 "maxLength": MAX_QUANTITY_LENGTH,
             },
-        });
-        if !rules.is_empty() {
-            let rules = rules.iter().copied().map(json).collect();
-            schema.insert("x-kubernetes-validations".to_owned(), rules);
-        }
-        schema
+            "x-kubernetes-validations": Value::from_iter(rules.iter().copied().map(json)),
+        })
     };
     json_schema!({
         "type": "object",

@@ -35,14 +35,17 @@ pub struct KvClusterStatus {
     /// Number of shards that are serving their ranges.
     #[serde(default)]
     pub ready_replicas: i32,
-    /// Number of serving shards out of the desired number, such as `2/3`.
+    /// Text for people, such as `2/3`: the serving shards out of the desired number. Programs
+    /// should read `readyReplicas`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
-    /// The lowest number of in-sync replicas of any shard, out of the replication factor, such as
-    /// `2/3`.
+    /// Text for people, such as `2/3`: `inSyncCopies` out of the replication factor.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub copies: Option<String>,
+    /// The lowest number of in-sync replicas of any shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_sync_copies: Option<i32>,
     /// A short summary of what the cluster is doing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
@@ -61,7 +64,8 @@ pub struct KvClusterStatus {
     /// stabilization windows have passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscaler_resume_time: Option<Time>,
-    /// The committed ring document. Only the operator writes it, using compare-and-swap.
+    /// Internal: the committed ring document, whose format changes between releases. Only the
+    /// operator writes it, using compare-and-swap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::ring")]
     pub ring: Option<serde_json::Value>,
@@ -80,8 +84,8 @@ pub struct KvClusterStatus {
     /// PVCs that the operator will delete unless the reason for replacing them goes away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_replacements: Vec<VolumeReplacement>,
-    /// Unsuccessful attempts to move a pod away from another replica of the same shard, as
-    /// `<pod>/<node or zone>`. The operator does not retry them.
+    /// Unsuccessful attempts to move a pod off a node or zone that it shares with other storage
+    /// pods, as `<pod>/<node or zone>`. The operator does not retry them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempted_moves: Vec<String>,
     /// The outcome of the most recent backups, if `spec.backup` is set.
@@ -194,7 +198,7 @@ pub struct RebalanceStatus {
     pub from: i32,
     /// Number of shards after the rebalance.
     pub to: i32,
-    /// Percentage completed, such as `42 %`.
+    /// Text for people, such as `42 %`. Programs should compare `bytesMoved` with `bytesTotal`.
     pub progress: String,
     /// Keys moved so far.
     pub keys_moved: i64,
@@ -221,7 +225,7 @@ pub struct ShardSummary {
     pub role: String,
     /// Whether the shard is serving its ranges.
     pub ready: bool,
-    /// The share of the ring that the shard owns, such as `33.3 %`.
+    /// Text for people, such as `33.3 %`: the share of the ring that the shard owns.
     pub share: String,
     /// The shard's current error, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -68,6 +68,25 @@ impl Desired {
         }
     }
 
+    /// Adds the members that a scale-in has not yet removed from the ring. It may be held or
+    /// withdrawn, so their replicas stay, unless the scale-in needs the space on their hosts.
+    #[must_use]
+    pub fn with_remaining_members(
+        mut self,
+        document: Option<&RingDocument>,
+        ring: &Status,
+    ) -> Self {
+        let members = document.map(|it| &*it.members).unwrap_or_default();
+        if members.len() > self.shards.len() && !ring.only_lacks_space {
+            for (position, member) in members.iter().enumerate() {
+                if !self.is_desired(&member.name) {
+                    self.shards.insert(position.min(self.shards.len()), member.name.clone());
+                }
+            }
+        }
+        self
+    }
+
     pub(crate) fn is_desired(&self, shard: &str) -> bool {
         self.shards.iter().any(|it| it == shard)
     }
@@ -122,5 +141,26 @@ impl View<'_> {
 
     pub(crate) fn shard(&self, name: &str) -> Option<&ShardStatus> {
         self.ring.shards.iter().find(|shard| shard.name == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_keeps_its_place_until_the_ring_has_removed_it() {
+        let id = "a".repeat(32);
+        let members = ["a", "b", "c", "d"].map(|name| (name, &*id));
+        let document = RingDocument::bootstrap(&id, ring::Placement::Classic, 1, members).unwrap();
+        let hosts = |document: &RingDocument, only_lacks_space| {
+            let shards = ["a", "c", "d"].map(String::from).into();
+            let ring = Status { only_lacks_space, ..Status::default() };
+            let desired = Desired { shards, ..Desired::default() };
+            desired.with_remaining_members(Some(document), &ring).shards.concat()
+        };
+        assert_eq!(hosts(&document, false), "abcd");
+        assert_eq!(hosts(&document, true), "acd");
+        assert_eq!(hosts(&document.bootstrapped().with_member_removed("b").unwrap(), false), "acd");
     }
 }

@@ -11,7 +11,7 @@ use crate::balance::Measurement;
 use crate::cache_merge;
 use crate::config::CoordinatorConfig;
 use crate::desired::DesiredState;
-use crate::space::Space;
+use crate::space::{Obstacles, Space};
 use crate::status::ClusterState;
 use crate::view::{Observed, View, assignment_of, rollback_error};
 
@@ -163,18 +163,20 @@ pub(crate) fn moves_to(
     Ok(ring::diff(&View::new(next, observed).ownership(), &ring.assignment()))
 }
 
-/// Returns a message for each volume that lacks the space for the moves to `next`.
-pub(crate) fn volumes_without_space(
+/// Checks that the volumes have the space for the moves to `next`. With `needs_headroom`, none may
+/// end up almost full either, unless it holds caches, which fill any volume.
+pub(crate) fn check_space(
     next: &RingDocument,
     observed: &Observed,
     counted: &[(Move, Count)],
     measured: Option<&Measurement>,
     space: &Space,
-) -> Vec<String> {
+    needs_headroom: bool,
+) -> Obstacles {
     let moves = counted.iter().map(|(one, _)| one);
     let known = measured.filter(|_| !counted.is_empty() && space.is_measured);
     if known.is_some_and(|measured| cache_merge::fits(next, observed, moves, measured, space)) {
-        return Vec::new();
+        return Obstacles::default();
     }
     let mut incoming: BTreeMap<String, u64> = BTreeMap::new();
     for (one, count) in counted {
@@ -182,11 +184,20 @@ pub(crate) fn volumes_without_space(
         let sum = incoming.entry(one.target.clone()).or_default();
         *sum = sum.saturating_add(stored);
     }
-    let shortages = space.shortages(&incoming);
-    match measured.filter(|_| shortages.is_empty() && !next.leaving.is_empty()) {
-        Some(measured) => space.final_shortages(measured.sizes(&assignment_of(Some(next)))),
-        None => shortages,
+    let sizes = || match measured {
+        Some(measured) => measured.sizes(&assignment_of(Some(next))),
+        None => {
+            let mean = space.account.mean_size(next.members.len());
+            next.members.iter().map(|member| (member.name.clone(), mean)).collect()
+        }
+    };
+    let mut shortages = space.shortages(&incoming);
+    if measured.is_some() && shortages.is_empty() && !next.leaving.is_empty() {
+        shortages = space.final_shortages(sizes());
     }
+    let almost_full = needs_headroom.then(|| space.almost_full(next.members.len(), sizes()));
+    let almost_full = almost_full.flatten();
+    Obstacles { shortages, almost_full }
 }
 
 /// Creates the first ring document. Until all initial members respond, returns the reasons to wait.

@@ -10,10 +10,11 @@ use shell::clock::Clock;
 
 use crate::action::Plan;
 use crate::balance::Measurement;
-use crate::change::{moves_to, next_document, propose, volumes_without_space};
+use crate::change::{check_space, moves_to, next_document, propose};
 use crate::count::{Precision, count_moves};
 use crate::driver::Driver;
 use crate::observe::Observation;
+use crate::space::Obstacles;
 use crate::store::{RingStore, RingStoreError};
 use crate::view::assignment_of;
 
@@ -61,11 +62,11 @@ impl<S: RingStore> Driver<S> {
     async fn prepare(&mut self, next: RingDocument) -> Result<RingDocument, Vec<String>> {
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let now = self.shared.clock.monotonic();
-        if let Some((checked_members, since, reasons)) = &self.failed_space_check
+        if let Some((checked_members, since, obstacles)) = &self.failed_space_check
             && *checked_members == members
             && now.saturating_sub(*since) < RECOUNT_AFTER
         {
-            return Err(reasons.clone());
+            return Err(obstacles.reasons());
         }
         let committed = self.document.iter().flat_map(|document| &document.members);
         let is_scaling = !committed.map(|one| &one.name).eq(&members);
@@ -74,24 +75,29 @@ impl<S: RingStore> Driver<S> {
             true => self.place_members(next).await.map_err(|message| vec![message])?,
             false => (next, None),
         };
-        let reasons = self.lack_of_space(&next, measured.as_deref()).await;
-        let reasons = reasons.map_err(|message| vec![message])?;
-        self.failed_space_check = (!reasons.is_empty()).then(|| (members, now, reasons.clone()));
+        let obstacles = self.obstacles(&next, measured.as_deref()).await;
+        let obstacles = obstacles.map_err(|message| vec![message])?;
+        let reasons = obstacles.reasons();
+        self.failed_space_check = (!reasons.is_empty()).then_some((members, now, obstacles));
         if reasons.is_empty() { Ok(next) } else { Err(reasons) }
     }
 
-    /// Returns a message for each volume that lacks the space for the moves to `next`.
-    async fn lack_of_space(
+    /// Counts the data that would move to `next`, and checks that the volumes have room for it.
+    async fn obstacles(
         &self,
         next: &RingDocument,
         measured: Option<&Measurement>,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Obstacles, String> {
         let Observation { addresses, observed, .. } = &*self.observation;
         let moves = moves_to(next, observed).map_err(|error| error.to_string())?;
         let precision = Precision::Estimate(measured);
         let counted = count_moves(&self.shared.client, addresses, moves, precision).await?;
         let space = self.shared.counter.space(&self.observation, next);
-        Ok(volumes_without_space(next, observed, &counted, measured, &space))
+        let n_shards = next.members.len();
+        let needs_headroom = self.document.as_ref().is_some_and(|it| it.members.len() > n_shards)
+            && self.desired.forced_shard_count != Some(n_shards)
+            && self.desired.accepted_losses.is_empty();
+        Ok(check_space(next, observed, &counted, measured, &space, needs_headroom))
     }
 
     /// Has every live member record the document, then replaces the stored one.

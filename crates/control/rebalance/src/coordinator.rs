@@ -95,6 +95,11 @@ impl Coordinator {
         self.change(|desired| desired.scale(shard_count, &self.shared.config.name_prefix))
     }
 
+    /// Lets a scale-in to this number of shards leave a volume almost full. `None` withdraws that.
+    pub fn force_scale_in(&self, shard_count: Option<usize>) {
+        self.shared.update_desired(|desired| desired.forced_shard_count = shard_count);
+    }
+
     /// Requests exactly these shards, of which there must be at least one. A shard whose volume is
     /// being deleted cannot rejoin until the deletion has finished.
     pub fn set_members(&self, members: &[String]) -> Result<MemberChange, ChangeError> {

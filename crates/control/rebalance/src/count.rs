@@ -12,7 +12,7 @@ use shell::clock::{Clock, SystemClock};
 use tokio::sync::{Mutex, Semaphore, watch};
 
 use crate::balance::{self, LoadHistory, Measurement, Shares};
-use crate::change::{moves_to, volumes_without_space, with_members};
+use crate::change::{check_space, moves_to, with_members};
 use crate::observe::Observation;
 use crate::profiles;
 use crate::space::Space;
@@ -213,6 +213,7 @@ impl Counter {
         let mut preview =
             Preview { from: change.from.len(), to: change.to.len(), refused, ..Preview::default() };
         let space = self.space(observation, &next);
+        preview.warnings = self.space(observation, document).layout.risks_of(&change.to);
         preview.warnings.extend(space.layout.advice());
         if let Some(measured) = &measured {
             let assignment = assignment_of(Some(&next));
@@ -227,13 +228,16 @@ impl Counter {
             if estimate { Precision::Estimate(measured.as_deref()) } else { Precision::Exact };
         match count_moves(&self.client, addresses, moves_to(&next, observed)?, precision).await {
             Ok(counted) => {
-                preview.refused.extend(volumes_without_space(
+                let is_scale_in = preview.to < preview.from;
+                let obstacles = check_space(
                     &next,
                     observed,
                     &counted,
                     measured.as_deref(),
                     &space,
-                ));
+                    is_scale_in,
+                );
+                preview.refused.extend(obstacles.reasons());
                 preview.keys = counted.iter().map(|(_, count)| count.keys).sum();
                 preview.bytes = counted.iter().map(|(_, count)| count.bytes).sum();
                 let moves = counted.into_iter().map(|(one, count)| PreviewMove {

@@ -18,6 +18,8 @@ pub struct DesiredState {
     pub being_removed: BTreeSet<String>,
     /// Losses that have been accepted and are not yet in the ring document.
     pub accepted_losses: BTreeSet<Shard>,
+    /// The number of shards to which a scale-in may go although it leaves a volume almost full.
+    pub forced_shard_count: Option<usize>,
     /// Whether to enable hash tags on a ring that lacks them.
     pub hash_tags: bool,
     /// Whether the restore that the ring was created for has finished.
@@ -59,6 +61,7 @@ impl DesiredState {
         let before = self.members.clone();
         self.leavers.retain(|leaver| *leaver != name);
         self.members.push(name);
+        self.forced_shard_count = None;
         Ok(MemberChange::between(before, self.members.clone()))
     }
 

@@ -23,7 +23,7 @@ use crate::progress::Progress;
 use crate::report::StatusInput;
 use crate::request::Requester;
 use crate::shared::{Directory, Shared, send_if_changed};
-use crate::space::volume_statuses;
+use crate::space::{Obstacles, volume_statuses};
 use crate::status::{BalanceStatus, ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
@@ -50,8 +50,8 @@ pub(crate) struct Driver<S> {
     last_actions: Vec<Action>,
     /// Errors from the previous round's actions.
     errors: Vec<String>,
-    /// The last failed free-space check: the proposed members, the time, and the messages.
-    pub(crate) failed_space_check: Option<(Vec<String>, Duration, Vec<String>)>,
+    /// The last failed free-space check: the proposed members, the time, and the result.
+    pub(crate) failed_space_check: Option<(Vec<String>, Duration, Obstacles)>,
     pub(crate) refused: Refused,
     pub(crate) schedule: Schedule,
     /// Set when the stored ring document differs from the cached one. Either another coordinator
@@ -383,6 +383,12 @@ impl<S: RingStore> Driver<S> {
                 .map_or_else(Vec::new, |document| locate(document, &observation.observed)),
             colocation_refusals,
             is_colocation_pending,
+            is_balance_pending,
+            only_lacks_space: self.failed_space_check.as_ref().is_some_and(
+                |(members, _, obstacles)| {
+                    obstacles.almost_full.is_none() && members.len() == self.desired.members.len()
+                },
+            ),
             balance: BalanceStatus {
                 completed_request: self.desired.completed_balance.clone(),
                 is_advised: self.schedule.is_balance_advised,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capacity::{Account, Layout, Sites, Volume, Volumes, with_margin};
+use capacity::{ALMOST_FULL, Account, Layout, Sites, Volume, Volumes, with_margin};
 use ring::RingDocument;
 use shard_api::Usage;
 
@@ -16,6 +16,22 @@ const QUIET_LOG_BYTES: u64 = 16 * MIB;
 
 /// Bytes on disk, by shard.
 type Sizes = BTreeMap<String, u64>;
+
+/// The reasons for which the volumes hold up a change of the ring.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Obstacles {
+    /// The volumes on which the data would not fit.
+    pub(crate) shortages: Vec<String>,
+    /// A volume that a scale-in would leave almost full, which a user may accept.
+    pub(crate) almost_full: Option<String>,
+}
+
+impl Obstacles {
+    /// The messages for the user.
+    pub(crate) fn reasons(&self) -> Vec<String> {
+        self.shortages.iter().chain(&self.almost_full).cloned().collect()
+    }
+}
 
 /// The volumes now, and where the replicas belong once the ring has its members.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +118,29 @@ impl Space {
         volumes.collect()
     }
 
+    /// Describes the fullest volume that a scale-in to shards of these sizes would leave almost
+    /// full. A volume that is fuller already does not count.
+    pub(crate) fn almost_full(&self, n_shards: usize, sizes: Sizes) -> Option<String> {
+        let after = self.forecast(sizes);
+        let fills = after.volumes().iter().filter_map(|(host, volume)| {
+            let before = self.account.volumes().get(host)?.fill();
+            (volume.fill() > before.max(ALMOST_FULL)).then(|| (host, volume.fill()))
+        });
+        let (host, fill) = fills.max_by(|one, other| one.1.total_cmp(&other.1))?;
+        let mut reason = format!(
+            "scaling to {n_shards} shards would leave the volume of {host} {:.0}% full; expand the \
+             volumes or scale back",
+            100.0 * fill
+        );
+        if fill <= 1.0 {
+            reason += &format!(
+                ", or accept that with the annotation ringkv.dev/force-scale-in={n_shards} \
+                 (locally, `ringkv scale {n_shards} --force`)"
+            );
+        }
+        Some(reason)
+    }
+
     fn describe_lack(&self, volume: &Volume) -> Option<String> {
         let lacking = volume.needed_bytes().checked_sub(volume.usable_bytes)? / MIB + 1;
         let other_size =
@@ -158,4 +197,34 @@ pub(crate) fn volume_statuses(observed: &Observed) -> Vec<VolumeStatus> {
 
 fn reported_volumes(observed: &Observed) -> Volumes {
     observed.states.values().flat_map(|state| state.volumes.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict on scaling from three volumes of 1,000 bytes to two.
+    fn almost_full(before: u64, after: u64) -> Option<String> {
+        let names = ["a", "b", "c"].map(String::from);
+        let volumes = names.iter().map(|name| {
+            let stores = [(name.clone(), before)].into();
+            (name.clone(), Volume { stores, ..Volume::with_room(1_000) })
+        });
+        let space = Space {
+            account: Account::new(volumes.collect()),
+            layout: Layout::new(&names[..2], &Sites::new(), 1, 1),
+            is_measured: true,
+            is_replicated: false,
+        };
+        space.almost_full(2, [("a".to_owned(), after), ("b".to_owned(), 1)].into())
+    }
+
+    #[test]
+    fn a_scale_in_is_held_if_it_makes_a_volume_almost_full() {
+        assert_eq!(almost_full(600, 850), None);
+        assert_eq!(almost_full(900, 880), None);
+        assert!(almost_full(600, 1_010).unwrap().ends_with("scale back"), "forcing cannot help");
+        let reason = almost_full(600, 860).unwrap();
+        assert!(reason.contains("a 86% full") && reason.contains("force-scale-in=2"), "{reason}");
+    }
 }

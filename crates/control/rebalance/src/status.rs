@@ -57,6 +57,12 @@ pub struct Status {
     /// Whether a requested change of colocation has been neither completed nor refused.
     #[serde(skip)]
     pub is_colocation_pending: bool,
+    /// Whether a balance has been requested, and its tokens have not been chosen yet.
+    #[serde(skip)]
+    pub is_balance_pending: bool,
+    /// Whether the desired members are acceptable, but the volumes lack the space to get there.
+    #[serde(skip)]
+    pub only_lacks_space: bool,
     /// The databases in which CLUSTER is refused, if known. Filled in by the router.
     #[serde(default)]
     pub standalone_databases: Option<DatabaseSet>,
@@ -263,14 +269,15 @@ pub struct SurvivingReplica {
     pub has_data: bool,
     /// When it lost its leader, in Unix milliseconds; `None` if it has restarted since.
     pub leaderless_since_ms: Option<u64>,
-    /// Whether the other replicas may just be slow to start. No message then advises the recovery.
+    /// Whether the other replicas may just be slow to start or to respond. No message then advises
+    /// the recovery.
     #[serde(default)]
     pub is_starting: bool,
 }
 
 impl SurvivingReplica {
-    /// How long the other replicas may take to start.
-    pub const STARTUP_GRACE: Duration = Duration::from_secs(120);
+    /// How long a shard waits for silent replicas before a recovery without them is advised.
+    pub const GRACE: Duration = Duration::from_secs(120);
 }
 
 /// A shard's role in the ring.

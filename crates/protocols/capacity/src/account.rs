@@ -87,11 +87,16 @@ impl Account {
         Self::with_sizes(self.volumes, self.sizes)
     }
 
+    /// The size of a shard in bytes, if all data were divided evenly among this many.
+    #[must_use]
+    pub fn mean_size(&self, n_shards: usize) -> u64 {
+        self.sizes.values().copied().fold(0, u64::saturating_add) / n_shards.max(1) as u64
+    }
+
     /// The account during a rebalance that gives each of `members` an even share of the data.
     #[must_use]
     pub fn rebalancing_to(self, members: &[String]) -> Self {
-        let total = self.sizes.values().copied().fold(0, u64::saturating_add);
-        let mean = total / members.len().max(1) as u64;
+        let mean = self.mean_size(members.len());
         let lacking = |shard: &String| (shard.clone(), mean.saturating_sub(self.size(shard)));
         let incoming = members.iter().map(lacking).collect();
         self.with_incoming(&incoming)

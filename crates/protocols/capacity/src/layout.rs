@@ -8,7 +8,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How many more shards [`Layout::next_even_size`] tries.
 const MAX_SUGGESTED_GROWTH: usize = 6;
@@ -130,6 +130,31 @@ impl Layout {
             self.replication_factor
         ))
     }
+
+    /// Describes the fault tolerance that a scale-in to these hosts would cost.
+    #[must_use]
+    pub fn risks_of(&self, hosts: &[String]) -> Vec<String> {
+        if !(self.replication_factor..self.hosts.len()).contains(&hosts.len()) {
+            return Vec::new();
+        }
+        let [before, after] = [&*self.hosts, hosts].map(|hosts| {
+            let sites = Vec::from_iter(hosts.iter().map(|host| self.sites.get(host)));
+            Draft::new(domains(&sites), self.replication_factor, self.max_replicas)
+        });
+        let risk = |preposition: &str, kind: &str, domain: fn(Domains) -> usize| {
+            let (n_before, _) = before.narrowest_group(domain)?;
+            let (n_after, shard) = after.narrowest_group(domain).filter(|it| it.0 < n_before)?;
+            Some(format!(
+                "with {} shards, {} would have a quorum {preposition} one {kind}, and would not \
+                 survive its failure: the number of its {kind}s would fall from {n_before} to \
+                 {n_after}",
+                hosts.len(),
+                hosts[shard]
+            ))
+        };
+        let risks = [risk("on", "node", |it| it.node), risk("in", "zone", |it| it.zone)];
+        risks.into_iter().flatten().collect()
+    }
 }
 
 /// A host without a site is assumed to get a node of its own, in the zone with the fewest hosts.
@@ -197,6 +222,14 @@ impl Draft {
 
     fn is_even(&self) -> bool {
         self.counts.iter().min() == self.counts.iter().max()
+    }
+
+    /// The lowest number of distinct domains of any shard, and the first such shard.
+    fn narrowest_group(&self, domain: fn(Domains) -> usize) -> Option<(usize, usize)> {
+        let n_domains = |group: &Vec<usize>| {
+            BTreeSet::from_iter(group.iter().map(|host| domain(self.domains[*host]))).len()
+        };
+        self.groups.iter().map(n_domains).zip(0..).min()
     }
 
     /// Whether a host shares its node, and its zone, with any of the others.

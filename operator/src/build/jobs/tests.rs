@@ -35,6 +35,37 @@ fn an_encrypted_backup_to_s3() {
 }
 
 #[test]
+fn a_job_is_scheduled_like_a_router_unless_it_has_its_own_settings() {
+    let settings = |name: &str| {
+        json!({
+            "location": "/", "priorityClassName": name, "nodeSelector": { name: "true" },
+            "tolerations": [{ "key": name }],
+        })
+    };
+    let edge = settings("edge");
+    let scheduling = |restore: Value| {
+        let job = restore_job(&json!({ "router": edge, "node": edge, "restore": restore }));
+        let pod = &job["spec"]["template"]["spec"];
+        json!([pod["priorityClassName"], pod["nodeSelector"], pod["tolerations"]])
+    };
+    let inherited = json!(["edge", { "edge": "true" }, [{ "key": "edge" }]]);
+    assert_eq!(scheduling(json!({ "location": "/" })), inherited);
+    let own = json!(["batch", { "batch": "true" }, [{ "key": "edge" }, { "key": "batch" }]]);
+    assert_eq!(scheduling(settings("batch")), own);
+    let job = restore_job(&json!({ "router": edge, "restore": { "location": "/" } }));
+    assert_eq!(job["spec"]["template"]["spec"].get("priorityClassName"), None);
+}
+
+#[test]
+fn without_a_schedule_backups_run_only_on_request() {
+    let backup = json!({ "location": "/", "continuous": true, "keepLast": 7, "keepDays": 30 });
+    let spec = json!({ "backup": backup });
+    assert_eq!(cron_job(&spec)["spec"]["suspend"], true);
+    let archiver = archiver_template(&spec, 0).to_string();
+    assert!(archiver.contains("--keep-days") && !archiver.contains("--keep-last"), "{archiver}");
+}
+
+#[test]
 fn a_restore_only_reads_its_volume() {
     let job = restore_job(&json!({ "restore": { "location": "/demo", "volumeClaim": "saved" } }));
     let pod = &job["spec"]["template"]["spec"];

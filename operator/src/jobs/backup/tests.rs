@@ -172,3 +172,17 @@ fn a_restart_of_the_operator_does_not_change_the_state_of_the_archive() {
         history.expect_point(900, None, expected);
     }
 }
+
+#[test]
+fn without_a_schedule_only_the_archive_decides() {
+    let mut history = History::new();
+    history.spec.schedule = None;
+    for (now, newest, expected) in [
+        (0, None, "False NoBackupYet"),
+        (1_000, Some(999), "True BackupSucceeded"),
+        (2_000, Some(999), "False ArchiveBehind"),
+    ] {
+        history.archive = Some(Archive { is_observed: true, newest, trouble: None });
+        history.expect(now, &[], expected);
+    }
+}

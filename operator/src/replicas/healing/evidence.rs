@@ -61,20 +61,28 @@ impl<'a> View<'a> {
 
     /// The pods that share a node, each with the free nodes of its zone that would accept it. No
     /// shard need have two replicas there, but the node's failure would take several hosts down.
+    ///
+    /// During a scale-in, there are some only if it [would lack nodes](Self::would_lack_nodes).
+    /// Any zone will then do.
     pub(crate) fn crowding(&self) -> Vec<(&'a str, Nodes<'a>)> {
         let observed = self.observed;
-        if observed.is_infrastructure_stale || !observed.pods.keys().all(|it| self.is_desired(it)) {
+        let would_lack_nodes = self.would_lack_nodes();
+        let is_scaled = observed.pods.keys().all(|it| self.is_desired(it));
+        if observed.is_infrastructure_stale || !(is_scaled || would_lack_nodes) {
             return Vec::new();
         }
-        let crowded = observed.crowded_pods().into_iter().map(|pod_name| {
-            let zone = observed.site(pod_name).and_then(|site| site.zone);
+        let remaining = observed.crowded_pods().into_iter().filter(|it| self.is_desired(it));
+        let crowded = remaining.filter_map(|pod_name| {
+            let site = observed.site(pod_name)?;
+            observed.pods_on(site.node.as_ref()?).filter(|it| self.is_desired(it)).nth(1)?;
             let mut nodes = feasible_nodes(observed, &self.cluster.spec.node.pod, pod_name);
             nodes.retain(|(name, node)| {
-                node.labels.get(ZONE) == zone.as_ref() && observed.pods_on(name).next().is_none()
+                (would_lack_nodes || node.labels.get(ZONE) == site.zone.as_ref())
+                    && observed.pods_on(name).next().is_none()
             });
-            (pod_name, nodes)
+            (!nodes.is_empty()).then_some((pod_name, nodes))
         });
-        crowded.filter(|(_, nodes)| !nodes.is_empty()).collect()
+        crowded.collect()
     }
 
     /// Whether the node that runs a pod would accept it again.
@@ -198,9 +206,20 @@ impl<'a> View<'a> {
     }
 
     /// Whether a pod's volume can be used on this node.
-    fn can_volume_follow(&self, pod_name: &str, (name, node): (&String, &ObservedNode)) -> bool {
+    pub(crate) fn can_volume_follow(
+        &self,
+        pod_name: &str,
+        (name, node): (&String, &ObservedNode),
+    ) -> bool {
         let volume = self.observed.volumes.get(pod_name);
         volume.is_some_and(|volume| selects(volume.affinity.as_ref(), name, node))
+    }
+
+    /// Whether a pod may still try to move to this node. If that costs a volume, only one pod may.
+    pub(crate) fn is_untried(&self, pod_name: &str, node: (&String, &ObservedNode)) -> bool {
+        let keeps_volume = self.can_volume_follow(pod_name, node);
+        let mut tried = self.observed.replication.tried_moves.iter();
+        !tried.any(|(pod, place)| place == node.0 && (pod == pod_name || !keeps_volume))
     }
 
     /// Finds a colocated pod that can move without a new volume, and its untried nodes or zones.
@@ -213,12 +232,11 @@ impl<'a> View<'a> {
         let crowded = crowded.filter(|_| self.cluster.replication_factor > 1);
         let node_move = sharing.chain(crowded).find_map(|(pod_name, nodes)| {
             let reachable = nodes.into_iter().filter(|node| {
-                observed.nodes_with_room.contains(node.0) && self.can_volume_follow(pod_name, *node)
+                observed.nodes_with_room.contains(node.0)
+                    && self.can_volume_follow(pod_name, *node)
+                    && self.is_untried(pod_name, *node)
             });
-            let mut places: Vec<String> = reachable.map(|(name, _)| name.clone()).collect();
-            places.retain(|place| {
-                !observed.replication.tried_moves.contains(&(pod_name.to_owned(), place.clone()))
-            });
+            let places: Vec<String> = reachable.map(|(name, _)| name.clone()).collect();
             (!places.is_empty()).then_some((pod_name, places))
         });
         node_move.or_else(|| self.zone_move(None, true))
@@ -238,14 +256,14 @@ impl<'a> View<'a> {
             chosen.and_then(|it| observed.pods.get_key_value(it)).map(|(it, _)| it.as_str());
         let colocated =
             observed.colocated_pods().into_iter().rev().filter(|(_, shares_node)| *shares_node);
+        let crowded = self.crowding().into_iter().rev().map(|(pod_name, _)| pod_name);
+        let sharing = colocated.map(|(pod_name, _)| pod_name).chain(crowded);
         // Replicas may share a node temporarily while they are being placed.
-        let colocated =
-            colocated.filter(|_| observed.replication.is_settled()).map(|(pod_name, _)| pod_name);
-        let node_move = chosen.into_iter().chain(colocated).find_map(|pod_name| {
-            observed.volumes.get(pod_name)?;
+        let sharing = sharing.filter(|_| observed.replication.is_settled());
+        let node_move = chosen.into_iter().chain(sharing).find_map(|pod_name| {
+            observed.volumes.get(pod_name).filter(|_| self.is_desired(pod_name))?;
             let untried = self.emptier_nodes(pod_name).into_iter().filter(|node| {
-                !self.can_volume_follow(pod_name, *node)
-                    && !observed.replication.tried_moves.iter().any(|(_, place)| place == node.0)
+                !self.can_volume_follow(pod_name, *node) && self.is_untried(pod_name, *node)
             });
             let nodes: Vec<String> = untried.map(|(name, _)| name.clone()).collect();
             (!nodes.is_empty()).then_some((pod_name, ReplacementCause::SharedNode(nodes)))

@@ -59,6 +59,54 @@ fn every_rule_has_a_bad_manifest() {
     }
 }
 
+/// The errors for an update from an empty spec to this one.
+fn update_rejections(schema: &Value, spec: &Value, status: &Value) -> Vec<String> {
+    let documents = [&json!({}), spec].map(|spec| {
+        let cluster = json!({ "metadata": { "name": "demo" }, "spec": spec, "status": status });
+        apply_defaults(schema, &cluster)
+    });
+    let manifest =
+        Manifest { file: String::new(), expected: String::new(), documents: documents.into() };
+    rejections(schema, &manifest).concat()
+}
+
+#[test]
+fn a_schedule_is_refused_only_for_a_value_that_cron_does_not_have() {
+    let schema = schema();
+    let is_accepted = |schedule: &str| {
+        let backup = json!({ "location": "/", "volumeClaim": "a", "schedule": schedule });
+        update_rejections(&schema, &json!({ "backup": backup }), &json!({})).is_empty()
+    };
+    for good in ["59 23 31 12 6", "0 0 1 1 0", "*/90 */48 10,20-30 OCT mon-fri", "05 003 01 10 06"]
+    {
+        assert!(is_accepted(good), "{good}");
+    }
+    for bad in
+        ["60 * * * *", "0 1,24 * * *", "0 0 0 * *", "0 0 1-32 * *", "0 0 1 13 *", "0 0 * * 7"]
+    {
+        assert!(!is_accepted(bad), "{bad}");
+    }
+}
+
+#[test]
+fn a_backup_without_a_schedule_waits_for_finalization() {
+    let schema = schema();
+    let spec = json!({ "backup": { "location": "/", "volumeClaim": "a", "continuous": true } });
+    for (version, n_errors) in [(ClusterVersion::V0_4, 1), (ClusterVersion::V0_5, 0)] {
+        let status = json!({ "ring": { "format": Mode::Serving.format(version) } });
+        assert_eq!(update_rejections(&schema, &spec, &status).len(), n_errors);
+    }
+}
+
+#[test]
+fn every_rule_for_the_whole_resource_names_a_declared_field() {
+    let schema = schema();
+    for rule in schema["x-kubernetes-validations"].as_array().expect("rules") {
+        let path = rule["fieldPath"].as_str().expect("a field path");
+        assert!(schema.pointer(&path.replace('.', "/properties/")).is_some(), "{path}");
+    }
+}
+
 /// These cases cannot be manifests, because `kubectl apply` does not write a status.
 #[test]
 fn restrictions_wait_for_finalization_even_before_the_first_reconcile() {
@@ -73,13 +121,7 @@ fn restrictions_wait_for_finalization_even_before_the_first_reconcile() {
         (status(Mode::Serving, ClusterVersion::V0_4), &unpinned, true),
         (json!({ "observedGeneration": -1 }), &unpinned, true),
     ] {
-        let documents = [&json!({}), spec].map(|spec| {
-            let cluster = json!({ "metadata": { "name": "demo" }, "spec": spec, "status": status });
-            apply_defaults(&schema, &cluster)
-        });
-        let manifest =
-            Manifest { file: String::new(), expected: String::new(), documents: documents.into() };
         let expected = (!is_accepted).then_some(crate::rules::RESTRICTIONS_NEED_FINALIZATION.1);
-        assert_eq!(rejections(&schema, &manifest).concat(), expected.as_slice(), "{status}");
+        assert_eq!(update_rejections(&schema, spec, &status), expected.as_slice(), "{status}");
     }
 }

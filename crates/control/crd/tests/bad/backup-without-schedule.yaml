@@ -1,4 +1,4 @@
-# Required value
+# backup needs a schedule
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

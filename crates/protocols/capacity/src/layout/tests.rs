@@ -31,6 +31,36 @@ fn a_new_row_moves_no_replica_even_before_it_is_scheduled() {
 }
 
 #[test]
+fn a_scale_in_is_risky_only_if_some_shard_ends_up_in_fewer_zones() {
+    for (zones, max_replicas, n_remaining, expected) in [
+        (&b"abcabc"[..], 4, 3, None),
+        (b"abcabc", 6, 5, None),
+        (b"abcabc", 4, 5, Some("zones would fall from 3 to 2")),
+        (b"aabc", 6, 3, Some("zones would fall from 3 to 2")),
+        (b"aaab", 6, 3, Some("zones would fall from 2 to 1")),
+        (b"abcd", 6, 3, None),
+        (b"aaaa", 6, 3, None),
+    ] {
+        let layout = layout(zones.len(), zones, max_replicas);
+        let risks = layout.risks_of(&layout.hosts[..n_remaining]);
+        assert_eq!(risks.len(), expected.iter().count(), "{zones:?}: {risks:?}");
+        assert!(risks.concat().ends_with(expected.unwrap_or_default()), "{risks:?}");
+    }
+}
+
+#[test]
+fn a_scale_in_on_a_single_node_adds_no_risk() {
+    let hosts = ["a", "b", "c", "d"].map(String::from);
+    for (nodes, n_risks) in [("1111", 0), ("1231", 0), ("1123", 1)] {
+        let sites = nodes.chars().map(|node| Site { node: Some(node.into()), zone: None });
+        let layout = Layout::new(&hosts, &hosts.iter().cloned().zip(sites).collect(), 3, 6);
+        let risks = layout.risks_of(&hosts[..3]);
+        assert_eq!(risks.len(), n_risks, "{nodes}");
+        assert!(risks.iter().all(|risk| risk.contains("a quorum on one node")), "{risks:?}");
+    }
+}
+
+#[test]
 fn the_only_host_of_a_zone_gets_no_more_than_its_limit() {
     assert_eq!(layout(5, b"abcab", 6).counts, [3, 3, 5, 2, 2]);
     assert_eq!(layout(5, b"abcab", 4).counts[2], 4);

@@ -159,13 +159,17 @@ impl Run {
         if world.tick > self.last_reachable[pod] + AFTER {
             let is_gone = world.is_node_bound && world.nodes[slot.home.unwrap()] == Power::Deleted;
             assert!(is_gone || has_destination, "{pod} has nowhere to go");
+            assert!(world.n_zones != Some(3), "{pod} lost its volume, but no zone is spare");
         } else {
             assert!(
-                world.is_node_bound && has_destination,
+                (world.is_node_bound || world.n_zones == Some(4)) && has_destination,
                 "{pod} lost a healthy volume needlessly"
             );
-            assert!(world.pods_on(slot.node.unwrap()).count() > 1, "{pod} has its own node");
-            assert!(world.slots.len() == 3 || slot.replicas.is_empty(), "{pod} was not vacated");
+            let shares_node = world.pods_on(slot.node.unwrap()).count() > 1;
+            assert!(shares_node || world.n_zones == Some(4), "{pod} has its own node");
+            // A replica for which no other pod has the memory is rebuilt in place.
+            let may_keep_replicas = world.slots.len() == 3 || world.has_memory_limit;
+            assert!(may_keep_replicas || slot.replicas.is_empty(), "{pod} was not vacated");
         }
     }
 
@@ -181,6 +185,13 @@ impl Run {
         is(ConditionType::Ready, "True") && is(ConditionType::Degraded, "False") && self.is_spread()
     }
 
+    fn converges(&mut self) -> bool {
+        (0..MAX_CONVERGENCE).any(|_| {
+            self.tick();
+            self.is_converged()
+        })
+    }
+
     /// Ends all faults, and adds nodes until there are three.
     fn repair(&mut self) {
         (0..self.world.nodes.len()).for_each(|node| self.inject(Fault::PowerOn(node)));
@@ -191,33 +202,56 @@ impl Run {
     }
 }
 
+fn runner(cases: u32) -> TestRunner {
+    let rng_seed = RngSeed::Fixed(34);
+    TestRunner::new(Config { cases, rng_seed, failure_persistence: None, ..Config::default() })
+}
+
+#[test]
+fn a_zones_outage_costs_no_volume_unless_a_zone_is_spare() {
+    let outages = prop::collection::vec((0..4_usize, 1..5 * AFTER, 1..3 * AFTER), 1..4);
+    let cases = (3..=7, 3..=4_usize, 2..=3_usize, any::<[bool; 2]>(), outages);
+    let reasons = std::cell::RefCell::new(BTreeSet::new());
+    let result = runner(30).run(&cases, |(n_pods, n_zones, n_rows, switches, outages)| {
+        let [is_node_bound, is_limited] = switches;
+        let mut world = World::new(n_pods, n_zones * n_rows, is_node_bound);
+        world.n_zones = Some(n_zones);
+        world.has_memory_limit = is_limited;
+        let mut run = Run::new(world, PvcRetention::Delete);
+        (0..3 * AFTER).for_each(|_| run.tick());
+        for (zone, ticks_down, ticks_up) in outages {
+            (0..n_rows).for_each(|row| run.inject(Fault::PowerOff(row * n_zones + zone % n_zones)));
+            (0..ticks_down).for_each(|_| run.tick());
+            run.repair();
+            (0..ticks_up).for_each(|_| run.tick());
+        }
+        prop_assert!(run.converges(), "{:#?}\n{:#?}", run.status, run.world);
+        prop_assert!(n_zones > 3 || run.deletions.is_empty(), "{:?}", run.deletions);
+        reasons.borrow_mut().extend(run.deletions);
+        Ok(())
+    });
+    result.unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(reasons.take().contains("NodeUnreachable"), "no spare zone was ever used");
+}
+
 #[test]
 fn no_pvc_is_deleted_against_the_rule_and_the_cluster_converges() {
     let faults = prop::collection::vec((fault(), 1..3 * AFTER), 0..10);
-    let cases = (3..=5, 1..=4_usize, any::<bool>(), prop::bool::weighted(0.9), faults);
-    let config = Config {
-        cases: 100,
-        rng_seed: RngSeed::Fixed(34),
-        failure_persistence: None,
-        ..Config::default()
-    };
+    let cases = (3..=5, 1..=4_usize, any::<[bool; 2]>(), prop::bool::weighted(0.9), faults);
     let reasons = std::cell::RefCell::new(BTreeSet::new());
     let result =
-        TestRunner::new(config).run(&cases, |(n_pods, n_nodes, is_node_bound, heals, faults)| {
+        runner(100).run(&cases, |(n_pods, n_nodes, [is_node_bound, is_limited], heals, faults)| {
             let policy = if heals { PvcRetention::Delete } else { PvcRetention::Retain };
             let mut run = Run::new(World::new(n_pods, n_nodes, is_node_bound), policy);
+            run.world.has_memory_limit = is_limited;
             (0..AFTER).for_each(|_| run.tick());
             for (fault, ticks) in faults {
                 run.inject(fault);
                 (0..ticks).for_each(|_| run.tick());
             }
             run.repair();
-            let converges = (0..MAX_CONVERGENCE).any(|_| {
-                run.tick();
-                run.is_converged()
-            });
             prop_assert!(
-                converges || !heals && is_node_bound,
+                run.converges() || !heals && is_node_bound,
                 "{:#?}\n{:#?}",
                 run.status,
                 run.world

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use capacity::{MemoryUsage, Volume};
 use handoff::Incarnation;
 use shard_api::{
     DesiredMembership, Host, HostCommand, HostOperation, HostedReplica, Hosts, ReplicaState,
     SyncState,
 };
 
-use crate::observed::{NodeHealth, ObservedVolume};
+use crate::observed::{NodeHealth, ObservedVolume, ZONE};
 use crate::plan::{PodReplacement, Step};
 use crate::tests::{Case, HOSTNAME, pod_name, stable_cluster, volume_on};
 
@@ -51,6 +52,9 @@ pub(super) struct Replica {
 pub(super) struct World {
     pub(super) tick: u64,
     pub(super) is_node_bound: bool,
+    /// The nodes are assigned to this many zones in turn, and volumes are bound to their zone.
+    pub(super) n_zones: Option<usize>,
+    pub(super) has_memory_limit: bool,
     pub(super) nodes: Vec<Power>,
     pub(super) slots: BTreeMap<String, Slot>,
     /// The IDs of the voters, by shard.
@@ -62,7 +66,16 @@ impl World {
     pub(super) fn new(n_pods: i32, n_nodes: usize, is_node_bound: bool) -> Self {
         let (nodes, voters) = (vec![Power::On; n_nodes], BTreeMap::new());
         let slots = (0..n_pods).map(|number| (pod_name(number), Slot::default())).collect();
-        let mut world = Self { tick: 0, is_node_bound, nodes, slots, voters, last_id: 0 };
+        let mut world = Self {
+            tick: 0,
+            is_node_bound,
+            n_zones: None,
+            has_memory_limit: false,
+            nodes,
+            slots,
+            voters,
+            last_id: 0,
+        };
         for (shard, next) in (0..n_pods).flat_map(|shard| (0..3).map(move |next| (shard, next))) {
             let id = world.add_replica(&pod_name((shard + next) % n_pods), &pod_name(shard), 0);
             world.voters.entry(pod_name(shard)).or_default().push(id);
@@ -80,6 +93,22 @@ impl World {
     pub(super) fn runs(&self, pod: &str) -> bool {
         let slot = &self.slots[pod];
         !slot.is_broken && slot.node.is_some_and(|node| self.nodes[node] == Power::On)
+    }
+
+    pub(super) fn zone(&self, node: usize) -> Option<usize> {
+        self.n_zones.map(|n_zones| node % n_zones)
+    }
+
+    /// The node that the scheduler prefers for a pod whose volume was created on `home`.
+    fn emptiest_node(&self, home: Option<usize>) -> Option<usize> {
+        let in_zone = |node: usize| {
+            let nodes = self.slots.values().filter_map(|slot| slot.node);
+            nodes.filter(|other| self.zone(*other) == self.zone(node)).count()
+        };
+        let ready = (0..self.nodes.len()).filter(|node| self.nodes[*node] == Power::On);
+        ready
+            .filter(|node| home.is_none_or(|home| self.zone(home) == self.zone(*node)))
+            .min_by_key(|node| (self.pods_on(*node).count(), in_zone(*node)))
     }
 
     pub(super) fn pods_on(&self, node: usize) -> impl Iterator<Item = &String> {
@@ -107,8 +136,7 @@ impl World {
         self.tick += 1;
         let pods: Vec<String> = self.slots.keys().cloned().collect();
         for pod in &pods {
-            let ready = (0..self.nodes.len()).filter(|node| self.nodes[*node] == Power::On);
-            let emptiest = ready.min_by_key(|node| self.pods_on(*node).count());
+            let emptiest = self.emptiest_node(self.slots[pod].home);
             let slot = self.slots.get_mut(pod).unwrap();
             match slot.node.map(|node| self.nodes[node]) {
                 Some(Power::On) if !slot.is_pod_terminating => {}
@@ -172,6 +200,8 @@ impl World {
                 state: Some(state),
             }
         };
+        let limit_bytes = self.has_memory_limit.then_some(2 << 30);
+        let memory = Some(MemoryUsage { limit_bytes, ..MemoryUsage::default() });
         let running = self.slots.iter().filter(|(pod, _)| self.runs(pod));
         let hosts = running.map(|(pod, slot)| {
             let replicas =
@@ -183,7 +213,7 @@ impl World {
                     address,
                     is_reachable: true,
                     refusal: None,
-                    volume: None,
+                    volume: Some(Volume { memory, ..Volume::with_room(1 << 40) }),
                     replicas: replicas.collect(),
                 },
             )
@@ -207,7 +237,9 @@ impl World {
         case.nodes().clear();
         for number in 0..self.nodes.len() {
             if let Some(health) = self.health(number) {
-                case.add_node(&format!("m{number}")).health = health;
+                let node = case.add_node(&format!("m{number}"));
+                node.health = health;
+                node.labels.extend(self.zone(number).map(|it| (ZONE.to_owned(), it.to_string())));
             }
         }
         for (name, slot) in &self.slots {
@@ -217,9 +249,11 @@ impl World {
             let pvc = case.pvc(name);
             (pvc.is_bound, pvc.is_terminating) = (slot.home.is_some(), slot.is_pvc_terminating);
             pvc.uid = slot.pvc_uid.to_string();
-            let home = slot.home.filter(|_| self.is_node_bound);
-            let volume = home
-                .map_or_else(ObservedVolume::default, |it| volume_on(HOSTNAME, &format!("m{it}")));
+            let volume = match (slot.home, slot.home.and_then(|home| self.zone(home))) {
+                (Some(home), _) if self.is_node_bound => volume_on(HOSTNAME, &format!("m{home}")),
+                (_, Some(zone)) => volume_on(ZONE, &zone.to_string()),
+                _ => ObservedVolume::default(),
+            };
             case.observed.volumes.insert(name.clone(), volume);
             case.shard_status(name).ready = self.leader(name).is_some();
         }

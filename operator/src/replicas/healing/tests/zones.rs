@@ -78,6 +78,33 @@ fn pods_without_a_common_shard_are_reported_and_moved_apart_within_their_zone_on
 }
 
 #[test]
+fn a_crowded_pod_on_a_local_disk_gets_a_new_volume_only_while_all_is_in_sync() {
+    let crowded = || {
+        let mut fixture = Fixture { case: replicated_cluster(6), ..unreachable_pod() };
+        let case = &mut fixture.case;
+        case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
+        case.pod("demo-1").node_name = Some("m4".to_owned());
+        case.observed.volumes.insert(pod_name(1), volume_on(HOSTNAME, "m4"));
+        case.observed.volumes.remove("demo-4");
+        fixture
+    };
+    let mut fixture = crowded();
+    assert_eq!([fixture.run(AFTER), fixture.run(1)], ["at 61", "delete SharedMachine"]);
+
+    let mut fixture = crowded();
+    fixture.case.cluster.spec.pvc_retention_policy.when_replaced = PvcRetention::Retain;
+    assert_eq!(fixture.run(AFTER + 1), "keep Policy");
+
+    let mut fixture = crowded();
+    fixture.case.set_replicas_on("demo-2", SyncState::Lagging);
+    assert_eq!(fixture.run(AFTER + 1), "nothing");
+
+    let mut fixture = crowded();
+    fixture.case.cluster.replication_factor = 1;
+    assert_eq!(fixture.run(AFTER + 1), "nothing");
+}
+
+#[test]
 fn a_new_zone_takes_every_pod_of_a_lost_one() {
     for (zone_of_moved_pod, expected) in [("d", "delete NodeUnreachable"), ("a", "keep ZoneDown")] {
         let mut fixture = Fixture { case: replicated_cluster(6), ..unreachable_pod() };
