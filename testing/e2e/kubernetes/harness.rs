@@ -2,6 +2,7 @@
 //! load, and fault injection.
 
 pub(crate) mod applications;
+mod argo_cd;
 pub(crate) mod capture;
 pub(crate) mod cluster;
 mod diagnosis;

@@ -14,9 +14,8 @@ use tokio::task::JoinHandle;
 use crate::client_error::ErrorKind;
 use crate::history::{History, Key};
 use crate::random::Random;
-use crate::resp::{Client, Reply, frame};
+use crate::resp::{Access, Client, Reply, frame};
 use crate::sequence;
-use crate::transport::Tls;
 pub use all_keys::{finish, read_all, start_filled, write_all};
 use replies::{Write, read_of, write_of};
 
@@ -91,18 +90,18 @@ impl Clients {
     /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(plan: Plan, address: &str, history: &History) -> Self {
-        Self::start_with(plan, address, None, history)
+        Self::start_with(plan, address, &Access::default(), history)
     }
 
-    /// Like [`Self::start`], with TLS if there are settings for it.
+    /// Like [`Self::start`], for a cluster that needs TLS or a password.
     #[must_use]
-    pub fn start_with(plan: Plan, address: &str, tls: Option<&Tls>, history: &History) -> Self {
+    pub fn start_with(plan: Plan, address: &str, access: &Access, history: &History) -> Self {
         let shared = Rc::new(Shared::default());
         let start = |number: u16| {
             let worker = Worker {
                 plan,
                 address: address.to_owned(),
-                tls: tls.cloned(),
+                access: access.clone(),
                 shared: Rc::clone(&shared),
                 number,
                 random: Random::new(plan.seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9)),
@@ -151,7 +150,7 @@ enum Outcome {
 struct Worker {
     plan: Plan,
     address: String,
-    tls: Option<Tls>,
+    access: Access,
     shared: Rc<Shared>,
     number: u16,
     random: Random,
@@ -228,7 +227,7 @@ impl Worker {
 
     async fn connect(&mut self) -> bool {
         let called = self.history.now();
-        match Client::connect_with(&self.address, self.tls.as_ref()).await {
+        match self.access.connect(&self.address).await {
             Ok(client) => self.client = Some(client),
             Err(error) => {
                 let text = format!("client {}: {error:#}", self.number);

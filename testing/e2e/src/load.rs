@@ -2,6 +2,8 @@
 //!
 //! The clients are rate-limited, so the size of the history does not depend on the cluster's speed.
 
+use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -13,7 +15,7 @@ use crate::client_error::ClientError;
 use crate::clients::{Clients, Plan, read_all, write_all};
 use crate::history::{Action, History, Operation};
 use crate::register;
-use crate::resp::Client;
+use crate::resp::Access;
 use crate::transport::Tls;
 use crate::wait;
 
@@ -33,6 +35,9 @@ pub struct Options {
     /// Connects with TLS, and trusts the CA certificates in this PEM text.
     #[arg(long)]
     trust: Option<String>,
+    /// Logs in with the password in this file.
+    #[arg(long)]
+    password_file: Option<PathBuf>,
     /// The prefix of the keys. Loads that run side by side need different ones.
     #[arg(long, default_value_t = 0)]
     round: u32,
@@ -105,14 +110,16 @@ impl Report {
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let (plan, address) = (options.plan()?, &options.target);
     let tls = options.trust.as_deref().map(Tls::trusting).transpose()?;
-    let connect = async || Client::connect_with(address, tls.as_ref()).await;
+    let password = options.password_file.as_ref().map(fs::read_to_string).transpose()?;
+    let access = Access { tls, password };
+    let connect = async || access.connect(address).await;
     let mut history = History::new(options.round);
     let mut client = wait::until("a connection", RESPONSE_TIMEOUT, &connect).await?;
     write_all(plan, &mut client, &mut history).await.context("initial writes")?;
     let mut terminate = signal(SignalKind::terminate())?;
     println!("{WORKING}: {} keys are written", plan.keys);
 
-    let clients = Clients::start_with(plan, address, tls.as_ref(), &history);
+    let clients = Clients::start_with(plan, address, &access, &history);
     // The deadline and SIGTERM are both normal ways to stop.
     let _ = timeout(Duration::from_secs(options.seconds), terminate.recv()).await;
     clients.stop(&mut history).await?;

@@ -109,6 +109,29 @@ pub struct Client {
     used: usize,
 }
 
+/// What a client needs besides an address.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// The TLS settings, unless the connection is in plaintext.
+    pub tls: Option<Tls>,
+    /// The password of the default user, if the cluster has one.
+    pub password: Option<String>,
+}
+
+impl Access {
+    /// Connects to `address`, and logs in.
+    ///
+    /// # Errors
+    /// Fails if the connection or the password is refused.
+    pub async fn connect(&self, address: &str) -> anyhow::Result<Client> {
+        let mut client = Client::connect_with(address, self.tls.as_ref()).await?;
+        if let Some(password) = &self.password {
+            client.require(&format!("AUTH {password}"), "OK").await?;
+        }
+        Ok(client)
+    }
+}
+
 impl Client {
     /// Connects to `address`.
     ///

@@ -4,7 +4,6 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Range;
 
 use anyhow::ensure;
-use e2e::resp::Client;
 use e2e::scenario;
 use serde_json::Value;
 
@@ -31,8 +30,9 @@ impl Cluster {
         let value: Vec<u8> =
             (0..VALUE_BYTES / 8).flat_map(|it| hasher.hash_one(it).to_le_bytes()).collect();
         let address = self.router_address()?;
+        let access = self.access()?;
         scenario(async {
-            let mut client = Client::connect(&address).await?;
+            let mut client = access.connect(&address).await?;
             client.require(&format!("SELECT {database}"), "OK").await?;
             for key in numbers.map(|number| format!("{prefix}{number}")) {
                 let reply = client.call(&[b"SET", key.as_bytes(), &value]).await?.text();

@@ -17,7 +17,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for the load generator to read every key and check the history.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The load generator stops by itself after this time, which limits a scenario's duration.
-const MAX_SECONDS: u32 = 1_800;
+const MAX_SECONDS: u32 = 3_600;
 /// How long after an outage errors are still attributed to it. Busy nodes keep routing connections
 /// to a deleted pod for a while, and routers wait for its replacement.
 const ALLOWANCE_MS: u64 = 10_000;
@@ -68,6 +68,18 @@ impl Load {
         arguments.push(format!("--round={round}"));
         arguments.extend(trust.map(|ca| format!("--trust={ca}")));
         Self::run(cluster, format!("load-{round}"), &arguments, None)
+    }
+
+    /// Like [`Self::start`], for a cluster with TLS and a generated password.
+    pub(crate) fn start_secured(
+        cluster: &Cluster,
+        settings: Settings,
+        node: &str,
+    ) -> anyhow::Result<Self> {
+        let mut arguments = arguments(cluster, settings)?;
+        arguments.push(format!("--trust={}", cluster.client_ca()?));
+        arguments.push("--password-file=/auth/password".to_owned());
+        Self::run(cluster, "load".to_owned(), &arguments, Some(node))
     }
 
     fn run(
@@ -150,6 +162,7 @@ fn arguments(cluster: &Cluster, settings: Settings) -> anyhow::Result<Vec<String
 }
 
 fn manifest(cluster: &Cluster, name: &str, arguments: &[String], node: Option<&str>) -> Value {
+    let secret = json!({ "secretName": format!("{}-auth", cluster.name), "optional": true });
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -162,11 +175,13 @@ fn manifest(cluster: &Cluster, name: &str, arguments: &[String], node: Option<&s
                 "runAsUser": 65_532,
                 "seccompProfile": { "type": "RuntimeDefault" },
             },
+            "volumes": [{ "name": "auth", "secret": secret }],
             "containers": [{
                 "name": "load",
                 "image": cluster.settings.load_image,
                 "imagePullPolicy": "IfNotPresent",
                 "args": arguments,
+                "volumeMounts": [{ "name": "auth", "mountPath": "/auth" }],
                 "securityContext": {
                     "allowPrivilegeEscalation": false,
                     "capabilities": { "drop": ["ALL"] },

@@ -3,6 +3,8 @@
 use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use e2e::resp::Access;
+use e2e::transport::Tls;
 use serde_json::{Value, json};
 use tls::{Files, Report, Reports};
 
@@ -45,6 +47,15 @@ impl Cluster {
     /// Returns the CA certificates that the operator has published for clients.
     pub(crate) fn client_ca(&self) -> anyhow::Result<String> {
         text(&self.kubectl, &format!("{}-ca", self.name), "ca.crt")
+    }
+
+    /// Returns the CA and the generated password, as far as the spec asks for them.
+    pub(crate) fn access(&self) -> anyhow::Result<Access> {
+        let spec = &self.get()?["spec"];
+        let tls = spec["tls"].is_object().then(|| Tls::trusting(&self.client_ca()?));
+        let secret = format!("{}-auth", self.name);
+        let password = spec["auth"].is_object().then(|| text(&self.kubectl, &secret, "password"));
+        Ok(Access { tls: tls.transpose()?, password: password.transpose()? })
     }
 
     /// Fetches the TLS Secrets that the pods mount.

@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 
 use super::small;
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};
-use crate::harness::kubectl::Kubectl;
 use crate::harness::namespace::{Namespace, scenario};
-use crate::harness::pod::{self, has_condition};
-use crate::harness::{secrets, wait};
+use crate::harness::pod::has_condition;
+use crate::harness::{nodes, secrets, wait};
 
 const PASSWORD: &str = "the-password-of-the-test";
-const ENCRYPTION_KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+pub(super) const ENCRYPTION_KEY: &str =
+    "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// Garage's port in the network namespace of a node.
-const S3_PORT: u16 = 3900;
+pub(super) const S3_PORT: u16 = 3900;
 
 #[test]
 fn a_lost_namespace_is_restored_from_its_scheduled_backup() -> anyhow::Result<()> {
@@ -148,14 +148,19 @@ fn back_up(
     })
 }
 
-/// Starts Garage in the network namespace of a node, where every pod can reach it.
 fn start_garage(namespace: &Namespace, port: u16) -> anyhow::Result<Option<Garage>> {
-    let nodes = Kubectl::cluster(namespace.settings).list(&["nodes"])?;
-    let node = nodes.first().context("there is no node")?;
-    let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
-    let address = addresses.find(|it| it["type"] == "InternalIP");
-    let address = address.and_then(|it| it["address"].as_str()).context("no node address")?;
-    let network = format!("--net=/run/netns/ringkv-{}", pod::name(node));
+    let nodes = nodes::names(namespace.settings)?;
+    start_garage_on(namespace, nodes.first().context("there is no node")?, port)
+}
+
+/// Starts Garage in the network namespace of a node, where every pod can reach it.
+pub(super) fn start_garage_on(
+    namespace: &Namespace,
+    node: &str,
+    port: u16,
+) -> anyhow::Result<Option<Garage>> {
+    let address = nodes::address(namespace.settings, node)?;
+    let network = format!("--net=/run/netns/ringkv-{node}");
     Garage::start_at(&format!("{address}:{port}"), &["nsenter", &network])
 }
 

@@ -115,18 +115,8 @@ fn the_operator_chart_upgrades_from_earlier_releases() -> anyhow::Result<()> {
     })
 }
 
-/// Tests the Argo CD health check on a ready resource and on synthetic ones. It runs as an EVAL
-/// script in the cluster, since ringkv and Argo CD both embed Lua 5.1.
+/// Tests the Argo CD health check on a ready resource and on synthetic ones.
 fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::Result<()> {
-    let patch = std::fs::read_to_string(root().join("charts/ringkv/argocd-health.yaml"))?;
-    let (_, check) = patch.split_once("ringkv.dev_KvCluster: |").context("no health check")?;
-    // Commands are split at white space, so both the script and the resource are escaped.
-    let source = format!("local obj = ... {check}");
-    let source: String = source.bytes().map(|byte| format!("\\{byte:03}")).collect();
-    let command = |resource: &Value| {
-        let resource = resource.to_string().replace(' ', "\\u0020");
-        format!("EVAL return(loadstring('{source}')(cjson.decode(ARGV[1])).status) 0 {resource}")
-    };
     let status = |generation: i64, conditions: &[[&str; 3]]| {
         let conditions = conditions.iter().map(|[kind, status, reason]| {
             json!({ "type": kind, "status": status, "reason": reason, "message": "" })
@@ -150,10 +140,13 @@ fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::
         (status(2, &[["Ready", "False", "Hibernated"]]), "Suspended"),
     ];
     let cases = cases.map(|(status, health)| {
-        (command(&json!({ "metadata": { "generation": 2 }, "status": status })), health)
+        (json!({ "metadata": { "generation": 2 }, "status": status }), health)
     });
-    cluster.require_replies(&[(&command(ready_resource), "Healthy")])?;
-    cluster.require_replies(&cases.each_ref().map(|(command, health)| (command.as_str(), *health)))
+    let (resources, expected): (Vec<_>, Vec<_>) =
+        cases.into_iter().chain([(ready_resource.clone(), "Healthy")]).unzip();
+    let found = cluster.argo_cd_health(&resources)?;
+    ensure!(found == expected, "expected {expected:?}, but found {found:?}");
+    Ok(())
 }
 
 /// Checks that the API server accepts everything that the chart renders for these values.

@@ -8,7 +8,7 @@ use crate::harness::secrets;
 use crate::harness::settings::files_in;
 
 /// Examples that get only a dry run, because they need object storage, cert-manager, a load
-/// balancer or a larger machine.
+/// balancer or a larger machine. production.yaml has a scenario of its own.
 const NOT_RUN: [&str; 5] =
     ["backup.yaml", "cert-manager.yaml", "platform.yaml", "production.yaml", "restore.yaml"];
 const CERT_MANAGER: &str = "apiVersion: cert-manager.io/";

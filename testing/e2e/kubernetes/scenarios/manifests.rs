@@ -9,8 +9,7 @@ use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};
 use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::{secrets, wait};
 
-/// In the order in which Velero restores them. Services are left out for their addresses, and the
-/// volumes' contents too.
+/// In the order in which Velero restores them. Services are left out for their addresses.
 const COPIED_KINDS: [&str; 10] = [
     "persistentvolumeclaims",
     "secrets",
@@ -30,25 +29,35 @@ fn a_copy_in_another_namespace_starts_and_names_only_itself() -> anyhow::Result<
         let mut spec = small(1);
         spec["auth"] = json!({});
         let original = Cluster::start(namespace, "demo", &spec)?;
-        require_host(namespace)?;
+        require_host(namespace, "demo")?;
         let pod = original.pod("demo-0")?["metadata"]["uid"].clone();
 
         let staging = Namespace::create(namespace.settings, "copy")?;
-        for kind in COPIED_KINDS {
-            for object in namespace.kubectl.list(&[kind, "--selector=ringkv.dev/cluster=demo"])? {
-                // A router's pod would lack its ReplicaSet.
-                if kind != "pods" || object["metadata"]["name"] == "demo-0" {
-                    let object = restored(object).to_string();
-                    staging.kubectl.feed(&["create", "--filename=-"], Some(&object))?;
-                }
-            }
-        }
+        create_all(&staging, &back_up_objects(&original)?)?;
         Cluster::start(&staging, "demo", &spec)?.wait_condition("Ready", "True", SETTLE_TIMEOUT)?;
-        require_host(&staging)?;
-        require_host(namespace)?;
+        require_host(&staging, "demo")?;
+        require_host(namespace, "demo")?;
         ensure!(original.pod("demo-0")?["metadata"]["uid"] == pod, "the original was restarted");
         Ok(())
     })
+}
+
+/// Returns a cluster's objects as Velero would restore them.
+pub(super) fn back_up_objects(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
+    let mut objects = Vec::new();
+    for kind in COPIED_KINDS {
+        objects.extend(match kind {
+            // Other pods would lack their ReplicaSets.
+            "pods" => cluster.pods("node")?.into_values().collect(),
+            _ => cluster.kubectl.list(&[kind, &cluster.selector()])?,
+        });
+    }
+    Ok(objects.into_iter().map(restored).collect())
+}
+
+pub(super) fn create_all(namespace: &Namespace, objects: &[Value]) -> anyhow::Result<()> {
+    let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
+    namespace.kubectl.feed(&["create", "--filename=-"], Some(&list.to_string())).map(drop)
 }
 
 /// An object without its status, its owners, and its ties to a node or a volume.
@@ -70,10 +79,10 @@ fn restored(mut object: Value) -> Value {
 }
 
 /// Waits until the default user's Secret names the Service in its own namespace.
-fn require_host(namespace: &Namespace) -> anyhow::Result<()> {
+pub(super) fn require_host(namespace: &Namespace, name: &str) -> anyhow::Result<()> {
     wait::until("the Secret names its own cluster", SETTLE_TIMEOUT, || {
-        let host = secrets::text(&namespace.kubectl, "demo-user-default", "host")?;
-        ensure!(host == format!("demo.{}.svc", namespace.name), "the host is {host}");
+        let host = secrets::text(&namespace.kubectl, &format!("{name}-user-default"), "host")?;
+        ensure!(host == format!("{name}.{}.svc", namespace.name), "the host is {host}");
         Ok(())
     })
 }

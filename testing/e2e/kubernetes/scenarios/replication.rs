@@ -7,6 +7,7 @@ mod hibernation;
 mod maintenance;
 mod node_failures;
 mod pods;
+mod production;
 mod pvcs;
 mod rollback;
 mod storage;

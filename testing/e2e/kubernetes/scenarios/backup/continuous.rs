@@ -39,7 +39,6 @@ fn a_flush_is_undone_in_the_live_cluster_and_in_a_new_one() -> anyhow::Result<()
         cluster.require_replies(&[SELECT, ("SET a early", "OK")])?;
         let load = Load::start(&cluster, LOAD, None)?;
         let mut backup = storage.clone();
-        backup["schedule"] = json!("@yearly");
         backup["continuous"] = json!(true);
         cluster.patch_spec(&json!({ "backup": backup }))?;
         cluster.wait("there is a restore point", SETTLE_TIMEOUT, |it| {
@@ -51,7 +50,7 @@ fn a_flush_is_undone_in_the_live_cluster_and_in_a_new_one() -> anyhow::Result<()
         cluster.require_replies(&[SELECT, ("GET a", "early"), ("GET b", "late")])?;
         load.finish()?;
 
-        cluster.patch_spec(&json!({ "backup": { "continuous": false } }))?;
+        cluster.patch_spec(&json!({ "backup": { "continuous": false, "schedule": "@yearly" } }))?;
         wait::until("the archiver and its status are gone", SETTLE_TIMEOUT, || {
             ensure!(cluster.pods("archiver")?.is_empty(), "it still has a pod");
             let status = &cluster.get()?["status"]["backup"];
