@@ -13,6 +13,10 @@ use crate::condition::{ConditionState, summarize};
 pub(crate) const EXPANSION_REMEDY: &str = "allow expansion in the storage class and the quota, \
     or set spec.storage.size, and maxSize if it is set, back to status.volumeSize";
 
+/// For this long, a new cluster's failed requests count as part of its start. An API server that
+/// checks owner references, as OpenShift's does, takes up to 30 seconds to notice a new CRD.
+const START_GRACE_SECONDS: i64 = 40;
+
 /// Why a reconcile could not complete. All but `Paused` and `InvalidSpec` are retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReconcileError {
@@ -50,10 +54,15 @@ impl ReconcileError {
         generation: Option<i64>,
         now: &Time,
     ) -> KvClusterStatus {
+        let is_new = before.condition(ConditionType::Progressing).is_none_or(|it| {
+            it.reason == reason::BOOTSTRAPPING
+                && now.0.as_second() - it.last_transition_time.0.as_second() < START_GRACE_SECONDS
+        });
         let (reason, progressing, degraded) = match self {
             Self::Paused => (reason::PAUSED, Some(false), None),
             Self::InvalidSpec(_) => (reason::INVALID_SPEC, Some(false), Some(true)),
             Self::Waiting(_) => (reason::BOOTSTRAPPING, Some(true), None),
+            Self::Failed(_) if is_new => (reason::BOOTSTRAPPING, Some(true), None),
             Self::CannotGrow(_) => (reason::VOLUMES_CANNOT_GROW, None, Some(true)),
             Self::Failed(_) | Self::TimedOut(_) => {
                 (reason::RECONCILE_FAILED, Some(true), Some(true))
@@ -70,5 +79,25 @@ impl ReconcileError {
             state.set(of, &mut next, before, now);
         }
         summarize(next, before, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::at;
+
+    #[test]
+    fn a_failed_request_degrades_a_new_cluster_only_if_it_keeps_failing() {
+        let error = ReconcileError::Failed("cannot write Secret a".to_owned());
+        let mut status = KvClusterStatus::default();
+        let phases = [0, START_GRACE_SECONDS - 1, START_GRACE_SECONDS, 41].map(|second| {
+            status = error.apply_to_status(&status, &status, None, &at(second));
+            assert_eq!(status.condition(ConditionType::Ready).unwrap().message, error.to_string());
+            (status.phase.clone().unwrap(), status.condition(ConditionType::Degraded).is_some())
+        });
+        let (starting, failed) =
+            (("Bootstrapping".into(), false), ("ReconcileFailed".into(), true));
+        assert_eq!(phases, [starting.clone(), starting, failed.clone(), failed]);
     }
 }
