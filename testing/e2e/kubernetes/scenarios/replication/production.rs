@@ -7,7 +7,7 @@ mod example;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use e2e::history::unix_ms;
 use e2e::outage::Victim;
 use serde_json::{Value, json};
@@ -26,8 +26,10 @@ use crate::scenarios::image_roll::{set_broken_image, wait_image};
 
 /// The rate keeps the errors of two zone outages within what the load's report can hold.
 const LOAD: load::Settings = load::Settings { keys: 2_000, value_bytes: 100, rate: 50 };
-/// How full the volumes are. Five pods would then be almost full.
+/// How full the volumes are.
 const USED_SHARE: f64 = 0.6;
+/// How full a scale-in would leave one of them, which is more than the operator accepts.
+const ALMOST_FULL_SHARE: f64 = 0.89;
 /// The number of values that are written between two measurements of the volumes.
 const FILL_STEP: u32 = 32;
 /// Time for the replicas to move, or for a restore.
@@ -72,7 +74,9 @@ impl<'a> Life<'a> {
         require_health(&cluster, statuses, Impact::Routine).context("the creation")?;
         let load = Load::start_secured(&cluster, LOAD, client_node)?;
         let mut life = Self { example, cluster, load, client_node };
-        life.step("the volumes are filled", Impact::Routine, |life| fill(&life.cluster))?;
+        life.step("the volumes are filled", Impact::Routine, |Life { cluster, .. }| {
+            fill(cluster, "ballast:", USED_SHARE, used_share)
+        })?;
         Ok(life)
     }
 
@@ -156,6 +160,7 @@ impl<'a> Life<'a> {
 
     fn scale(&mut self) -> anyhow::Result<()> {
         self.step("a scale-in is held", Impact::Visible, |Life { cluster, .. }| {
+            fill(cluster, "more:", ALMOST_FULL_SHARE, share_after_scale_in)?;
             wait::until("the plan names both risks", SETTLE_TIMEOUT, || {
                 let plan = run_ringkv(cluster, &["plan", "--shards=5"])?;
                 let says = |field: &str, text: &str| plan[field].to_string().contains(text);
@@ -190,21 +195,40 @@ fn message<'a>(resource: &'a Value, kind: &str) -> &'a str {
     condition(resource, kind).and_then(|it| it["message"].as_str()).unwrap_or_default()
 }
 
-fn fill(cluster: &Cluster) -> anyhow::Result<()> {
+/// Writes keys until the fullest volume has reached `share`, according to `measure`.
+fn fill(
+    cluster: &Cluster,
+    prefix: &str,
+    share: f64,
+    measure: fn(&Cluster) -> anyhow::Result<f64>,
+) -> anyhow::Result<()> {
     let mut written = 0;
     wait::until("the volumes are filled", STEP_TIMEOUT, || {
-        if let Err(refusal) = cluster.fill("ballast:", written..written + FILL_STEP) {
+        let used = measure(cluster)?;
+        if used >= share {
+            return Ok(Ok(()));
+        }
+        if let Err(refusal) = cluster.fill(prefix, written..written + FILL_STEP) {
             return Ok(Err(refusal));
         }
         written += FILL_STEP;
-        let status = run_ringkv(cluster, &["status"])?;
-        let volumes = status["volumes"].as_array().into_iter().flatten();
-        let shares = volumes.filter_map(|volume| {
-            let usage = &volume["usage"];
-            Some(1.0 - usage["disk_free_bytes"].as_f64()? / usage["disk_bytes"].as_f64()?)
-        });
-        let used = shares.fold(0.0, f64::max);
-        ensure!(used >= USED_SHARE, "{used:.2} is used");
-        Ok(Ok(()))
+        bail!("{used:.2} is used")
     })?
+}
+
+fn used_share(cluster: &Cluster) -> anyhow::Result<f64> {
+    Ok(fullest(&run_ringkv(cluster, &["status"])?, |volume| {
+        let usage = &volume["usage"];
+        Some(1.0 - usage["disk_free_bytes"].as_f64()? / usage["disk_bytes"].as_f64()?)
+    }))
+}
+
+fn share_after_scale_in(cluster: &Cluster) -> anyhow::Result<f64> {
+    Ok(fullest(&run_ringkv(cluster, &["plan", "--shards=5"])?, |volume| {
+        Some(volume["used_bytes_after"].as_f64()? / volume["usable_bytes"].as_f64()?)
+    }))
+}
+
+fn fullest(report: &Value, share: impl Fn(&Value) -> Option<f64>) -> f64 {
+    report["volumes"].as_array().into_iter().flatten().filter_map(share).fold(0.0, f64::max)
 }
