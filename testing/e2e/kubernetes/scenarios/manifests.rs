@@ -69,8 +69,8 @@ fn restored(mut object: Value) -> Value {
         "labels": metadata["labels"],
         "annotations": annotations,
     });
-    if let Some(status) = object.get_mut("status") {
-        *status = json!({});
+    if let Some(fields) = object.as_object_mut() {
+        fields.remove("status");
     }
     if let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) {
         spec.retain(|field, _| !["nodeName", "volumeName"].contains(&field.as_str()));
