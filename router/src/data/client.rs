@@ -36,6 +36,7 @@ mod in_flight;
 mod memory;
 mod ordering;
 mod outcome;
+mod patience;
 mod pipeline;
 mod reply_mode;
 mod retry;
@@ -53,6 +54,7 @@ pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
 pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
+pub(crate) use patience::ABANDONED;
 pub(crate) use pipeline::Pipeline;
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
@@ -426,6 +428,7 @@ impl ClientState {
     pub(crate) fn has_abandoned_requests(&mut self) -> bool {
         let blocking = self.pipeline.blocking_command(0).filter(|_| !self.connection.is_open());
         self.connection.is_closed()
+            || self.connection.patience.has_given_up()
             || blocking.is_some_and(|it| it.may_be_withdrawn(self.thread.now()))
     }
 
@@ -454,9 +457,11 @@ impl ClientState {
         self.memory.is_full(self.buffers())
     }
 
-    /// Whether newly read input must wait before it is decoded.
+    /// Whether further input would have to be read ahead. A stalled client is still read a little,
+    /// to notice if it gives up.
     pub(crate) fn is_paused(&self) -> bool {
-        self.retry.is_stalled() || self.memory.pauses_input(self.buffers())
+        self.retry.is_stalled() && (self.waiter.is_some() || !self.connection.has_input_room())
+            || self.memory.pauses_input(self.buffers())
     }
 
     /// Whether to read from the socket. A backlog of unread replies pauses execution, but the

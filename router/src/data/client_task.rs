@@ -178,7 +178,8 @@ fn poll(
         let is_paused = state.is_paused();
         if state.may_read() && (!is_paused || state.accounting().admit_read_ahead()) {
             let Thread { allowance, counters, .. } = &*state.thread;
-            if state.connection.poll_read(is_paused, allowance.get(), counters, cx).is_ready() {
+            let allowance = allowance.get();
+            if state.connection.poll_read(is_paused, allowance, counters, now, cx).is_ready() {
                 (has_read, *has_yielded) = (true, false);
                 continue;
             }
@@ -188,6 +189,8 @@ fn poll(
                 }
                 return Poll::Ready(*has_yielded);
             }
+        } else {
+            state.connection.patience.stop_listening();
         }
         match state.accounting().check_memory(now, cx) {
             Err(Disconnected) => return Poll::Ready(true),

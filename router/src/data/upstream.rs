@@ -17,7 +17,7 @@ use router_protocol::digests;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::data::client::{Client, RequestOutcome, full_frame};
+use crate::data::client::{ABANDONED, Client, RequestOutcome, full_frame};
 use crate::data::output::Output;
 use crate::data::thread::Thread;
 use crate::error_replies;
@@ -272,6 +272,7 @@ impl Upstream {
             }
             return;
         }
+        self.drop_abandoned_requests();
         let Some(limit) = now.checked_sub(wait) else { return };
         let expired = self.queue.borrow_mut().expire(limit);
         if expired.is_empty() {
@@ -282,6 +283,14 @@ impl Upstream {
             self.finish(request, RequestOutcome::Reply(error.clone().into()));
         }
         self.flush_clients();
+    }
+
+    /// If a client has given up on a request that waits for the connection, hands all requests
+    /// back. The other clients send theirs again.
+    fn drop_abandoned_requests(&self) {
+        if self.queue.borrow().has_abandoned_requests() {
+            self.on_disconnected(None);
+        }
     }
 
     fn wake(&self) {
@@ -301,6 +310,7 @@ impl Upstream {
                 Ok(_) if self.retired.get() => break,
                 Ok(mut connection) => {
                     dialer.reset();
+                    self.drop_abandoned_requests();
                     self.on_connected(&connection);
                     let connected_at = self.thread.now();
                     let end = self.drive(&mut connection).await;
@@ -452,7 +462,12 @@ impl Upstream {
             self.finish(request, outcome);
         }
         for request in lost.unsent {
-            self.finish(request, RequestOutcome::Retry(WaitReason::ConnectionLost));
+            let outcome = if request.is_abandoned() {
+                RequestOutcome::Reply(error_replies::error_reply(ABANDONED).into())
+            } else {
+                RequestOutcome::Retry(WaitReason::ConnectionLost)
+            };
+            self.finish(request, outcome);
         }
         self.flush_clients();
     }

@@ -9,6 +9,7 @@ mod servers;
 mod storage;
 mod world;
 
+mod abandoning;
 mod access;
 mod batches;
 mod browser;

@@ -10,7 +10,9 @@ use net::{Stream, canonical};
 use resp::{Command, CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
+use super::patience::Patience;
 use super::submitted::SubmittedPipeline;
 use crate::data::output::Output;
 use crate::metrics::Counters;
@@ -71,6 +73,7 @@ pub(crate) struct Connection {
     final_bytes: &'static [u8],
     /// Whether the QUEUED replies are held back, to share one socket write with the reply to EXEC.
     pub(crate) awaits_exec: bool,
+    pub(crate) patience: Patience,
 }
 
 impl Connection {
@@ -89,6 +92,7 @@ impl Connection {
             output: Output::default(),
             final_bytes: b"",
             awaits_exec: false,
+            patience: Patience::default(),
         }
     }
 
@@ -126,6 +130,15 @@ impl Connection {
         if let Sink::Pipeline(pipeline) = &mut self.sink {
             pipeline.discard_commands();
         }
+    }
+
+    /// Whether the client has given up on a request that has been waiting since this time for an
+    /// unavailable shard or key. If so, none of its commands starts any more.
+    pub(crate) fn gives_up_on(&mut self, waiting_since: Instant) -> bool {
+        if self.patience.gives_up_on(waiting_since) {
+            self.discard_input();
+        }
+        self.is_closed() || self.patience.has_given_up()
     }
 
     pub(super) fn close(&mut self) {
@@ -247,6 +260,13 @@ impl Connection {
             && self.decoder.is_between_commands(&self.input)
     }
 
+    /// Whether so little input is buffered that another read needs no extra memory.
+    pub(super) fn has_input_room(&self) -> bool {
+        self.input.len() < MIN_MAX_READ_BYTES.0 / 2
+            && self.read_ahead.is_empty()
+            && !self.has_partial_request()
+    }
+
     pub(super) fn ahead_bytes(&self) -> usize {
         self.read_ahead.len()
     }
@@ -276,8 +296,10 @@ impl Connection {
         is_paused: bool,
         allowance: usize,
         counters: &Counters,
+        now: Instant,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
+        self.patience.listen(now);
         let Sink::Stream(stream) = &mut self.sink else { return Poll::Pending };
         // Treat a reset like EOF, so that the commands already received are still executed.
         let mut read = |to: &mut BytesMut, max_bytes: usize| {
@@ -307,8 +329,10 @@ impl Connection {
         counters.input_bytes.add(n);
         self.transferred_bytes += n;
         if n == 0 {
+            self.patience.on_end_of_input(now);
             self.stop_reading();
         }
+        self.patience.stop_listening();
         Poll::Ready(())
     }
 

@@ -17,7 +17,7 @@ use super::send::{Sender, complete_later};
 use super::spanning::request_of;
 use super::transaction::split;
 use crate::commands::blocking::Step;
-use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
+use crate::data::client::{ABANDONED, Action, ClientState, PipelineEntry, Scope, Waiter, Work};
 use crate::data::worker::Worker;
 use crate::error_replies::crossslot;
 use crate::memory::RETRY_DELAY;
@@ -118,8 +118,11 @@ impl ClientState {
             && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
         {
             Some(RESTORING.to_owned())
+        } else if self.connection.patience.has_given_up() {
+            Some(ABANDONED.to_owned())
         } else if let Some(wait) = &entry.wait
-            && wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
+            && (wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
+                || self.connection.gives_up_on(wait.since))
         {
             Some(wait.reason.error(ctx.now - wait.since))
         } else {
@@ -402,7 +405,7 @@ impl ClientState {
             let Some(blocking) = self.pipeline.blocking_command(position) else {
                 return SendResult::Sent;
             };
-            if is_leaving && !blocking.is_new() {
+            if is_leaving && !blocking.is_new() || self.connection.patience.has_given_up() {
                 // As in Redis, the connection closes without a reply, and later commands never run.
                 self.connection.discard_input();
                 self.stop_waiting(ctx.worker);

@@ -46,7 +46,7 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
         let completions = batch.entries.iter().map(|entry| failed(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
     };
-    if batch.entries.iter().any(|entry| is_obsolete(&service, &entry.job)) {
+    if batch.entries.iter().any(|entry| is_abandoned(entry) || is_obsolete(&service, &entry.job)) {
         let returned = |job: &Job| is_obsolete(&service, job).then_some(Completion::Returned);
         let completions = batch.entries.iter().map(|entry| returned(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
@@ -109,6 +109,14 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
         timeout(service.thread.retry_timeout(), memory.wait_for(n_bytes)).await.ok()?;
     }
     Some(memory)
+}
+
+/// Whether the client has given up on a request that is delayed. That makes it obsolete.
+fn is_abandoned(entry: &Entry<Job>) -> bool {
+    let (Origin::Client(to), Some(since)) = (&entry.job.origin, entry.delayed_since) else {
+        return false;
+    };
+    to.client.state.borrow_mut().connection.gives_up_on(since)
 }
 
 /// Whether the client has gone, the request must return to the worker that has forwarded it, or

@@ -44,6 +44,12 @@ pub(crate) struct PendingRequest {
 }
 
 impl PendingRequest {
+    /// Whether its client has given up on it. Only for a request whose shard is unavailable.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        let to = self.destination.as_ref();
+        to.is_some_and(|to| to.client.state.borrow_mut().connection.gives_up_on(self.queued_at))
+    }
+
     fn is_from(&self, client: &Rc<Client>) -> bool {
         self.destination.as_ref().is_some_and(|to| Rc::ptr_eq(&to.client, client))
     }
@@ -289,6 +295,11 @@ impl Queue {
     /// The start of the reply timeout, or `None` if no request is pending.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         (!self.pending.is_empty()).then_some(self.last_progress_at)
+    }
+
+    /// Whether a client has given up on its request. Must only be called while disconnected.
+    pub(crate) fn has_abandoned_requests(&self) -> bool {
+        self.pending.iter().any(PendingRequest::is_abandoned)
     }
 
     /// Removes the requests queued at or before `limit`. Must only be called while disconnected.
