@@ -441,9 +441,10 @@ impl ClientState {
             && self.connection.is_flushed()
     }
 
-    /// Whether the replies to all received commands have been written.
+    /// Whether the replies to all received commands have been written, and no transaction is open.
     pub(crate) fn is_idle(&self) -> bool {
-        self.pipeline.is_empty() && self.connection.is_idle()
+        let is_in_transaction = self.session.is_watching() || self.session.is_in_multi();
+        self.pipeline.is_empty() && self.connection.is_idle() && !is_in_transaction
     }
 
     /// Whether the client is stalled and has nothing in flight.

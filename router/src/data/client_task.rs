@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use net::{Stream, close};
 use renaming::Request;
+use resp::commands::Id;
 use resp::redis::{MARKER_DATABASE, OUTCOME_UNKNOWN, TLS_REQUIRED};
 use resp::{Command, Value};
 use tokio::sync::oneshot;
@@ -155,7 +156,16 @@ fn poll(
     for _ in 0..MAX_ROUNDS {
         let now = worker.thread.now();
         let state = &mut *client.state.borrow_mut();
+        let was_watching = state.thread.is_draining.get() && state.session.is_watching();
         state.pump(&DispatchContext { client, worker, now });
+        if was_watching
+            && !state.session.is_watching()
+            && state.activity.has_just_run(Id::Exec)
+            && !state.connection.has_input()
+        {
+            // After the reply, the client could watch again before it is seen to be idle.
+            state.connection.stop_reading();
+        }
         if std::mem::take(&mut has_read) {
             state.activity.record_input(now);
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);

@@ -80,6 +80,25 @@ fn eof_and_shutdown_let_received_and_partial_commands_finish() {
 }
 
 #[test]
+fn a_stopping_router_lets_open_transactions_finish() {
+    let world = start(1);
+    let (mut watching, mut queueing, mut idle) = (world.client(), world.client(), world.client());
+    assert_eq!(watching.call("WATCH a"), "OK");
+    assert_eq!(queueing.call("MULTI"), "OK");
+    assert_eq!(idle.call("PING"), "PONG");
+    let stopping = stop(world.router);
+    idle.expect_closed();
+    assert_eq!(watching.call("GET a"), "nil");
+    assert_eq!(watching.call("MULTI"), "OK");
+    for mut client in [watching, queueing] {
+        assert_eq!(client.call("SET a 1"), "QUEUED");
+        assert_eq!(client.call("EXEC"), "[OK]");
+        client.expect_closed();
+    }
+    stopping.join().expect("no panic");
+}
+
+#[test]
 fn a_stopping_router_fails_commands_that_it_cannot_send() {
     let world = World::start_with(1, |config| config.drain_timeout = Duration::from_secs(10));
     let mut client = world.client();

@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The part of a client's state that only diagnostics use.
+/// The latest input and commands of a client.
 pub(crate) struct Activity {
     last_input_at: Instant,
     last_command: Option<Id>,
@@ -37,6 +37,10 @@ impl Activity {
 
     pub(crate) const fn record_input(&mut self, now: Instant) {
         self.last_input_at = now;
+    }
+
+    pub(crate) fn has_just_run(&self, command: Id) -> bool {
+        self.last_command == Some(command)
     }
 
     pub(super) fn idle_time(&self, now: Instant) -> Duration {

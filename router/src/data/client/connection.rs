@@ -254,10 +254,14 @@ impl Connection {
 
     /// Whether nothing is buffered in either direction, not even a part of a command.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_flushed()
-            && self.deferred.is_none()
-            && self.read_ahead.is_empty()
-            && self.decoder.is_between_commands(&self.input)
+        self.is_flushed() && !self.has_input()
+    }
+
+    /// Whether any part of a command has been received, but not dispatched.
+    pub(crate) fn has_input(&self) -> bool {
+        self.deferred.is_some()
+            || !self.read_ahead.is_empty()
+            || !self.decoder.is_between_commands(&self.input)
     }
 
     /// Whether so little input is buffered that another read needs no extra memory.

@@ -127,8 +127,14 @@ impl Session {
         self.is_locked() || self.is_in_multi() || self.is_in_subscriber_mode()
     }
 
-    const fn is_in_multi(&self) -> bool {
+    /// Whether the client has sent MULTI, but neither EXEC nor DISCARD.
+    pub const fn is_in_multi(&self) -> bool {
         !matches!(self.transaction.state, State::None)
+    }
+
+    /// Whether the client has watched keys for its next transaction.
+    pub const fn is_watching(&self) -> bool {
+        !self.transaction.watched.is_empty()
     }
 
     /// In RESP2, a subscriber could not tell the replies of most commands from messages.
