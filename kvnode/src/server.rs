@@ -197,6 +197,7 @@ impl<'a> Clients<'a> {
             thread.mailboxes.close(id);
             thread.executor.borrow_mut().forget_connection(id);
             thread.executor.borrow_mut().remove_router_limit(id);
+            thread.check_locks();
         }));
     }
 

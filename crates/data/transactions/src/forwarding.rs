@@ -46,6 +46,14 @@ impl Message {
     pub fn decode(payload: &Bytes) -> Option<Self> {
         codec::decode(payload)
     }
+
+    /// The answer that a shard gives in place of a nominee that it cannot reach. A run is sent only
+    /// once, so it will never start. Any other message concerns a run that may have.
+    pub fn undeliverable(&self) -> Option<Self> {
+        let Self::Call(Call { number, action: Action::Start(_), .. }) = *self else { return None };
+        let status = Status::Done(Vec::new());
+        Some(Self::Answer(Answer { number, stamp: None, status, nominations: Vec::new() }))
+    }
 }
 
 /// An origin's message about one run, or one ping.

@@ -76,6 +76,8 @@ pub(crate) struct LockOwner<W> {
     /// When the first of the keys that others can read expires, in Unix milliseconds.
     pub(crate) first_expiry_ms: u64,
     awaited: Locks,
+    /// The connection of the attempt's latest request.
+    pub(crate) connection: W,
     /// Whom to wake, if the attempt is queued and has not been woken.
     waiter: Option<W>,
     expires_at: Duration,
@@ -197,9 +199,11 @@ impl<W: Copy + Eq> LockTable<W> {
             fetched_batch: 0,
             first_expiry_ms: u64::MAX,
             awaited: Vec::new(),
+            connection: waiter,
             waiter: None,
             expires_at: now,
         });
+        attempt.connection = waiter;
         let has_waited = !attempt.awaited.is_empty();
         self.leave_queues(&mut attempt);
         let obstacle = self.obstacle(&attempt, &points);

@@ -136,6 +136,13 @@ impl Contention {
         key.term.take_if(|term| term.credit == 0);
     }
 
+    /// Ends the nominations of a worker.
+    pub(crate) fn dismiss(&mut self, worker: WorkerId) {
+        for key in self.keys.values_mut() {
+            key.term.take_if(|term| term.nominee.worker == worker);
+        }
+    }
+
     pub(crate) fn nomination(&self, point: Point, now: Duration) -> Option<Nomination> {
         let term = self.keys.get(&point)?.term.as_ref().filter(|term| now < term.ends_at)?;
         let lifetime = term.ends_at - now;

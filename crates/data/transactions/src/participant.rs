@@ -12,8 +12,8 @@ use store::{RecordKey, TransactionRecord};
 use crate::effects::{Effects, StepError, Wait};
 use crate::locks::{Admission, LOCK_BYTES, LockTable, Wake, exclusive};
 use crate::message::{Lock, Outcome, Request, Response, Ticket, TransactionId, Write, slot_of};
-use crate::nominations::{Contention, MAX_NOMINATIONS, Nomination};
-use crate::records::{Abandoned, Index, Stored};
+use crate::nominations::{Contention, MAX_NOMINATIONS, Nomination, WorkerId};
+use crate::records::{ABANDONED_AFTER, Abandoned, Index, Owner, Stored};
 
 /// The memory that transactions may use on a shard, in bytes. Attempts that do not fit beside the
 /// others are revoked.
@@ -48,15 +48,23 @@ const AT_ONCE: Wait = Wait::Fetched(0);
 pub struct Participant<W> {
     limits: Limits,
     locks: LockTable<W>,
-    index: Index,
+    index: Index<W>,
     contention: Contention,
+    /// The connections of the workers that may be nominees.
+    candidates: Vec<(W, WorkerId)>,
 }
 
 impl<W: Copy + Eq> Participant<W> {
     /// Starts without any records. [Load](Self::load) those of a range before serving it.
     pub fn new(limits: Limits) -> Self {
         let contention = Contention::default();
-        Self { limits, locks: LockTable::new(), index: Index::default(), contention }
+        Self {
+            limits,
+            locks: LockTable::new(),
+            index: Index::new(),
+            contention,
+            candidates: vec![],
+        }
     }
 
     /// Whether plain commands may ignore transactions altogether.
@@ -143,8 +151,21 @@ impl<W: Copy + Eq> Participant<W> {
             for point in exclusive(attempt.held.get(n_held.unwrap_or(0)..).unwrap_or_default()) {
                 self.contention.record_grant(point, candidate, lock.priority.started_micros, now);
             }
+            if self.candidates.iter().all(|(connection, _)| *connection != waiter) {
+                self.candidates.push((waiter, candidate.worker));
+            }
         }
         Ok(admission)
+    }
+
+    /// Ends the tickets and nominations of a connection that has closed. Returns whether it has
+    /// left any records, which count as [abandoned](Self::abandoned) from now on.
+    pub fn disconnect(&mut self, closed: W) -> bool {
+        self.locks.end_where(|attempt| attempt.connection == closed);
+        for (_, worker) in self.candidates.extract_if(.., |(connection, _)| *connection == closed) {
+            self.contention.dismiss(worker);
+        }
+        self.index.abandon(closed)
     }
 
     /// The nominations that go with the response to a request for locks.
@@ -193,6 +214,8 @@ impl<W: Copy + Eq> Participant<W> {
         let is_full = self.index.n_bytes >= self.limits.intent_bytes;
         let revoked = Effects::new(Response::Revoked, AT_ONCE);
         let decision = |home| TransactionRecord { kind: Decision, id: id.0, slot: slot_of(home) };
+        let connection = self.locks.attempt(id).map(|attempt| attempt.connection);
+        let owner = Owner { connection, deadline: now + ABANDONED_AFTER };
         match request {
             Request::Lock(_) | Request::List(_) => Err(StepError::NotLocked),
             Request::Prepare { ticket, home, writes, .. } => {
@@ -200,7 +223,7 @@ impl<W: Copy + Eq> Participant<W> {
                     Some(batch) if writes.is_empty() => {
                         Effects::new(Response::Done, Wait::Fetched(batch))
                     }
-                    Some(_) if !is_full => self.prepare(id, home, writes, now),
+                    Some(_) if !is_full => self.prepare(id, home, writes, owner),
                     _ => revoked,
                 })
             }
@@ -211,7 +234,7 @@ impl<W: Copy + Eq> Participant<W> {
                     return Ok(revoked);
                 }
                 let record =
-                    decides.then(|| self.store(decision(home), &Stored::Decision(slots), now));
+                    decides.then(|| self.store(decision(home), &Stored::Decision(slots), owner));
                 let records = record.into_iter().collect();
                 let wait = if decides { Wait::Durable } else { Wait::Committed };
                 Ok(Effects { response: Response::Done, writes, records, messages, wait })
@@ -272,14 +295,14 @@ impl<W: Copy + Eq> Participant<W> {
         id: TransactionId,
         home: Point,
         writes: Vec<(RecordKey, Write)>,
-        now: Duration,
+        owner: Owner<W>,
     ) -> Effects {
         let mut by_slot: BTreeMap<Point, Vec<_>> = BTreeMap::new();
         for (key, write) in writes {
             by_slot.entry(slot_of(key.point())).or_default().push((key, write));
         }
         let records = by_slot.into_iter().map(|(slot, writes)| {
-            self.store(intent(id, slot), &Stored::Intent { home, writes }, now)
+            self.store(intent(id, slot), &Stored::Intent { home, writes }, owner)
         });
         Effects { records: records.collect(), ..Effects::new(Response::Done, Wait::Durable) }
     }
@@ -315,10 +338,10 @@ impl<W: Copy + Eq> Participant<W> {
         &mut self,
         record: TransactionRecord,
         stored: &Stored,
-        now: Duration,
+        owner: Owner<W>,
     ) -> (TransactionRecord, Option<Bytes>) {
         let value = Some(stored.encode());
-        self.load(record, value.clone(), now);
+        self.reindex(record, value.clone(), owner);
         (record, value)
     }
 
@@ -342,9 +365,18 @@ impl<W: Copy + Eq> Participant<W> {
     /// Indexes a stored record, whose `value` is `None` if it could not be read. Returns false if
     /// it is damaged. A damaged intent locks its whole slot.
     pub fn load(&mut self, record: TransactionRecord, value: Option<Bytes>, now: Duration) -> bool {
-        let since = self.index.since(record).unwrap_or(now);
+        let unknown = Owner { connection: None, deadline: now + ABANDONED_AFTER };
+        self.reindex(record, value, self.index.owner(record).unwrap_or(unknown))
+    }
+
+    fn reindex(
+        &mut self,
+        record: TransactionRecord,
+        value: Option<Bytes>,
+        owner: Owner<W>,
+    ) -> bool {
         self.unindex(record);
-        let Some(stored) = self.index.insert(record, value, since) else { return false };
+        let Some(stored) = self.index.insert(record, value, owner) else { return false };
         for (key, _) in stored.writes() {
             self.locks.add_intent(TransactionId(record.id), key.point());
         }
@@ -418,7 +450,7 @@ impl<W: Copy + Eq> Participant<W> {
         self.index.get(intent(id, slot)).map(|it| it.writes().to_vec()).unwrap_or_default()
     }
 
-    /// The attempts whose records have reached [`ABANDONED_AFTER`](crate::ABANDONED_AFTER). If
+    /// The attempts whose records have reached [`ABANDONED_AFTER`]. If
     /// there are too many for one report, the next call continues with the others.
     pub fn abandoned(&mut self, now: Duration) -> Vec<Abandoned> {
         self.index.abandoned(now)

@@ -77,16 +77,25 @@ pub struct Abandoned {
 }
 
 #[derive(Debug)]
-struct Indexed {
+struct Indexed<W> {
     stored: Stored,
     n_bytes: usize,
-    since: Duration,
+    owner: Owner<W>,
+}
+
+/// Who is expected to finish the attempt of a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owner<W> {
+    /// The connection on which the attempt has locked its keys, if known.
+    pub(crate) connection: Option<W>,
+    /// When to presume that it has died.
+    pub(crate) deadline: Duration,
 }
 
 /// All intents and decisions in a shard's ranges.
-#[derive(Debug, Default)]
-pub(crate) struct Index {
-    readable: BTreeMap<TransactionRecord, Indexed>,
+#[derive(Debug)]
+pub(crate) struct Index<W> {
+    readable: BTreeMap<TransactionRecord, Indexed<W>>,
     pub(crate) damaged: Vec<TransactionRecord>,
     /// The memory of the readable records.
     pub(crate) n_bytes: usize,
@@ -94,13 +103,29 @@ pub(crate) struct Index {
     next_reported: u64,
 }
 
-impl Index {
+impl<W: Copy + Eq> Index<W> {
+    pub(crate) const fn new() -> Self {
+        Self { readable: BTreeMap::new(), damaged: Vec::new(), n_bytes: 0, next_reported: 0 }
+    }
+
     pub(crate) fn get(&self, record: TransactionRecord) -> Option<&Stored> {
         self.readable.get(&record).map(|indexed| &indexed.stored)
     }
 
-    pub(crate) fn since(&self, record: TransactionRecord) -> Option<Duration> {
-        self.readable.get(&record).map(|indexed| indexed.since)
+    pub(crate) fn owner(&self, record: TransactionRecord) -> Option<Owner<W>> {
+        self.readable.get(&record).map(|indexed| indexed.owner)
+    }
+
+    /// Makes the records of a connection count as abandoned. Returns whether it has any.
+    pub(crate) fn abandon(&mut self, connection: W) -> bool {
+        let mut has_records = false;
+        for Indexed { owner, .. } in self.readable.values_mut() {
+            if owner.connection == Some(connection) {
+                owner.deadline = Duration::ZERO;
+                has_records = true;
+            }
+        }
+        has_records
     }
 
     /// Adds a record that is not in the index. Returns `None` if it is damaged.
@@ -108,7 +133,7 @@ impl Index {
         &mut self,
         record: TransactionRecord,
         value: Option<Bytes>,
-        since: Duration,
+        owner: Owner<W>,
     ) -> Option<&Stored> {
         let value = value.unwrap_or_default();
         let Some(stored) = Stored::decode(&value).filter(|it| it.kind() == record.kind) else {
@@ -117,7 +142,7 @@ impl Index {
         };
         let n_bytes = value.len() + (1 + stored.writes().len()) * OVERHEAD_BYTES;
         self.n_bytes += n_bytes;
-        Some(&self.readable.entry(record).or_insert(Indexed { stored, n_bytes, since }).stored)
+        Some(&self.readable.entry(record).or_insert(Indexed { stored, n_bytes, owner }).stored)
     }
 
     pub(crate) fn remove(&mut self, record: TransactionRecord) -> Option<Stored> {
@@ -161,7 +186,7 @@ impl Index {
     pub(crate) fn abandoned(&mut self, now: Duration) -> Vec<Abandoned> {
         let mut old = BTreeMap::new();
         for (record, indexed) in &self.readable {
-            if now < indexed.since + ABANDONED_AFTER {
+            if now < indexed.owner.deadline {
                 continue;
             }
             let abandoned =

@@ -77,7 +77,7 @@ pub enum Request {
     Relay {
         /// The ID of the other router or worker.
         to: u64,
-        /// At most [`MAX_RELAYED_BYTES`], which the shard does not interpret.
+        /// At most [`MAX_RELAYED_BYTES`].
         payload: Bytes,
     },
     /// The shard must store this setting, unless it has a greater one, before the next request.

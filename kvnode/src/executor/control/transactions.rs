@@ -123,9 +123,13 @@ impl Executor {
         })
     }
 
-    /// Forgets a connection that has closed.
+    /// Forgets a connection that has closed. Its router may have crashed, so nobody should wait for
+    /// its transactions.
     pub(crate) fn forget_connection(&mut self, id: u64) {
         self.locks.unblock(id, RingRange::FULL);
+        if self.locks.participant.disconnect(LockWaiter::Router(id)) {
+            self.report_transactions(since_boot());
+        }
     }
 }
 

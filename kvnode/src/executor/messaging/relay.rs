@@ -1,9 +1,10 @@
-//! Pure. Passes messages between routers, which do not know each other. Their content is opaque.
+//! Pure. Passes messages between routers, which do not know each other.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use router_protocol::feed::Event;
+use transactions::forwarding::Message;
 
 /// Events, each with the ID of the feed that it is for.
 pub(super) type Events = Vec<(u64, Event)>;
@@ -57,8 +58,13 @@ impl Relay {
         if self.routers.remove(feed) { self.announce() } else { Events::new() }
     }
 
-    /// Forwards a message from `feed`. It is dropped unless both its ends are members.
+    /// Forwards a message from `feed`. It is dropped unless both its ends are members, but a worker
+    /// is told if its requests have not reached their nominee.
     pub(super) fn forward(&self, feed: u64, to: u64, payload: Bytes) -> Option<(u64, Event)> {
+        if self.workers.by_feed.contains_key(&feed) && !self.workers.feeds.contains_key(&to) {
+            let answer = Message::decode(&payload)?.undeliverable()?;
+            return Some((feed, Event::Relayed { from: to, payload: answer.encode() }));
+        }
         let (from, target) =
             self.workers.route(feed, to).or_else(|| self.routers.route(feed, to))?;
         Some((target, Event::Relayed { from, payload }))
@@ -72,7 +78,27 @@ impl Relay {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use ring::Point;
+    use transactions::forwarding::{Action, Answer, Call, Run, Status};
+
     use super::*;
+
+    #[test]
+    fn only_the_start_of_a_run_is_answered_for_a_nominee_that_has_gone() {
+        let mut relay = Relay::default();
+        relay.workers.insert(1, 10);
+        let call = |action| {
+            let call = Call { number: 7, floor: 7, stamp: Duration::ZERO, via: Point::MIN, action };
+            relay.forward(1, 20, Message::Call(call).encode())
+        };
+        let status = Status::Done(Vec::new());
+        let answer = Answer { number: 7, stamp: None, status, nominations: Vec::new() };
+        let event = Event::Relayed { from: 20, payload: Message::Answer(answer).encode() };
+        assert_eq!(call(Action::Start(Run::default())), Some((1, event)));
+        assert_eq!([Action::Query, Action::Withdraw].map(call), [None, None]);
+    }
 
     #[test]
     fn workers_reach_only_each_other_and_are_not_announced() {

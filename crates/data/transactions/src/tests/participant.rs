@@ -326,3 +326,20 @@ fn reports_are_bounded_and_reach_every_abandoned_attempt() {
     let ids: BTreeSet<_> = reports.iter().flatten().map(|abandoned| abandoned.id).collect();
     assert_eq!(ids.len(), MAX_REPORTED_ATTEMPTS + 2);
 }
+
+#[test]
+fn a_closed_connection_loses_its_tickets_and_its_intents_are_reported_at_once() {
+    let mut shard = Shard::new();
+    for id in 1..=4 {
+        shard.lock(id, Exclusive, &[id as u16]);
+    }
+    assert!(shard.confirms(1, &[1]) && shard.confirms(2, &[2]));
+    shard.queue(5, Exclusive, &[3]);
+    assert!(shard.participant.disconnect(1));
+    assert!(!shard.participant.disconnect(3));
+    assert_eq!(shard.woken(), [5]);
+    let reported = Abandoned { id: TransactionId(1), home: point(0), slots: vec![point(1)] };
+    assert_eq!(shard.participant.abandoned(shard.now), [reported]);
+    assert!(shard.participant.is_locked(point(1)), "only the decision may end an intent");
+    assert!(!shard.confirms(3, &[]) && shard.confirms(4, &[]));
+}
