@@ -158,7 +158,7 @@ mod tests {
             group.health_issues.insert("demo-1".to_owned(), "it is stopping".to_owned());
         }
         assert_eq!(advance(&case, &mut status, 120), "Rolling AsSpecified");
-        assert_eq!(advance(&case, &mut status, 121), "Copying CopiesMissing");
+        assert_eq!(advance(&case, &mut status, 121), "AsSpecified CopiesMissing");
     }
 
     #[test]
