@@ -34,6 +34,7 @@ use resp::redis::ScriptCache;
 use ring::{ClusterVersion, RangeSet};
 use runner::{DISK_FULL, Scripts};
 use shell::clock::since_boot;
+use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
 use tokio::sync::watch;
@@ -83,6 +84,9 @@ use transaction::{Capture, OnCold, ShardData, Transaction};
 use upcoming::UpcomingGets;
 use value_limit::AdaptiveLimit;
 
+/// Receipts may use the shared memory budget divided by this.
+const RECEIPTS_BUDGET_DIVISOR: usize = 8;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The cluster that the volume belongs to.
@@ -105,6 +109,7 @@ pub(crate) struct Executor {
     captures: Vec<Capture>,
     renames: Renames,
     locks: Locks,
+    receipts_memory: Reservation,
     view: watch::Sender<PublishedView>,
     /// The ranges of `range_table`, for counting their keys.
     owned: watch::Sender<RangeSet>,
@@ -170,6 +175,7 @@ impl Executor {
             limits,
             adaptive_limit: None,
             locks: Locks::new(&memory.shared),
+            receipts_memory: memory.shared.charge(0),
             memory,
             range_table,
             barrier: Barrier::default(),
@@ -195,7 +201,9 @@ impl Executor {
     /// Makes commands wait while `memory` has no room for their replies.
     pub(crate) fn with_memory(mut self, memory: ShardMemory) -> Self {
         self.data.broker.limit_backlog(memory.budget_bytes() / 20);
-        Self { locks: Locks::new(&memory.shared), memory, ..self }
+        self.data.writer.receipts().limit(memory.shared.capacity() / RECEIPTS_BUDGET_DIVISOR);
+        let receipts_memory = memory.shared.charge(0);
+        Self { locks: Locks::new(&memory.shared), receipts_memory, memory, ..self }
     }
 
     /// Applies the policies once there is a limit. Call it after [`Self::with_memory`].

@@ -36,6 +36,7 @@ mod inbox;
 mod messaging;
 mod monitors;
 mod output;
+mod receipts;
 mod rename;
 mod script_store;
 mod stall_clock;

@@ -28,17 +28,31 @@ pub(crate) fn tls_cause(tls_failure: Option<&str>) -> String {
     tls_failure.map(clause).unwrap_or_default()
 }
 
-/// The error for a read that lost its reply and cannot be retried, because a retry could observe a
-/// later write by the same client.
+/// The error for a lost request that had no effect. It cannot be retried, because a later write by
+/// the same client may have been applied.
 pub(crate) fn reply_lost(shard: &str) -> Bytes {
     error_reply(&format!(
         "TRYAGAIN connection to {shard} was lost before the reply arrived; try again"
     ))
 }
 
-/// The error for a read during which its shard has failed twice. It is not TRYAGAIN, which some
-/// client libraries retry by themselves.
-pub(crate) fn may_have_crashed(shard: &str) -> Bytes {
+/// The error for a write whose reply was too large for a receipt.
+pub(crate) fn reply_not_kept(shard: &str) -> Bytes {
+    error_reply(&format!(
+        "{OUTCOME_UNKNOWN}: the command ran, but its reply was lost with the connection to \
+         {shard}, and was too large for the shard to keep"
+    ))
+}
+
+/// The error for a command during which its shard has failed twice. For a read, it is not TRYAGAIN,
+/// which some client libraries retry by themselves.
+pub(crate) fn may_have_crashed(shard: &str, writes: bool) -> Bytes {
+    if writes {
+        return error_reply(&format!(
+            "TRYAGAIN connection to {shard} was lost twice during this command, which may have \
+             crashed the shard; the command was not applied"
+        ));
+    }
     error_reply(&format!(
         "{OUTCOME_UNKNOWN}: connection to {shard} was lost twice during this read, so it was not \
          sent again; if it reads much data, it may have crashed the shard: read less at a time"

@@ -72,6 +72,10 @@ pub(crate) struct Counters {
     pub(crate) errors: ErrorCounters,
     /// Writes that may or may not have been applied.
     pub(crate) outcomes_unknown: LocalCounter,
+    /// Writes whose replies came from receipts.
+    pub(crate) replies_recovered: LocalCounter,
+    /// Clients disconnected because the outcome of their blocking command is unknown.
+    pub(crate) blocked_clients_disconnected: LocalCounter,
     pub(crate) clients_accepted: LocalCounter,
     pub(crate) clients_refused: LocalCounter,
     /// Clients disconnected for not reading their replies.
@@ -114,12 +118,18 @@ impl Counters {
 
 type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTERS: [(&str, &str, CounterSelector); 9] = [
+const COUNTERS: [(&str, &str, CounterSelector); 11] = [
     ("commands", "Commands received from clients", |of| &of.commands),
     ("unavailable_replies", "Error replies that a fault of the cluster caused", |of| {
         &of.errors.unavailable
     }),
     ("outcomes_unknown", "Writes whose outcome is unknown", |of| &of.outcomes_unknown),
+    ("replies_recovered", "Replies to writes that were recovered after a lost connection", |of| {
+        &of.replies_recovered
+    }),
+    ("blocked_clients_disconnected", "Clients disconnected for a lost blocking command", |of| {
+        &of.blocked_clients_disconnected
+    }),
     ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
     ("clients_refused", "RESP clients refused at the limit", |of| &of.clients_refused),
     ("clients_disconnected", "RESP clients disconnected for not reading their replies", |of| {

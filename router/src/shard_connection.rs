@@ -98,6 +98,8 @@ pub(crate) struct ShardConnection {
     pub(crate) decoder: ReplyDecoder,
     pub(crate) input: BytesMut,
     pub(crate) welcome: Welcome,
+    /// How many commands [`Self::call`] has sent.
+    pub(crate) n_calls: u64,
 }
 
 impl ShardConnection {
@@ -115,7 +117,7 @@ impl ShardConnection {
         let stream = access.tls.connect_stream(&shard.address).await?;
         let welcome = Welcome { replies_after_fsync: false, takes_compact_requests: false };
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
-        let mut connection = Self { stream, decoder, input, welcome };
+        let mut connection = Self { stream, decoder, input, welcome, n_calls: 0 };
         let incarnation = incarnation.to_string();
         let token = access.token.as_ref().map(Token::primary);
         let hello = Hello {
@@ -146,6 +148,7 @@ impl ShardConnection {
 
     /// Sends a command and reads its reply. No other command may be in flight.
     pub(crate) async fn call(&mut self, command: &Command) -> io::Result<Bytes> {
+        self.n_calls += 1;
         self.send(command.raw()).await?;
         loop {
             if let Some(reply) = self.decoder.decode(&mut self.input).map_err(io::Error::other)? {

@@ -171,6 +171,8 @@ impl Executor {
     pub(super) fn sample(&mut self, now: Duration, replicas: ReplicaSample) {
         self.table_bytes = self.store().table_statistics().scanned_bytes;
         self.scanned = Vec::new();
+        self.data.writer.receipts().expire(now);
+        self.charge_receipts();
         self.data.evictor.end_interval(self.data.clock.expiry_now());
         self.data.evictor.observe_count(self.data.stats.stored.bytes);
         self.metrics.set_eviction(self.data.evictor.usage());

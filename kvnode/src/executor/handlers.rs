@@ -11,6 +11,7 @@ mod internal;
 mod listing;
 pub(super) mod range;
 mod reach;
+mod receipts;
 pub(super) mod rehearsal;
 pub(super) mod rename;
 pub(super) mod scanned;
@@ -49,7 +50,8 @@ impl Executor {
         server_info: impl FnOnce() -> ServerInfo,
     ) -> CommandOutcome {
         let spec = lookup(command.name());
-        if prefetch != Prefetch::AfterMiss {
+        // Acknowledgements must not look like traffic.
+        if prefetch != Prefetch::AfterMiss && spec.is_none_or(|it| it.id != Id::RingkvSession) {
             self.metrics.count_command(spec.map(|spec| spec.kind));
         }
         if session.client.is_restricted()
@@ -77,7 +79,29 @@ impl Executor {
         if !spec.accepts_arg_count(command.len()) {
             return error_reply(spec.arity_error());
         }
-        let outcome = match spec.kind {
+        let recording = match self.start_recording(session, spec) {
+            Ok(recording) => recording,
+            Err(outcome) => return outcome,
+        };
+        let outcome = self.run(session, invocation, command, spec, server_info);
+        let outcome =
+            outcome.unwrap_or_else(|reason| self.hand_back(session, invocation, command, reason));
+        if let Some((recording, reply)) = recording.zip(outcome.reply()) {
+            self.record(recording, session, reply);
+        }
+        outcome
+    }
+
+    #[inline]
+    fn run(
+        &mut self,
+        session: &mut Session,
+        invocation: Invocation,
+        command: &Command,
+        spec: &CommandSpec,
+        server_info: impl FnOnce() -> ServerInfo,
+    ) -> Result<CommandOutcome, NotRun> {
+        match spec.kind {
             _ if !session.is_router && spec.id == Id::Watch => {
                 self.watch(session, invocation, command, spec)
             }
@@ -108,8 +132,7 @@ impl Executor {
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
             Kind::PubSub => self.run_pubsub(session, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),
-        };
-        outcome.unwrap_or_else(|reason| self.hand_back(session, invocation, command, reason))
+        }
     }
 
     /// The reach of a request whose outermost command is `id`.

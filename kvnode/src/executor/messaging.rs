@@ -56,8 +56,19 @@ impl Executor {
 
     /// Sends the messages of a script or transaction, or drops them if it was aborted. They wait
     /// for all writes so far, which may include earlier ones in the same client's pipeline.
-    pub(super) fn finish_publishing(&mut self, is_applied: bool) {
+    ///
+    /// A request without a receipt is repeated, so its messages must also wait for its receipt.
+    /// Returns the batch that has it, or 0 if there are no messages.
+    pub(super) fn finish_publishing(&mut self, is_applied: bool) -> BatchNo {
+        let needs_receipt = is_applied
+            && self.data.broker.has_staged()
+            && self.data.writer.receipts().has_sessions()
+            && !self.store().is_disk_exhausted();
+        if needs_receipt {
+            self.data.writer.note_effect();
+        }
         self.send_messages(is_applied.then(|| self.data.writer.last_batch()));
+        if needs_receipt { self.data.writer.last_batch() } else { 0 }
     }
 
     /// Sends the staged messages once `batch` is released, or drops them if it is `None`.

@@ -42,6 +42,18 @@ pub(crate) enum CommandOutcome {
     OpenFeed(u64),
 }
 
+impl CommandOutcome {
+    /// The reply, if the command has finished.
+    pub(super) const fn reply(&self) -> Option<&Reply> {
+        match self {
+            Self::Reply(reply, _)
+            | Self::ReplyWhenDurable(reply, _)
+            | Self::ReplyLazily(reply, _) => Some(reply),
+            _ => None,
+        }
+    }
+}
+
 /// What a held command waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum Hold {

@@ -16,6 +16,7 @@ mod notifications;
 mod pages;
 mod range;
 mod reach;
+mod receipts;
 mod rename;
 mod replies;
 mod scanned;

@@ -25,6 +25,8 @@ type Input = Result<Decoded, ProtocolError>;
 /// A command that awaits its turn.
 pub(super) struct Queued {
     pub(super) input: Input,
+    /// How many requests the connection had decoded before it.
+    pub(super) number: u64,
     pub(super) prefetch_task: Option<PrefetchTask>,
     /// When it stops waiting for the disk.
     pub(super) deadline: Instant,

@@ -78,8 +78,10 @@ pub(crate) enum RequestOutcome {
     Retry(WaitReason),
     /// The reply to a read, of this many bytes, was dropped for lack of memory.
     Dropped(usize),
-    /// The connection of a read has ended without notice, as it does when its shard crashes.
-    Crashed { shard: Arc<str>, connected_at: Instant },
+    /// The request had no effect, and its connection has ended without notice, as in a crash.
+    Crashed { shard: Arc<str>, connected_at: Instant, lost_at: Instant },
+    /// The reply is lost, and the request may have been applied. Holds the encoded error.
+    Unknown(Bytes),
     /// The request exceeds the limits of a transaction, and had no effect. Holds the encoded error.
     TooLarge(Bytes),
     /// The transaction service has handed the request back without running it.
@@ -162,6 +164,12 @@ impl Client {
         connection.is_stream() && !connection.is_closed()
     }
 
+    /// Whether the client has given up on a request that is waiting for a shard or a key.
+    pub(crate) fn gives_up_on(&self, waiting_since: Instant) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        state.connection.gives_up_after(state.thread.now() - waiting_since)
+    }
+
     pub(crate) fn check_invariants(&self) {
         let state = self.state.borrow();
         state.pipeline.check_invariants(state.in_flight.count());
@@ -180,7 +188,7 @@ impl Client {
         if state.connection.is_closed() {
             return false;
         }
-        let is_retried = !matches!(outcome, RequestOutcome::Reply(_));
+        let is_retried = !matches!(outcome, RequestOutcome::Reply(_) | RequestOutcome::Unknown(_));
         state.apply_outcome(sequence, part, outcome);
         if state.memory.is_counted() {
             state.accounting().finish_reply(sequence, is_retried);

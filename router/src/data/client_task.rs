@@ -156,16 +156,7 @@ fn poll(
     for _ in 0..MAX_ROUNDS {
         let now = worker.thread.now();
         let state = &mut *client.state.borrow_mut();
-        let was_watching = state.thread.is_draining.get() && state.session.is_watching();
         state.pump(&DispatchContext { client, worker, now });
-        if was_watching
-            && !state.session.is_watching()
-            && state.activity.has_just_run(Id::Exec)
-            && !state.connection.has_input()
-        {
-            // After the reply, the client could watch again before it is seen to be idle.
-            state.connection.stop_reading();
-        }
         if std::mem::take(&mut has_read) {
             state.activity.record_input(now);
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
@@ -181,6 +172,13 @@ fn poll(
         if (was_full && !state.is_full()) || (was_at_limit && !state.buffers().is_at_limit()) {
             // Buffered commands may have been waiting for this room.
             continue;
+        }
+        if state.thread.is_draining.get()
+            && state.activity.has_just_run(Id::Exec)
+            && state.is_idle()
+        {
+            // Another read could find the client's next WATCH, and so on until the deadline.
+            state.connection.stop_reading();
         }
         if state.is_finished() {
             return Poll::Ready(true);

@@ -10,6 +10,7 @@ use resp::Limits;
 use resp::redis::{Session, TOO_MANY_CLIENTS, limits_before_auth};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use transactions::WorkerId;
 
@@ -22,6 +23,7 @@ use crate::data::stall_clock::StallClock;
 use crate::metrics::Counters;
 use crate::peers::Inbox;
 use crate::peers::message::{ClientMessage, Receipt, Request, Response};
+use crate::routing::table::ShardInfo;
 use crate::state::RouterState;
 
 /// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
@@ -44,6 +46,8 @@ pub(crate) struct Thread {
     pub(crate) busy_poll: BusyPoll,
     pub(crate) stall_clock: StallClock,
     routing_generation: Cell<u64>,
+    /// The shards of the newest table.
+    pub(crate) shards: watch::Sender<Vec<ShardInfo>>,
     /// The hash function of the newest table, for database 0.
     pub(crate) key_hash: Cell<KeyHash>,
     /// Whether all shards support databases other than 0, which older releases do not.
@@ -86,6 +90,7 @@ impl Thread {
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
             routing_generation: Cell::new(0),
+            shards: watch::Sender::default(),
             key_hash: Cell::new(KeyHash { hash_tags: HashTags::On, ..KeyHash::default() }),
             supports_databases: Cell::new(true),
             version: Cell::new(ClusterVersion::NEWEST),

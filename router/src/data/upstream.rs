@@ -11,28 +11,32 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use receipts::Session;
 use resp::redis::ScriptSource;
-use ring::{Point, RingRange};
+use ring::{Feature, Point, RingRange};
 use router_protocol::digests;
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::data::client::{ABANDONED, Client, RequestOutcome, full_frame};
 use crate::data::output::Output;
+use crate::data::receipts::dial;
 use crate::data::thread::Thread;
-use crate::error_replies;
+use crate::error_replies::{error_reply, unreachable};
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
 use crate::shard_connection::{Dialer, ShardConnection, is_tls_failure};
 
 mod incoming;
 mod lock_waiters;
+mod lost;
 mod queue;
 mod replies;
 mod sent_scripts;
 
 use incoming::Incoming;
 use lock_waiters::LockWaiters;
+use lost::LostConnection;
 pub(crate) use queue::Destination;
 use queue::{PendingRequest, Queue};
 use sent_scripts::SentScripts;
@@ -278,19 +282,32 @@ impl Upstream {
         if expired.is_empty() {
             return;
         }
-        let error = error_replies::unreachable(&self.shard, self.tls_failure().as_deref());
+        let error = unreachable(&self.shard, self.tls_failure().as_deref());
         for request in expired {
             self.finish(request, RequestOutcome::Reply(error.clone().into()));
         }
         self.flush_clients();
     }
 
-    /// If a client has given up on a request that waits for the connection, hands all requests
-    /// back. The other clients send theirs again.
-    fn drop_abandoned_requests(&self) {
-        if self.queue.borrow().has_abandoned_requests() {
-            self.on_disconnected(None);
+    /// Lets the shard delete the receipts of the replies that have arrived.
+    pub(crate) fn acknowledge(&self, now: Instant) {
+        if let Some(reads) = &*self.read_connection.borrow() {
+            reads.acknowledge(now);
         }
+        let queue = &mut *self.queue.borrow_mut();
+        let is_ending = self.retired.get() || queue.is_leaving();
+        if !is_ending && self.thread.allows(Feature::Receipts) && queue.acknowledge(now) {
+            self.wake();
+        }
+    }
+
+    /// Fails the requests that wait for the connection although their clients have given up.
+    fn drop_abandoned_requests(&self) {
+        let abandoned = self.queue.borrow_mut().remove(PendingRequest::is_abandoned);
+        for request in abandoned {
+            self.finish(request, RequestOutcome::Reply(error_reply(ABANDONED).into()));
+        }
+        self.flush_clients();
     }
 
     fn wake(&self) {
@@ -305,13 +322,14 @@ impl Upstream {
         let mut dialer = Dialer::new(config, self.thread.reply_limits(), BACKOFF);
         while !self.retired.get() {
             let mut max_delay = BACKOFF.max();
-            match dialer.dial(&self.shard, &self.cluster_id).await.map_err(io::Error::from) {
+            let dialed = dial(&dialer, &self.thread, &self.shard, &self.cluster_id).await;
+            match dialed.map_err(io::Error::from) {
                 // Retiring has already handed the queued requests back to their clients.
                 Ok(_) if self.retired.get() => break,
-                Ok(mut connection) => {
+                Ok((mut connection, session)) => {
                     dialer.reset();
                     self.drop_abandoned_requests();
-                    self.on_connected(&connection);
+                    self.on_connected(&connection, session);
                     let connected_at = self.thread.now();
                     let end = self.drive(&mut connection).await;
                     self.connected.set(false);
@@ -345,8 +363,9 @@ impl Upstream {
         self.on_disconnected(None);
     }
 
-    fn on_connected(&self, connection: &ShardConnection) {
+    fn on_connected(&self, connection: &ShardConnection, session: Option<Session>) {
         self.connected.set(true);
+        self.queue.borrow_mut().on_connected(connection.n_calls, session);
         self.takes_compact_requests.set(connection.welcome.takes_compact_requests);
         self.sent_scripts.take();
         self.tls_failure.take();
@@ -439,51 +458,23 @@ impl Upstream {
         }
     }
 
-    /// Handles a lost connection by retrying each pending request if that is safe, and failing it
-    /// otherwise. If the shard may have crashed, `crashed_after` is when the connection was opened.
+    /// Hands the pending requests to a [`LostConnection`].
     fn on_disconnected(&self, crashed_after: Option<Instant>) {
         if let Some(mut incoming) = self.incoming.take() {
             incoming.release();
         }
         self.lock_waiters.take();
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
-        let retryable = lost.retryable_reads();
-        for (request, retryable) in lost.sent.into_iter().zip(retryable) {
-            let outcome = if request.writes {
-                self.thread.counters.outcomes_unknown.add(1);
-                RequestOutcome::Reply(error_replies::outcome_unknown(&self.shard.name).into())
-            } else if retryable && let Some(connected_at) = crashed_after {
-                RequestOutcome::Crashed { shard: Arc::clone(&self.shard.name), connected_at }
-            } else if retryable {
-                RequestOutcome::Retry(WaitReason::ConnectionLost)
-            } else {
-                RequestOutcome::Reply(error_replies::reply_lost(&self.shard.name).into())
-            };
-            self.finish(request, outcome);
-        }
-        for request in lost.unsent {
-            let outcome = if request.is_abandoned() {
-                RequestOutcome::Reply(error_replies::error_reply(ABANDONED).into())
-            } else {
-                RequestOutcome::Retry(WaitReason::ConnectionLost)
-            };
-            self.finish(request, outcome);
-        }
+        let connection = LostConnection {
+            thread: Rc::clone(&self.thread),
+            shard: self.shard.clone(),
+            cluster_id: Arc::clone(&self.cluster_id),
+            crashed_after,
+            lost_at: self.thread.now(),
+        };
+        // Replies may have been delivered before the input turned out to be malformed.
         self.flush_clients();
-    }
-
-    fn finish(&self, request: PendingRequest, outcome: RequestOutcome) {
-        let Some(Destination { client, sequence, part }) = request.destination else { return };
-        if client.complete(sequence, part, outcome) {
-            self.to_flush.borrow_mut().push(client);
-        }
-    }
-
-    fn flush_clients(&self) {
-        let mut clients = self.to_flush.take();
-        clients.drain(..).for_each(|client| client.flush());
-        // Reuse the allocation.
-        self.to_flush.replace(clients);
+        connection.resolve(lost);
     }
 
     /// Passes all queued bytes to `socket` and marks them as written.

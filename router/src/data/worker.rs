@@ -186,6 +186,7 @@ impl Worker {
         let upstreams = upstreams.collect();
         self.upstreams.replace(upstreams);
         self.thread.key_hash.set(table.key_hash());
+        self.thread.shards.send_replace(table.shards.clone());
         self.table.replace(table);
         self.thread.reroute();
         self.retire(old);
@@ -242,6 +243,7 @@ impl Worker {
                 upstream.restart_timeouts(now);
             } else {
                 upstream.check_timeouts(now);
+                upstream.acknowledge(now);
             }
         }
         self.messaging.tick(now);

@@ -119,8 +119,8 @@ fn a_connection_that_ends_at_any_step_leaves_the_transaction_applied_once() {
 }
 
 #[test]
-fn an_unanswered_commit_without_a_decision_fails_only_the_writes_of_its_batch() {
-    let world = start(|_| {});
+fn a_commit_without_a_decision_or_a_receipt_fails_only_the_writes_of_its_batch() {
+    let world = World::start_without_receipts(3, |config| config.threads = 1);
     let mut client = world.client();
     world.shards[0].cut_at("RINGKV.TXN COMMIT", Cut::Executed);
     let write = format!("EVAL return(redis.call('INCR',KEYS[1])) 2 {} {}", key(0), key(1));

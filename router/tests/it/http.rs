@@ -211,6 +211,7 @@ fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
 #[test]
 fn a_write_to_an_unresponsive_shard_reports_an_unknown_outcome() {
     let world = World::start_with(2, |config| {
+        config.retry_timeout = Duration::from_secs(1);
         config.shard_timeout = Duration::from_millis(200);
         config.threads = 1;
     });

@@ -14,9 +14,9 @@ use crate::world::{World, key_in, part};
 const SHORT: Duration = Duration::from_millis(200);
 
 #[test]
-fn a_write_that_may_have_been_applied_is_never_sent_again() {
+fn without_receipts_a_write_that_may_have_been_applied_is_never_sent_again() {
     for (cut, value) in [(Cut::Executed, "x1"), (Cut::Unexecuted, "x")] {
-        let world = World::start(1);
+        let world = World::start_without_receipts(1, |_| {});
         let mut client = world.client();
         assert_eq!(client.call("SET a x"), "OK");
         world.shards[0].cut_at("APPEND a 1", cut);
@@ -58,7 +58,7 @@ fn commands_pending_at_bye_are_resent() {
 
 #[test]
 fn a_read_is_not_retried_if_it_could_observe_a_later_write_of_its_client() {
-    let world = World::start(1);
+    let world = World::start_without_receipts(1, |_| {});
     let mut client = world.client();
     assert_eq!(client.call("SET a x"), "OK");
     world.shards[0].cut_at("GET a", Cut::Unexecuted);
@@ -84,7 +84,10 @@ fn a_reply_does_not_wait_for_a_later_command_on_an_unresponsive_shard() {
 
 #[test]
 fn an_unresponsive_shard_times_out() {
-    let world = World::start_with(2, |config| config.shard_timeout = SHORT);
+    let world = World::start_with(2, |config| {
+        config.shard_timeout = SHORT;
+        config.retry_timeout = 5 * SHORT;
+    });
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
     until("the shard is connected", || client.call(&format!("SET {far} 0")) == "OK");
@@ -148,7 +151,7 @@ fn commands_time_out_if_a_shard_hangs_after_the_handshake() {
 
 #[test]
 fn a_full_shard_queue_times_out_with_the_shard_name() {
-    let world = World::start_with(1, |config| {
+    let world = World::start_without_receipts(1, |config| {
         config.upstream_queue_bytes_max = 10;
         config.retry_timeout = SHORT;
         config.threads = 1;
@@ -189,7 +192,7 @@ fn an_unowned_range_times_out_with_its_expected_owner() {
 fn reads_do_not_wait_for_the_fsync_of_other_clients_writes() {
     let world = World::launch(1, &Tls::default(), Durability::Always, |config| config.threads = 1);
     let shard = &world.shards[0];
-    until("there is a connection for reads", || shard.state().handshakes == 3);
+    until("there is a connection for reads", || shard.state().sessions >= 2);
     let (mut writer, mut reader) = (world.client(), world.client());
     until("the router is connected", || writer.call("SET a 1") == "OK");
 
@@ -216,5 +219,5 @@ fn mixed_reads_and_writes_stay_in_order() {
         }));
         keys.iter().for_each(|_| client.expect([&*old, "OK", &new]));
     }
-    until("there are connections for reads", || shard.state().handshakes == 5);
+    until("there are connections for reads", || shard.state().sessions >= 4);
 }

@@ -30,6 +30,7 @@ mod memory;
 mod pipeline;
 mod pressure;
 mod publishing;
+mod receipts;
 mod restoring;
 mod scripts;
 mod spanning;

@@ -59,6 +59,9 @@ pub(crate) struct State {
     pub(crate) held: usize,
     pub(crate) refusals: usize,
     pub(crate) resumes: usize,
+    /// How often the router has opened a session, and fetched receipts.
+    pub(crate) sessions: usize,
+    pub(crate) settlements: usize,
     /// Selects the commands that wait in the proxy.
     holds: Option<fn(&CommandSpec) -> bool>,
     /// Whether watches wait in the proxy.

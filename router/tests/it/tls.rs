@@ -232,7 +232,7 @@ fn clients_do_not_notice_when_a_shard_starts_to_require_tls() {
         config.access.tls = at_router.clone();
     });
     let shard = &world.shards[0];
-    until("every thread is connected", || shard.state().handshakes == 3);
+    until("every thread is connected", || shard.state().handshakes >= 3);
     let stop = Arc::new(AtomicBool::new(false));
     let writers = [0, 1, 2].map(|writer| {
         let (mut client, stop) = (world.client(), Arc::clone(&stop));

@@ -88,7 +88,7 @@ fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
 
 #[test]
 fn limits_and_failures_end_a_walk_with_a_clear_error() {
-    let world = World::start_with(2, |config| config.keys_reply_bytes_max = 500);
+    let world = World::start_without_receipts(2, |config| config.keys_reply_bytes_max = 500);
     let mut client = world.client();
     fill(&mut client);
     let reply = client.call("KEYS *");

@@ -84,6 +84,14 @@ impl World {
         Self::start_in(Feature::Summaries.version(), shard_count, configure)
     }
 
+    /// Starts a cluster that can still be rolled back to a release without receipts.
+    pub(crate) fn start_without_receipts(
+        shard_count: usize,
+        configure: impl FnOnce(&mut Config),
+    ) -> Self {
+        Self::start_in(ClusterVersion::V0_4, shard_count, configure)
+    }
+
     fn start_in(
         version: ClusterVersion,
         shard_count: usize,

@@ -9,6 +9,7 @@ mod documents;
 mod feeds;
 mod keyspace;
 mod rdb_input;
+mod receipts;
 mod renames;
 mod replication;
 mod scripts;
@@ -19,7 +20,7 @@ mod users;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 32] = [
+pub const TARGETS: [Target; 33] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
@@ -38,6 +39,7 @@ pub const TARGETS: [Target; 32] = [
     ("import_source", import::fuzzing::replies),
     ("kvcluster", operator::fuzzing::cluster),
     ("rdb_file", rdb_input::file),
+    ("receipts", receipts::slots),
     ("record", store::fuzzing::record),
     ("refusal", router::fuzzing::refusal),
     ("rename", renames::round_trip),

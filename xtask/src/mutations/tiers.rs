@@ -406,13 +406,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Bug::IntentsNotLoaded],
         &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
     ),
-    (
-        &[Bug::RetryUnknownCommit],
-        &[
-            Model("transaction-faults", "AtMostOnce"),
-            Simulation("transactions", "StrictlySerializable"),
-        ],
-    ),
+    (&[Bug::RetryUnknownCommit], &[Model("transaction-faults", "AtMostOnce")]),
     (
         &[
             Bug::ReadsNotConfirmed,
@@ -424,6 +418,26 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
             Bug::ExpiryAtLockTime,
         ],
         &[Simulation("transactions", "StrictlySerializable")],
+    ),
+    (
+        &[Bug::SettledSessionWrites, Bug::SettleBeforeCommit],
+        &[Unit("kvnode", "a_settlement_waits_for_the_writes_and_ends_them")],
+    ),
+    (
+        &[Bug::NoReceiptWithoutChange, Bug::ReceiptInLaterBatch],
+        &[Unit("kvnode", "a_write_and_its_receipt_are_committed_together")],
+    ),
+    (
+        &[Bug::DroppedReceiptMeansNoEffect],
+        &[Unit("receipts", "a_settlement_never_contradicts_the_committed_writes")],
+    ),
+    (
+        &[Bug::ForgottenSessionHadNoEffect],
+        &[Unit("receipts", "a_closed_session_is_forgotten_after_its_retention")],
+    ),
+    (
+        &[Bug::CommandsPassSettlement],
+        &[Unit("router", "new_commands_wait_until_the_lost_ones_are_settled")],
     ),
     (&[Bug::UpgradeKeepsReaders], &[Model("transaction-contention", "StrictlySerializable")]),
     (

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use receipts::SessionId;
 use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
@@ -25,6 +26,12 @@ pub struct Session {
     pub runs_transactions: bool,
     /// Whether that router takes the shard's time in microseconds.
     pub reads_micros: bool,
+    /// The session under which that router's writes get receipts, once it has opened one.
+    pub receipts: Option<SessionId>,
+    /// How many requests have been decoded.
+    pub n_requests: u64,
+    /// The number of the request that is running, counted from 0.
+    pub request_number: u64,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
@@ -42,6 +49,9 @@ impl Session {
             is_router: false,
             runs_transactions: false,
             reads_micros: false,
+            receipts: None,
+            n_requests: 0,
+            request_number: 0,
             router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
             arrived_by: Cell::new(None),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::Change;
 use planted::Bug;
 use tokio::time::Instant;
 
@@ -21,6 +22,8 @@ pub(super) struct SealedBatch {
     pub(super) ops: Arc<Vec<Op>>,
     /// The metadata that it writes, if any. A marker comes last.
     pub(super) meta: Option<Arc<[(MetaKey, Bytes)]>>,
+    /// Its changes to the stored receipts, if any.
+    pub(super) receipts: Option<Arc<[Change]>>,
     pub(super) n_bytes: usize,
 }
 

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use engine::{Change, ColumnFamily, LogMarker, TRIMMED_AT_KEY};
+use receipts::{Ledger, SlotChange};
 
 use super::{Slice, Store, StoreError};
 
@@ -13,6 +14,8 @@ const NOTE_PREFIX: &[u8] = b"note/";
 /// Key prefix of the stored counts of the slices. The slice's number follows, in two big-endian
 /// bytes. The prefix alone is the key of the writes that those counts lack.
 const TALLY_PREFIX: &[u8] = b"tally/";
+/// Key prefix of the slots of the [`Ledger`]. The slot's number follows, in eight big-endian bytes.
+const RECEIPTS_PREFIX: &[u8] = b"receipts/";
 
 /// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +103,16 @@ impl Store {
         self.commit_with(|_| Ok(changes))
     }
 
+    /// Reads the committed sessions and receipts. If that fails, they are forgotten.
+    pub(super) fn load_receipts(&self) -> Ledger {
+        let read = |slot| self.engine.get(ColumnFamily::Meta, &receipts_key(slot)).transpose();
+        let values: Result<Vec<Bytes>, StoreError> = (0..).map_while(read).collect();
+        Ledger::load(&values.unwrap_or_else(|error| {
+            error.log_or_exit("cannot read the receipts of recent writes");
+            vec![Bytes::new()]
+        }))
+    }
+
     /// Reads the handoff note with this name.
     pub fn note(&self, name: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.engine.get(ColumnFamily::Meta, &note_key(name))
@@ -113,4 +126,15 @@ impl Store {
 
 pub(super) fn note_key(name: &[u8]) -> Bytes {
     [NOTE_PREFIX, name].concat().into()
+}
+
+fn receipts_key(slot: usize) -> Bytes {
+    [RECEIPTS_PREFIX, &(slot as u64).to_be_bytes()].concat().into()
+}
+
+pub(super) fn receipts_change((slot, value): SlotChange) -> Change {
+    match value {
+        Some(value) => Change::Put(ColumnFamily::Meta, receipts_key(slot), value),
+        None => Change::Remove(ColumnFamily::Meta, receipts_key(slot)),
+    }
 }

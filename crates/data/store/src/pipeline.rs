@@ -408,6 +408,9 @@ impl Pipeline {
 
     fn changes(&self, batches: &[SealedBatch]) -> Vec<Change> {
         let mut changes = self.records.changes(batches.iter().flat_map(|batch| &*batch.ops));
+        for receipts in batches.iter().filter_map(|batch| batch.receipts.as_deref()) {
+            changes.extend_from_slice(receipts);
+        }
         for (key, value) in batches.iter().filter_map(|batch| batch.meta.as_deref()).flatten() {
             changes.push(Change::Put(ColumnFamily::Meta, key.key().into(), value.clone()));
         }

@@ -6,11 +6,13 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::LogMarker;
+use engine::{Change, LogMarker};
+use receipts::Ledger;
 use ring::{DatabaseSet, RingRange};
 
 use super::commit_queue::SealedBatch;
 use super::databases::HeaderScan;
+use super::meta::receipts_change;
 use super::record::key_range;
 use super::{
     BatchNo, BlockingLimit, Flushes, MetaKey, Op, ReadMode, Record, RecordHeader, RecordKey,
@@ -34,6 +36,8 @@ pub struct Writer {
     flushes: Flushes,
     /// The batch that last changed `flushes`, or 0.
     flushes_batch: BatchNo,
+    receipts: Ledger,
+    n_effects: u64,
 }
 
 struct Pending {
@@ -48,6 +52,8 @@ impl Writer {
     pub(super) fn new(store: Store, flushes: Flushes) -> Self {
         let (overlay, sealed) = (BTreeMap::new(), VecDeque::new());
         Self {
+            receipts: store.load_receipts(),
+            n_effects: 0,
             store,
             overlay,
             open_batch_no: 1,
@@ -64,6 +70,24 @@ impl Writer {
     #[inline]
     pub const fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Returns the routers' sessions. Each batch stores the receipts recorded before it is sealed.
+    #[inline]
+    pub const fn receipts(&mut self) -> &mut Ledger {
+        &mut self.receipts
+    }
+
+    /// Returns a counter that increases with every write.
+    #[inline]
+    pub const fn n_effects(&self) -> u64 {
+        self.n_effects
+    }
+
+    /// Counts an effect outside the store as a write, so that its receipt gets a batch.
+    pub const fn note_effect(&mut self) {
+        self.n_effects += 1;
+        self.receipts.request_commit();
     }
 
     /// Returns the newest record of a key, and the number of the unreleased batch that wrote or
@@ -114,6 +138,7 @@ impl Writer {
     /// Adds flushes to the open batch, and returns a batch by which they are committed. All later
     /// writes must have higher versions.
     pub fn add_flushes(&mut self, added: &Flushes) -> BatchNo {
+        self.n_effects += 1;
         self.set_flushes(self.flushes.union(added));
         self.last_batch()
     }
@@ -143,12 +168,16 @@ impl Writer {
 
     #[inline]
     fn is_open_batch_empty(&self) -> bool {
-        self.ops.is_empty() && self.meta.is_empty() && self.flushes_batch != self.open_batch_no
+        self.ops.is_empty()
+            && self.meta.is_empty()
+            && self.flushes_batch != self.open_batch_no
+            && !self.receipts.needs_commit()
     }
 
     /// Adds an operation to the open batch.
     #[inline]
     pub fn write(&mut self, mut op: Op) {
+        self.n_effects += 1;
         let earlier = self.overlay.get_mut(op.key());
         if let Some(Pending { written: Written::Record(record), .. }) = earlier.as_deref() {
             op = op.with_value_of(Some(record));
@@ -230,19 +259,31 @@ impl Writer {
         if self.is_open_batch_empty() {
             return None;
         }
-        let n_bytes = self.ops.iter().map(Op::n_bytes).sum();
+        let receipts = self.seal_receipts();
+        let receipt_bytes: usize = receipts.iter().flat_map(|it| &**it).map(Change::n_bytes).sum();
+        self.n_pending_bytes += receipt_bytes;
+        let n_bytes = self.ops.iter().map(Op::n_bytes).sum::<usize>() + receipt_bytes;
         let ops = Arc::new(std::mem::take(&mut self.ops));
         let no = self.open_batch_no;
         if self.flushes_batch == no {
             self.meta.insert(0, (MetaKey::Flushes, self.flushes.encode()));
         }
         let meta = (!self.meta.is_empty()).then(|| std::mem::take(&mut self.meta).into());
-        let batch = SealedBatch { no, ops, meta, n_bytes };
+        let batch = SealedBatch { no, ops, meta, receipts, n_bytes };
         self.open_batch_no += 1;
         self.sealed.push_back(batch.clone());
         self.store.0.pipeline.submit(batch, blocking);
         self.forget_released();
         Some(no)
+    }
+
+    fn seal_receipts(&mut self) -> Option<Arc<[Change]>> {
+        // What is left of the disk is for deletions.
+        if self.receipts.has_pending() && self.store.is_disk_exhausted() {
+            self.receipts.suspend();
+        }
+        let changes = self.receipts.seal();
+        (!changes.is_empty()).then(|| changes.into_iter().map(receipts_change).collect())
     }
 
     /// Returns the memory used by unreleased writes. The caller must limit it with backpressure.

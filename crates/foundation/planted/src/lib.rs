@@ -262,6 +262,20 @@ bugs! {
     FieldExpiryLostInTransfer = "field-expiry-lost-in-transfer",
     /// A change of the functions is acknowledged while routers still have leases on the old ones.
     AckBeforeCatalogSettles = "ack-before-catalog-settles",
+    /// A connection keeps writing after its router has settled its session.
+    SettledSessionWrites = "settled-session-writes",
+    /// A write that changes nothing gets no receipt.
+    NoReceiptWithoutChange = "no-receipt-without-change",
+    /// A write whose receipt was dropped to make room counts as not applied.
+    DroppedReceiptMeansNoEffect = "dropped-receipt-means-no-effect",
+    /// The writes of a session that the shard has forgotten count as not applied.
+    ForgottenSessionHadNoEffect = "forgotten-session-had-no-effect",
+    /// A receipt is stored in the batch after that of its write.
+    ReceiptInLaterBatch = "receipt-in-later-batch",
+    /// A shard returns receipts before their writes are committed.
+    SettleBeforeCommit = "settle-before-commit",
+    /// A client's new commands are sent while its lost ones are being settled.
+    CommandsPassSettlement = "commands-pass-settlement",
 
     // The remaining bugs exist only in the shards of `testing/model`; see `Bug::is_model_only`.
     /// Ownership decisions are persisted before the data that they depend on.

@@ -31,6 +31,8 @@ pub enum Feature {
     StoredCounts,
     /// Store formats 15 and 16: tables with compressed blocks.
     CompressedTables,
+    /// The stored replies to writes, which earlier releases would never delete.
+    Receipts,
 }
 
 impl Feature {
@@ -44,7 +46,7 @@ impl Feature {
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
             Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
-            Self::StoredCounts | Self::CompressedTables => ClusterVersion::V0_5,
+            Self::StoredCounts | Self::CompressedTables | Self::Receipts => ClusterVersion::V0_5,
         }
     }
 }

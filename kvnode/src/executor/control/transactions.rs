@@ -127,6 +127,7 @@ impl Executor {
     /// its transactions.
     pub(crate) fn forget_connection(&mut self, id: u64) {
         self.locks.unblock(id, RingRange::FULL);
+        self.data.writer.receipts().disconnect(id);
         if self.locks.participant.disconnect(LockWaiter::Router(id)) {
             self.report_transactions(since_boot());
         }

@@ -36,6 +36,8 @@ impl Executor {
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
             Id::RingkvScripts => Ok(digests::refuse(session, command)),
+            Id::RingkvSession => self.acknowledge(session, command),
+            Id::RingkvSettle => self.settle(session, command),
             Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),
             Id::RingkvWatch => Ok(CommandOutcome::WatchView(
                 parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,

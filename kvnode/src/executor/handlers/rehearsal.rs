@@ -66,6 +66,7 @@ impl Executor {
         let outer = lookup(command.name())?;
         let reach = self.reach(session, outer.id);
         let invocation = Invocation { reach, ..Invocation::new(database, Prefetch::NotStarted) };
+        let recording = self.start_recording(session, spec).ok()?;
         let outcome = match spec.kind {
             Kind::Read | Kind::Write => self.run_keyed(session, invocation, &inner, spec),
             _ if spec.id == Id::RingkvExec => self.exec(session, invocation, &inner),
@@ -76,6 +77,9 @@ impl Executor {
             Err(NotRun::Failed(error)) => (error.into_reply(), 0),
             _ => return None,
         };
+        if let Some(recording) = recording {
+            self.record(recording, session, &finished.0);
+        }
         self.metrics.count_command(Some(outer.kind));
         Some(finished)
     }

@@ -121,9 +121,9 @@ impl Executor {
         if commits {
             transaction.commit();
         }
-        let depends_on = transaction.depends_on();
+        let mut depends_on = transaction.depends_on();
         if effects != Effects::Direct {
-            self.finish_publishing(commits);
+            depends_on = depends_on.max(self.finish_publishing(commits));
         }
         let result = match result {
             Ok(value) => Ok(value),

@@ -31,6 +31,7 @@ impl Connection {
             }
             let is_independent =
                 self.session.is_router && self.input.starts_with(overtaking::INDEPENDENT);
+            let number = self.session.n_requests;
             let Some(input) = self.decode().transpose() else { break };
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
@@ -40,7 +41,7 @@ impl Connection {
                 let keys = hints[n_hints..].iter().map(|read| &read.key);
                 if is_independent
                     && self.thread.recent_keys.borrow_mut().touch(keys)
-                    && self.overtake(command)
+                    && self.overtake(command, number)
                 {
                     hints.truncate(n_hints);
                     continue;
@@ -50,7 +51,7 @@ impl Connection {
                 }
             }
             let deadline = now + self.thread.config.hold_wait;
-            self.lookahead.push(Queued { input, prefetch_task, deadline });
+            self.lookahead.push(Queued { input, number, prefetch_task, deadline });
         }
         if !hints.is_empty() {
             self.thread.readers.hint(hints);
@@ -59,9 +60,11 @@ impl Connection {
     }
 
     /// Tries to run a command before those that are waiting. Returns whether it has run.
-    fn overtake(&mut self, command: &Command) -> bool {
+    fn overtake(&mut self, command: &Command, number: u64) -> bool {
         let mut executor = self.thread.executor.borrow_mut();
+        let held_number = std::mem::replace(&mut self.session.request_number, number);
         let finished = executor.overtake(&mut self.session, command);
+        self.session.request_number = held_number;
         if executor.has_open_writes() {
             self.thread.seal_soon();
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use resp::commands::Id;
 use resp::redis::Reply;
-use resp::{Command, CommandDecoder, Decoded, ReadAhead};
+use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
 use router_protocol::exec;
 use shard_api::delta::Tag;
 use store::BatchNo;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::super::held::{Held, is_cancelled_by_drain};
 use super::super::lookahead::{Lookahead, Queued};
-use super::super::prefetch;
+use super::super::prefetch::{self, PrefetchTask};
 use super::super::walk::walk;
 use super::{Connection, Turn, limits};
 use crate::executor::{CommandOutcome, Hold, Prefetch};
@@ -47,14 +47,7 @@ impl Connection {
             if !self.has_output_room() {
                 return Turn::Full;
             }
-            let (decoded, prefetch_task, read_deadline) = match self.lookahead.pop() {
-                Some(Queued { input, prefetch_task, deadline }) => (
-                    input.map(Some),
-                    prefetch_task,
-                    Some(deadline.max(Instant::now() + MIN_READ_WAIT)),
-                ),
-                None => (self.decode(), None, None),
-            };
+            let (decoded, prefetch_task, read_deadline) = self.next_request();
             let command = match decoded {
                 Ok(None) if self.read_ahead.refill(&mut self.input) => continue,
                 Ok(None) => return Turn::Done,
@@ -103,6 +96,20 @@ impl Connection {
             }
         }
         Turn::Yield
+    }
+
+    /// Takes the next request in turn. If it was decoded ahead, also returns its prefetch and the
+    /// deadline for that.
+    #[inline]
+    fn next_request(
+        &mut self,
+    ) -> (Result<Option<Decoded>, ProtocolError>, Option<PrefetchTask>, Option<Instant>) {
+        let Some(Queued { input, number, prefetch_task, deadline }) = self.lookahead.pop() else {
+            self.session.request_number = self.session.n_requests;
+            return (self.decode(), None, None);
+        };
+        self.session.request_number = number;
+        (input.map(Some), prefetch_task, Some(deadline.max(Instant::now() + MIN_READ_WAIT)))
     }
 
     pub(super) fn discard_input(&mut self) {

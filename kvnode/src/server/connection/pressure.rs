@@ -34,6 +34,7 @@ impl Connection {
             self.input = BytesMut::from(&self.input[..]);
             self.memory.end_request();
         }
+        self.session.n_requests += u64::from(matches!(decoded, Ok(Some(_))));
         if let Ok(Some(Decoded::Command(command))) = &mut decoded
             && command.name_is(digests::NAME)
             && self.session.is_router

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use net::{Stream, canonical};
@@ -132,10 +133,10 @@ impl Connection {
         }
     }
 
-    /// Whether the client has given up on a request that has been waiting since this time for an
+    /// Whether the client has given up on a request that has waited this long for an
     /// unavailable shard or key. If so, none of its commands starts any more.
-    pub(crate) fn gives_up_on(&mut self, waiting_since: Instant) -> bool {
-        if self.patience.gives_up_on(waiting_since) {
+    pub(crate) fn gives_up_after(&mut self, waited: Duration) -> bool {
+        if self.patience.gives_up_after(waited) {
             self.discard_input();
         }
         self.is_closed() || self.patience.has_given_up()

@@ -68,7 +68,7 @@ impl Pipeline {
 
 impl PipelineEntry {
     /// Whether this is a PUBLISH or SPUBLISH outside any script or transaction.
-    pub(super) const fn is_message(&self) -> bool {
+    pub(crate) const fn is_message(&self) -> bool {
         matches!(self.timing.command, Some(Id::Publish | Id::SPublish))
     }
 

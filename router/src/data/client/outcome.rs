@@ -64,19 +64,34 @@ impl ClientState {
             }
             RequestOutcome::Retry(reason) => self.requeue(position, part, reason),
             RequestOutcome::Dropped(n_bytes) => self.drop_reply(position, part, n_bytes),
-            RequestOutcome::Crashed { shard, connected_at } => {
+            RequestOutcome::Unknown(error) => self.apply_loss(position, part, error),
+            RequestOutcome::Crashed { shard, connected_at, lost_at } => {
                 let Some(entry) = self.pipeline.entry(position) else { return };
                 let now = self.thread.now();
                 let wait = entry.record_wait(WaitReason::ConnectionLost, now);
                 // Connections that were open at the first crash may have ended for the same reason.
-                if *wait.crashed_at.get_or_insert(now) >= connected_at {
+                if *wait.crashed_at.get_or_insert(lost_at) >= connected_at {
                     self.requeue(position, part, WaitReason::ConnectionLost);
-                } else if let Work::Blocking(_) = entry.work {
-                    self.complete(position, may_have_crashed(&shard).into());
                 } else {
-                    self.apply_reply(position, part, may_have_crashed(&shard).into());
+                    let error = may_have_crashed(&shard, entry.writes());
+                    self.apply_loss(position, part, error);
                 }
             }
+        }
+    }
+
+    /// Fails a request that was lost with its shard. Workers exit if a blocking command fails, but
+    /// expect a failover to close their connection. That must not hide another command's outcome.
+    #[cold]
+    fn apply_loss(&mut self, position: usize, part: u32, error: Bytes) {
+        if self.pipeline.blocking_command(position).is_none() {
+            self.apply_reply(position, part, error.into());
+        } else if self.pipeline.len() > 1 || self.connection.has_input() {
+            self.complete(position, error.into());
+        } else {
+            self.thread.counters.blocked_clients_disconnected.add(1);
+            self.connection.discard_input();
+            self.complete(position, Bytes::new().into());
         }
     }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A client has timed out if it was silent for this long before its input ended.
-const MIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// A client has timed out if it was silent for this long before its input ended. A long stall of
+/// the router itself counts as one tick of its clock, which is shorter.
+const MIN_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// The error for a command that is dropped because its client has timed out.
 pub(crate) const ABANDONED: &str = "TRYAGAIN the connection was closed while a command was \
@@ -22,9 +23,9 @@ pub(crate) enum Patience {
     Unknown,
     /// The router has been reading in vain since this time.
     Silent(Instant),
-    /// The input ended at this time, after a silence.
-    TimedOut(Instant),
-    /// The client has timed out while one of its requests was waiting.
+    /// The input has ended after a silence.
+    TimedOut,
+    /// The client has timed out, and one of its requests has waited for a shard or a key.
     GaveUp,
 }
 
@@ -45,13 +46,13 @@ impl Patience {
 
     pub(super) fn on_end_of_input(&mut self, now: Instant) {
         if matches!(*self, Self::Silent(since) if since + MIN_TIMEOUT <= now) {
-            *self = Self::TimedOut(now);
+            *self = Self::TimedOut;
         }
     }
 
-    /// Returns true, at most once, if this wait has made the client time out.
-    pub(super) fn gives_up_on(&mut self, waiting_since: Instant) -> bool {
-        let gives_up = matches!(*self, Self::TimedOut(at) if waiting_since + MIN_TIMEOUT <= at);
+    /// Returns true, at most once, if a request's wait explains the client's timeout.
+    pub(super) fn gives_up_after(&mut self, waited: Duration) -> bool {
+        let gives_up = matches!(self, Self::TimedOut) && waited >= MIN_TIMEOUT;
         if gives_up {
             *self = Self::GaveUp;
         }
@@ -64,32 +65,4 @@ impl Patience {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// All times are in milliseconds. The last input arrives at `input`, and ends at 1,000.
-    fn gives_up(waiting_since: u64, input: u64, pauses: bool) -> bool {
-        let start = Instant::now();
-        let at = |millis| start + Duration::from_millis(millis);
-        let mut patience = Patience::default();
-        patience.listen(at(0));
-        patience.stop_listening();
-        patience.listen(at(input));
-        if pauses {
-            patience.stop_listening();
-        }
-        patience.listen(at(1_000));
-        patience.on_end_of_input(at(1_000));
-        patience.stop_listening();
-        assert_eq!(patience.gives_up_on(at(waiting_since)), patience.has_given_up());
-        patience.has_given_up()
-    }
-
-    #[test]
-    fn only_a_client_that_was_silent_during_the_wait_has_given_up() {
-        assert!(gives_up(900, 900, false));
-        assert!(!gives_up(0, 901, false), "it has closed right after sending");
-        assert!(!gives_up(901, 0, false), "it has closed for another reason");
-        assert!(!gives_up(0, 0, true), "its input may have ended long ago");
-    }
-}
+mod tests;

@@ -10,6 +10,7 @@ use resp::redis::{RESTORING, Reply};
 use ring::Feature;
 use router_protocol::MARKER_DATABASE;
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 use super::DispatchContext;
 use super::pubsub::check_messaging;
@@ -17,7 +18,10 @@ use super::send::{Sender, complete_later};
 use super::spanning::request_of;
 use super::transaction::split;
 use crate::commands::blocking::Step;
-use crate::data::client::{ABANDONED, Action, ClientState, PipelineEntry, Scope, Waiter, Work};
+use crate::data::client::{
+    ABANDONED, Action, ClientState, Connection, PipelineEntry, Scope, Waiter, Work,
+};
+use crate::data::thread::Thread;
 use crate::data::worker::Worker;
 use crate::error_replies::crossslot;
 use crate::memory::RETRY_DELAY;
@@ -110,25 +114,7 @@ impl ClientState {
         if let Some(n_bytes @ 1..) = entry.wait.as_ref().map(|wait| wait.dropped_bytes) {
             return self.repeat(position, n_bytes, ctx);
         }
-        // Checking here also covers a command that arrived before the first routing table. The
-        // restore itself writes through `POST /pipeline`, and its libraries go beside the markers.
-        let error = if self.thread.is_restoring.get()
-            && !self.connection.is_pipeline()
-            && entry.database != MARKER_DATABASE
-            && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
-        {
-            Some(RESTORING.to_owned())
-        } else if self.connection.patience.has_given_up() {
-            Some(ABANDONED.to_owned())
-        } else if let Some(wait) = &entry.wait
-            && (wait.since + entry.timeout(self.thread.retry_timeout()) <= ctx.now
-                || self.connection.gives_up_on(wait.since))
-        {
-            Some(wait.reason.error(ctx.now - wait.since))
-        } else {
-            None
-        };
-        if let Some(error) = error {
+        if let Some(error) = refusal(entry, &mut self.connection, &self.thread, ctx.now) {
             return self.give_up(position, error);
         }
         let is_task = matches!(entry.work, Work::Task(_));
@@ -458,6 +444,33 @@ impl ClientState {
         waiter.shards().iter().for_each(|shard| worker.messaging.cancel(waiter.id(), shard));
         self.thread.router.blocked_clients.remove(self.session.id());
     }
+}
+
+/// The error for a command that must not be sent any more.
+#[inline]
+fn refusal(
+    entry: &PipelineEntry,
+    connection: &mut Connection,
+    thread: &Thread,
+    now: Instant,
+) -> Option<String> {
+    // Checking here also covers a command that arrived before the first routing table. The restore
+    // itself writes through `POST /pipeline`, and its libraries go beside the markers.
+    if thread.is_restoring.get()
+        && !connection.is_pipeline()
+        && entry.database != MARKER_DATABASE
+        && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
+    {
+        return Some(RESTORING.to_owned());
+    }
+    if connection.patience.has_given_up() {
+        return Some(ABANDONED.to_owned());
+    }
+    let wait = entry.wait.as_ref()?;
+    let waited = now - wait.since;
+    let is_over =
+        waited >= entry.timeout(thread.retry_timeout()) || connection.gives_up_after(waited);
+    is_over.then(|| wait.reason.error(waited))
 }
 
 /// Turns an atomic command into a transaction if its keys no longer have one owner.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use resp::redis::SLOW_THRESHOLD;
+use resp::redis::{ErrorKind, SLOW_THRESHOLD};
 use runner::{Body, Request};
 
 use crate::commands::request::ClientRequest;
@@ -20,6 +20,12 @@ use crate::data::worker::Worker;
 /// the client.
 pub(crate) fn deliver(to: &Destination, completion: Completion) -> bool {
     let outcome = match completion {
+        // A nominee passes on its own failures as replies.
+        Completion::Ran(error) | Completion::Failed(error)
+            if ErrorKind::of_frame(&error) == Some(ErrorKind::OutcomeUnknown) =>
+        {
+            RequestOutcome::Unknown(error)
+        }
         Completion::Ran(reply) => {
             let duration = time_since_read(to);
             if duration >= SLOW_THRESHOLD {

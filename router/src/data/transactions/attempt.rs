@@ -29,7 +29,7 @@ use super::Transactions;
 use super::cause::Cause;
 use super::commit::Commit;
 use super::job::Job;
-use super::link::{Answer, Fault};
+use super::link::{Answer, Fault, StepKind};
 use super::memory::{self, Reservation};
 use super::routes::{Peer, Routes, empty_lock};
 use super::scheduler::{Batch, HolderId, PATIENCE};
@@ -392,8 +392,9 @@ impl<'a> Attempt<'a> {
         standing.set(Standing::Locking);
         let link = &self.routes.peers[shard as usize].locks;
         let yields = rehearsal.is_some() && self.yields_to_nominees();
+        let kind = if yields { StepKind::YieldingLock } else { StepKind::Other };
         let Answer { result, contended, nominations } =
-            link.send(self.id, lock.encode(self.id), yields).await;
+            link.send(self.id, lock.encode(self.id), kind).await;
         self.service.learn(&nominations);
         if let Some(point) = contended {
             self.service.record_conflict(keys_of(lock).filter(|key| key.point() == point));

@@ -10,7 +10,7 @@ use ring::{Feature, KeyHash};
 use runner::Verdict;
 use shell::backoff::Backoff;
 use shell::clock::since_boot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use transactions::{CommitOutcome, LockMode, Priority};
 
 use super::attempt::{AbortReason, Attempt};
@@ -46,7 +46,9 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
         let completions = batch.entries.iter().map(|entry| failed(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
     };
-    if batch.entries.iter().any(|entry| is_abandoned(entry) || is_obsolete(&service, &entry.job)) {
+    if batch.entries.iter().any(|Entry { job, delayed_since, .. }| {
+        delayed_since.is_some_and(|since| is_abandoned(job, since)) || is_obsolete(&service, job)
+    }) {
         let returned = |job: &Job| is_obsolete(&service, job).then_some(Completion::Returned);
         let completions = batch.entries.iter().map(|entry| returned(&entry.job)).collect();
         return finish(&service, holder, batch.entries, completions);
@@ -111,12 +113,9 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
     Some(memory)
 }
 
-/// Whether the client has given up on a request that is delayed. That makes it obsolete.
-fn is_abandoned(entry: &Entry<Job>) -> bool {
-    let (Origin::Client(to), Some(since)) = (&entry.job.origin, entry.delayed_since) else {
-        return false;
-    };
-    to.client.state.borrow_mut().connection.gives_up_on(since)
+/// Whether the client has given up on a request that is waiting. That makes it obsolete.
+pub(super) fn is_abandoned(job: &Job, waiting_since: Instant) -> bool {
+    matches!(&job.origin, Origin::Client(to) if to.client.gives_up_on(waiting_since))
 }
 
 /// Whether the client has gone, the request must return to the worker that has forwarded it, or

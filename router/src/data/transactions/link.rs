@@ -14,9 +14,10 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use receipts::{Fate, Session, Settle};
 use resp::redis::ErrorKind;
 use resp::{PIECE_BYTES, Value};
-use ring::{Point, RingRange};
+use ring::{Feature, Point, RingRange};
 use router_protocol::wakeup::Wakeup;
 use router_protocol::{BYE, LEAVING, RangeRefusal};
 use shell::backoff::Backoff;
@@ -26,6 +27,7 @@ use transactions::{Failure, Nomination, Response, TransactionId, take_nomination
 
 use super::cause::Cause;
 use crate::data::output::Output;
+use crate::data::receipts::{dial, settle};
 use crate::data::thread::Thread;
 use crate::data::upstream::MOVED_TIMEOUT;
 use crate::error_replies::unreachable;
@@ -65,13 +67,23 @@ pub(super) struct Answer {
     pub(super) nominations: Vec<Nomination>,
 }
 
+/// The steps that the link treats specially.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StepKind {
+    /// A LOCK that does not wait if another worker is the nominee of one of its keys.
+    YieldingLock,
+    /// A COMMIT, whose receipt is fetched if the connection is lost.
+    Commit,
+    Other,
+}
+
 struct Step {
     id: TransactionId,
     frame: Bytes,
     sender: oneshot::Sender<Answer>,
     contended: Option<Point>,
     nominations: Vec<Nomination>,
-    yields: bool,
+    kind: StepKind,
 }
 
 impl Step {
@@ -92,6 +104,9 @@ struct Steps {
     queued: BTreeMap<TransactionId, Step>,
     /// The total size of the pending steps after the first.
     later_bytes: usize,
+    /// How many requests the connection has had before the pending ones.
+    n_answered: u64,
+    session: Option<Session>,
 }
 
 enum State {
@@ -115,10 +130,17 @@ pub(super) struct Link {
     progress_at: Cell<Instant>,
     timeout: Cell<Duration>,
     is_retired: Cell<bool>,
+    /// Whether the link carries commits, and so needs a session.
+    commits: bool,
 }
 
 impl Link {
-    pub(super) fn new(shard: ShardInfo, cluster_id: Arc<str>, thread: Rc<Thread>) -> Rc<Self> {
+    pub(super) fn new(
+        shard: ShardInfo,
+        cluster_id: Arc<str>,
+        thread: Rc<Thread>,
+        commits: bool,
+    ) -> Rc<Self> {
         Rc::new(Self {
             shard,
             cluster_id,
@@ -128,6 +150,7 @@ impl Link {
             progress_at: Cell::new(thread.now()),
             timeout: Cell::new(thread.config.shard_timeout),
             is_retired: Cell::new(false),
+            commits,
             thread,
         })
     }
@@ -171,20 +194,19 @@ impl Link {
         steps.queued.get(&id).or_else(|| steps.pending.iter().rfind(|it| it.id == id))?.contended
     }
 
-    /// Sends a step, whether or not its answer is awaited. All ready tasks share one write. A LOCK
-    /// that `yields` does not wait if another worker is the nominee of one of its keys.
+    /// Sends a step, whether or not its answer is awaited. All ready tasks share one write.
     pub(super) fn send(
         self: &Rc<Self>,
         id: TransactionId,
         frame: Bytes,
-        yields: bool,
+        kind: StepKind,
     ) -> impl Future<Output = Answer> + use<> {
         if matches!(*self.state.borrow(), State::Unused) {
             self.state.replace(State::Connecting);
             tokio::task::spawn_local(Rc::clone(self).run());
         }
         let (sender, answer) = oneshot::channel();
-        self.push(Step { id, frame, sender, contended: None, nominations: Vec::new(), yields });
+        self.push(Step { id, frame, sender, contended: None, nominations: Vec::new(), kind });
         async {
             answer.await.unwrap_or_else(|_| Answer {
                 result: Err(Failure::Unknown(CONNECTION_LOST.into())),
@@ -247,15 +269,37 @@ impl Link {
         }
         let queued = std::mem::take(&mut self.steps.borrow_mut().queued);
         queued.into_values().for_each(|step| self.ask_again(step));
+        if self.check_open().is_ok() && self.thread.allows(Feature::Receipts) {
+            self.acknowledge();
+        }
+    }
+
+    /// Lets the shard delete the receipts of the steps that have their answers.
+    fn acknowledge(&self) {
+        let acknowledgement = {
+            let Steps { session, n_answered, pending, .. } = &mut *self.steps.borrow_mut();
+            let next = *n_answered + pending.len() as u64;
+            session.as_mut().and_then(|session| session.acknowledge(*n_answered, next))
+        };
+        let Some(frame) = acknowledgement.map(|it| it.command().into_raw()) else { return };
+        let (id, sender, kind) = (TransactionId(0), oneshot::channel().0, StepKind::Other);
+        self.push(Step { id, frame, sender, contended: None, nominations: Vec::new(), kind });
     }
 
     /// The worker's other connection to the shard logs the failures.
     async fn run(self: Rc<Self>) {
         let mut dialer = Dialer::new(&self.thread.config, self.thread.reply_limits(), BACKOFF);
         while !self.is_retired.get() {
-            let cause = match dialer.dial(&self.shard, &self.cluster_id).await {
-                Ok(mut connection) => {
+            let dialed = if self.commits {
+                dial(&dialer, &self.thread, &self.shard, &self.cluster_id).await
+            } else {
+                dialer.dial(&self.shard, &self.cluster_id).await.map(|it| (it, None))
+            };
+            let cause = match dialed {
+                Ok((mut connection, session)) => {
                     dialer.reset();
+                    self.steps.borrow_mut().session = session;
+                    self.steps.borrow_mut().n_answered = connection.n_calls;
                     self.state.replace(State::Connected);
                     self.progress_at.set(self.thread.now());
                     let end = poll_fn(|cx| self.poll(&mut connection, cx)).await;
@@ -277,17 +321,44 @@ impl Link {
 
     /// Fails all steps. Those that were written in full may have run if the connection `is_broken`.
     fn fail_all(&self, cause: &Cause, is_broken: bool) {
-        let Steps { output, pending, queued, .. } = self.steps.take();
+        let Steps { output, pending, queued, n_answered, session, .. } = self.steps.take();
+        let session = session.and_then(Session::id);
         let mut unwritten_bytes = output.len();
-        for step in pending.into_iter().rev() {
+        let mut commits = Vec::new();
+        for (index, step) in pending.into_iter().enumerate().rev() {
             let may_have_run = is_broken && unwritten_bytes == 0;
             unwritten_bytes = unwritten_bytes.saturating_sub(step.frame.len());
+            if may_have_run && step.kind == StepKind::Commit && session.is_some() {
+                commits.push((n_answered + index as u64, step));
+                continue;
+            }
             let failure = if may_have_run { Failure::Unknown } else { Failure::Refused };
             step.answer(Err(failure(cause.clone().into())));
         }
         for step in queued.into_values() {
             step.answer(Err(Failure::Refused(cause.clone().into())));
         }
+        if let Some(session) = session.filter(|_| !commits.is_empty()) {
+            self.settle(Settle { session, from: n_answered }, commits);
+        }
+    }
+
+    /// Answers lost commits, each with its request number, from their receipts.
+    fn settle(&self, request: Settle, commits: Vec<(u64, Step)>) {
+        let (thread, shard) = (Rc::clone(&self.thread), self.shard.clone());
+        let (cluster, silent_since) = (Arc::clone(&self.cluster_id), self.progress_at.get());
+        tokio::task::spawn_local(async move {
+            let settlement = settle(&thread, &shard, &cluster, request, silent_since).await;
+            for (number, step) in commits {
+                let result = match settlement.fate(number) {
+                    Fate::Answered(reply) => parse(&reply, &mut Vec::new()),
+                    Fate::NoEffect => Some(Err(Failure::Refused(CONNECTION_LOST.into()))),
+                    Fate::Applied | Fate::Unknown => None,
+                };
+                thread.counters.replies_recovered.add(usize::from(matches!(result, Some(Ok(_)))));
+                step.answer(result.unwrap_or(Err(Failure::Unknown(CONNECTION_LOST.into()))));
+            }
+        });
     }
 
     /// Returns `Ok` when the connection has ended without the shard running any pending step.
@@ -368,8 +439,9 @@ impl Link {
         let steps = &mut *self.steps.borrow_mut();
         let step = steps.pending.pop_front().ok_or_else(|| unexpected_reply(frame))?;
         steps.later_bytes -= steps.pending.front().map_or(0, |next| next.frame.len());
-        let yields =
-            step.yields && nominations.iter().any(|it| it.nominee.worker != self.thread.id);
+        steps.n_answered += 1;
+        let yields = step.kind == StepKind::YieldingLock
+            && nominations.iter().any(|it| it.nominee.worker != self.thread.id);
         let step = Step { nominations, ..step };
         if !yields && let Ok(Response::Queued(contended)) = result {
             steps.queued.insert(step.id, Step { contended, ..step });
@@ -386,7 +458,10 @@ fn parse(
     nominations: &mut Vec<Nomination>,
 ) -> Option<Result<Response, Failure<Fault>>> {
     let Some(kind) = ErrorKind::of_frame(reply) else {
-        let Value::Bulk(Some(mut payload)) = Value::parse(reply).ok()? else { return None };
+        let Value::Bulk(Some(mut payload)) = Value::parse(reply).ok()? else {
+            // This answers an acknowledgement.
+            return (reply == "+OK\r\n").then_some(Ok(Response::Done));
+        };
         *nominations = take_nominations(&mut payload)?;
         return Response::decode(&payload).map(Ok);
     };

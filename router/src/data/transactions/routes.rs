@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use transactions::{Lock, LockMode, LockOptions, Priority, Request, TransactionId};
 
 use super::cause::Cause;
-use super::link::{Answer, Link};
+use super::link::{Answer, Link, StepKind};
 use crate::data::thread::Thread;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::routing::wait_reason::WaitReason;
@@ -67,7 +67,12 @@ impl Peer {
             | Request::Resolve { .. } => true,
         };
         let link = if is_durable { &self.durable } else { &self.locks };
-        link.send(id, request.encode(id), false)
+        let is_commit = matches!(request, Request::Commit { .. });
+        link.send(
+            id,
+            request.encode(id),
+            if is_commit { StepKind::Commit } else { StepKind::Other },
+        )
     }
 }
 
@@ -85,8 +90,10 @@ impl Routes {
         let is_same_cluster = self.table.cluster_id == table.cluster_id;
         let peer = |shard: &ShardInfo| {
             let known = self.peers.iter().find(|peer| is_same_cluster && peer.shard() == shard);
-            let link = || Link::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread));
-            known.cloned().unwrap_or_else(|| Peer { locks: link(), durable: link() })
+            let link = |commits| {
+                Link::new(shard.clone(), table.cluster_id.clone(), Rc::clone(thread), commits)
+            };
+            known.cloned().unwrap_or_else(|| Peer { locks: link(false), durable: link(true) })
         };
         Self { peers: table.shards.iter().map(peer).collect(), table }
     }

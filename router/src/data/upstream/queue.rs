@@ -6,11 +6,12 @@
 //! replies to all requests then pending (the barrier). Only then does it tell the shard to resume.
 //! Each client therefore sees all its refusals before it can send another command to the range.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use receipts::Session;
 use ring::{Point, RingRange};
 use router_protocol::overtaking;
 use tokio::time::Instant;
@@ -37,7 +38,7 @@ pub(crate) struct PendingRequest {
     /// Whether the reply must be dropped, because an earlier read of the client will be repeated.
     pub(crate) is_dropped: bool,
     queued_at: Instant,
-    /// How many requests were queued before this one.
+    /// How many requests precede this one on the connection.
     pub(crate) number: u64,
     /// The offset in the connection's byte stream at which the request ends.
     end_offset: u64,
@@ -46,8 +47,7 @@ pub(crate) struct PendingRequest {
 impl PendingRequest {
     /// Whether its client has given up on it. Only for a request whose shard is unavailable.
     pub(crate) fn is_abandoned(&self) -> bool {
-        let to = self.destination.as_ref();
-        to.is_some_and(|to| to.client.state.borrow_mut().connection.gives_up_on(self.queued_at))
+        self.destination.as_ref().is_some_and(|to| to.client.gives_up_on(self.queued_at))
     }
 
     fn is_from(&self, client: &Rc<Client>) -> bool {
@@ -72,29 +72,9 @@ pub(crate) struct LostRequests {
     pub(crate) sent: Vec<PendingRequest>,
     /// Requests that were not applied: not fully written, or still pending at `BYE`.
     pub(crate) unsent: Vec<PendingRequest>,
-}
-
-impl LostRequests {
-    /// Returns whether each sent request may be retried. Only reads may, and only if their client
-    /// sent no later write: that write may have been applied, and the read must not observe it.
-    pub(crate) fn retryable_reads(&self) -> Vec<bool> {
-        let mut writers = BTreeSet::new();
-        let mut retryable: Vec<bool> = self
-            .sent
-            .iter()
-            .rev()
-            .map(|request| {
-                let Some(destination) = &request.destination else { return false };
-                let client = Rc::as_ptr(&destination.client);
-                if request.writes {
-                    writers.insert(client);
-                }
-                !writers.contains(&client)
-            })
-            .collect();
-        retryable.reverse();
-        retryable
-    }
+    pub(crate) session: Option<Session>,
+    /// When the shard last made progress.
+    pub(crate) silent_since: Instant,
 }
 
 /// The pending requests and refused ranges of one connection.
@@ -114,6 +94,8 @@ pub(crate) struct Queue {
     last_progress_at: Instant,
     /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     has_received_bye: bool,
+    /// `None` while disconnected, or if the shard keeps no receipts.
+    session: Option<Session>,
 }
 
 impl Queue {
@@ -128,7 +110,29 @@ impl Queue {
             n_overtaken: 0,
             last_progress_at: now,
             has_received_bye: false,
+            session: None,
         }
+    }
+
+    /// Numbers the queued requests as the shard will, on a connection that has had `n_requests`.
+    pub(crate) fn on_connected(&mut self, n_requests: u64, session: Option<Session>) {
+        self.session = session;
+        self.n_queued = n_requests;
+        for request in &mut self.pending {
+            request.number = self.n_queued;
+            self.n_queued += 1;
+        }
+    }
+
+    /// Tells the shard which receipts it can delete. Returns whether it has queued a request.
+    pub(crate) fn acknowledge(&mut self, now: Instant) -> bool {
+        let (unanswered, next) = (self.lowest_unanswered(), self.n_queued);
+        let due = self.session.as_mut().and_then(|session| session.acknowledge(unanswered, next));
+        due.inspect(|it| self.push(it.command().raw(), None, false, now)).is_some()
+    }
+
+    fn lowest_unanswered(&self) -> u64 {
+        self.pending.front().map_or(self.n_queued, |request| request.number)
     }
 
     /// Whether the point is in a refused range.
@@ -274,7 +278,7 @@ impl Queue {
             return;
         }
         let mut resumed = Vec::new();
-        let oldest = self.pending.front().map_or(self.n_queued, |request| request.number);
+        let oldest = self.lowest_unanswered();
         self.refused.retain(|refused| {
             let reached = refused.barrier <= oldest;
             if reached {
@@ -297,9 +301,30 @@ impl Queue {
         (!self.pending.is_empty()).then_some(self.last_progress_at)
     }
 
-    /// Whether a client has given up on its request. Must only be called while disconnected.
-    pub(crate) fn has_abandoned_requests(&self) -> bool {
-        self.pending.iter().any(PendingRequest::is_abandoned)
+    /// Removes the requests that match. Must only be called while disconnected.
+    pub(crate) fn remove(
+        &mut self,
+        matches: impl Fn(&PendingRequest) -> bool,
+    ) -> Vec<PendingRequest> {
+        let mut removed = Vec::new();
+        if !self.pending.iter().any(&matches) {
+            return removed;
+        }
+        let mut frames = self.output.take();
+        let mut offset = self.written_bytes;
+        self.queued_bytes = offset;
+        for request in std::mem::take(&mut self.pending) {
+            let len = request.end_offset - std::mem::replace(&mut offset, request.end_offset);
+            let frame = frames.split_to(usize::try_from(len).unwrap_or(frames.len()));
+            if matches(&request) {
+                removed.push(request);
+            } else {
+                self.output.push(&frame);
+                self.queued_bytes += len;
+                self.pending.push_back(PendingRequest { end_offset: self.queued_bytes, ..request });
+            }
+        }
+        removed
     }
 
     /// Removes the requests queued at or before `limit`. Must only be called while disconnected.
@@ -321,7 +346,7 @@ impl Queue {
             !old.has_received_bye && request.end_offset <= old.written_bytes
         };
         let (sent, unsent) = old.pending.into_iter().partition(may_be_applied);
-        LostRequests { sent, unsent }
+        LostRequests { sent, unsent, session: old.session, silent_since: old.last_progress_at }
     }
 }
 

@@ -10,8 +10,10 @@ use router_protocol::{BYE, RangeRefusal, digests, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};
+use super::queue::{Destination, PendingRequest};
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
 use crate::routing::wait_reason::WaitReason;
+use crate::shard_connection::unexpected_reply;
 
 impl Upstream {
     /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
@@ -85,8 +87,7 @@ impl Upstream {
         if let RequestOutcome::Reply(reply) = &outcome {
             let start = reply.start();
             let Some(to) = &request.destination else {
-                let failed = || io::Error::other("the shard failed to resume a range");
-                return if start.starts_with(b"+") { Ok(()) } else { Err(failed()) };
+                return if start.starts_with(b"+") { Ok(()) } else { Err(unexpected_reply(start)) };
             };
             if start.starts_with(b"-")
                 && let Some(refusal) = RangeRefusal::parse(start)
@@ -116,6 +117,20 @@ impl Upstream {
         }
         self.finish(request, outcome);
         Ok(())
+    }
+
+    pub(super) fn finish(&self, request: PendingRequest, outcome: RequestOutcome) {
+        let Some(Destination { client, sequence, part }) = request.destination else { return };
+        if client.complete(sequence, part, outcome) {
+            self.to_flush.borrow_mut().push(client);
+        }
+    }
+
+    pub(super) fn flush_clients(&self) {
+        let mut clients = self.to_flush.take();
+        clients.drain(..).for_each(|client| client.flush());
+        // Reuse the allocation.
+        self.to_flush.replace(clients);
     }
 }
 

@@ -91,6 +91,13 @@ impl Connection<'_> {
     async fn handle(&mut self, command: &Command) -> Option<()> {
         let proxy = self.proxy;
         let spec = lookup(command.name()).expect("a known command");
+        if spec.id == Id::RingkvSession {
+            let reply = self.forward(command).await?;
+            self.to_router.extend_from_slice(&reply);
+            let acknowledgement = receipts::Acknowledgement::parse(command).expect("well-formed");
+            proxy.state().sessions += usize::from(acknowledgement.number == 1);
+            return Some(());
+        }
         if spec.id == Id::RingkvWatch {
             proxy.changes.subscribe().wait_for(|_| !proxy.state().holds_watches).await.ok()?;
             return self.watch(shard_api::view::parse_watch(command).expect("a view")).await;
@@ -116,9 +123,9 @@ impl Connection<'_> {
         if let Some(refusal) = self.scripted_refusal(spec.id, command) {
             proxy.state().refusals += 1;
             self.refused = self.refused.union(&refusal.range().into());
-            encode::error(&mut self.to_router, &refusal.text_for_router());
+            self.refuse(&refusal.text_for_router()).await?;
         } else if proxy.state().is_old_release && text.ends_with(" OLD") {
-            encode::error(&mut self.to_router, SYNTAX_ERROR);
+            self.refuse(SYNTAX_ERROR).await?;
         } else {
             let mut reply = self.forward(command).await?;
             if spec.id == Id::RingkvHello && proxy.state().is_old_release {
@@ -130,6 +137,13 @@ impl Connection<'_> {
             }
             self.to_router.extend_from_slice(&reply);
         }
+        Some(())
+    }
+
+    /// Answers in place of the shard, which must still count the request.
+    async fn refuse(&mut self, error: &str) -> Option<()> {
+        self.forward(&Command::new(&["PING"])).await?;
+        encode::error(&mut self.to_router, error);
         Some(())
     }
 
@@ -154,6 +168,7 @@ impl Connection<'_> {
                 self.refused = self.refused.subtract(&range.into());
                 state.resumes += 1;
             }
+            Id::RingkvSettle => state.settlements += 1,
             // The overview reads the record of the last backup.
             _ if database == Some(router_protocol::MARKER_DATABASE) => {}
             _ if RangeRefusal::parse(reply).is_some() => state.refusals += 1,

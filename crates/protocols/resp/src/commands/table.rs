@@ -516,6 +516,10 @@ commands! {
         "Lists one chunk of a range's keys." "";
     RingkvScripts "ringkv.scripts" -3 [0 0 0] Internal One Admin Denied "7.0.0" []
         "Runs one command whose scripts may be given by their digests." "";
+    RingkvSession "ringkv.session" -4 [0 0 0] Internal One Admin Denied "7.0.0" []
+        "Opens this connection's session, and acknowledges its replies." "";
+    RingkvSettle "ringkv.settle" 3 [0 0 0] Internal One Admin Denied "7.0.0" []
+        "Closes the session of a lost connection, and returns its receipts." "";
     RingkvTxn "ringkv.txn" -2 [0 0 0] Internal One Admin Denied "7.0.0" []
         "Runs one step of a transaction across shards." "";
     RingkvWatch "ringkv.watch" -2 [0 0 0] Internal One Admin Denied "7.0.0" []

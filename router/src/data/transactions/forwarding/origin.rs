@@ -18,7 +18,7 @@ use transactions::forwarding::{Action, Answer, Call, MAX_SILENCE, Message, Run, 
 
 use super::directory::Contact;
 use super::packing::pack;
-use crate::data::transactions::batch::{finish, in_doubt, is_obsolete};
+use crate::data::transactions::batch::{finish, in_doubt, is_abandoned, is_obsolete};
 use crate::data::transactions::job::Job;
 use crate::data::transactions::scheduler::{Entry, HolderId, MAX_BATCH_REQUESTS};
 use crate::data::transactions::{Completion, Transactions};
@@ -173,7 +173,8 @@ impl Forward {
         mut answers: watch::Receiver<Option<Answer>>,
     ) -> Option<Status> {
         let thread = &self.service.thread;
-        let mut heard_at = thread.now();
+        let sent_at = thread.now();
+        let mut heard_at = sent_at;
         let mut via = self.point;
         loop {
             let query_at = Instant::now() + QUERY_INTERVAL;
@@ -196,7 +197,9 @@ impl Forward {
                     if via == self.point { self.service.routes().detour(via) } else { self.point };
             }
             // A router that is shutting down cannot wait as long as the nominee would.
-            let withdraws = self.is_obsolete() || thread.is_draining.get();
+            let withdraws = thread.is_draining.get()
+                || self.is_obsolete()
+                || self.entries.iter().any(|entry| is_abandoned(&entry.job, sent_at));
             let query = if withdraws { Action::Withdraw } else { Action::Query };
             self.send(number, stamp, via, if is_ping { Action::Ping } else { query });
         }

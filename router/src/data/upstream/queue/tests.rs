@@ -180,3 +180,17 @@ fn a_mark_expires_with_its_request() {
     assert_eq!(case.queue.expire(case.now).len(), 2);
     assert!(case.queue.output().is_empty());
 }
+
+#[test]
+fn removing_a_request_leaves_the_others_to_be_sent() {
+    let mut case = Case::new();
+    let frames = ["a", "bb", "ccc"].map(|key| Command::new(&["INCR", key]).into_raw());
+    for frame in &frames {
+        case.queue.mark_independent();
+        case.queue.push(frame, None, true, case.now);
+    }
+    assert_eq!(case.queue.remove(|request| request.number == 1).len(), 1);
+    let sent = case.queue.write(case.now, Output::take);
+    assert_eq!(sent, [&frames[0], overtaking::INDEPENDENT, &frames[2]].concat());
+    assert_eq!(case.queue.take_lost(case.now).sent.len(), 2);
+}

@@ -1,0 +1,405 @@
+//! Pure. A shard's sessions and their receipts. It says what each batch must store, so that the
+//! ledger on disk always describes the committed writes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use planted::Bug;
+use resp::Protocol;
+use resp::redis::Reply;
+
+use crate::format::{HEADER_BYTES, entries, put_entry, put_receipts_from};
+use crate::messages::{SessionId, Settle};
+use crate::slots::{SlotChange, Slots};
+
+/// A larger reply is not stored. Its receipt says only that the write has taken effect.
+pub const MAX_REPLY_BYTES: usize = 1 << 20;
+/// A request that has changed nothing gets no receipt if its reply is larger than this.
+pub(crate) const MAX_UNCHANGED_REPLY_BYTES: usize = 512;
+/// The most memory that receipts may take. Beyond it, the oldest are dropped.
+pub(crate) const MAX_BYTES: usize = 16 << 20;
+/// How long a closed session is kept.
+pub(crate) const RETENTION: Duration = Duration::from_secs(30);
+/// The most closed sessions that are kept.
+pub(crate) const MAX_CLOSED_SESSIONS: usize = 1_024;
+/// How often receipts that nobody needs are erased from slots that have not been reused.
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// A session keeps a buffer of at most this size between batches.
+const RETAINED_BUFFER_BYTES: usize = 16 << 10;
+/// The first byte of slot 0.
+const FORMAT: u8 = 1;
+/// The value of `complete_from` while a session records no receipts.
+const SUSPENDED: u64 = u64::MAX;
+
+/// What a request has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It has added to the open batch.
+    Changed,
+    /// It has changed nothing, but could observe its client's later writes if it were repeated.
+    Unchanged,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum State {
+    /// The session is open on the connection with this ID.
+    Open(u64),
+    /// It is closed, and forgotten at this time, which the next [`Ledger::expire`] sets.
+    Closed(Option<Duration>),
+}
+
+/// The receipts that one session has in one slot.
+#[derive(Clone, Copy, Debug)]
+struct Stored {
+    slot: usize,
+    /// Their numbers are below this one.
+    end: u64,
+    /// Orders the slots by age.
+    batch: u64,
+}
+
+#[derive(Debug)]
+struct Session {
+    state: State,
+    /// The requests below this number may have lost their receipts.
+    complete_from: u64,
+    stored: VecDeque<Stored>,
+    /// The receipts that wait for the next batch.
+    pending: BytesMut,
+    /// Their numbers are below this one. It is 0 unless the session is in `Ledger::writers`.
+    pending_end: u64,
+}
+
+impl Session {
+    fn new(state: State, complete_from: u64) -> Self {
+        let (stored, pending) = (VecDeque::new(), BytesMut::new());
+        Self { state, complete_from, stored, pending, pending_end: 0 }
+    }
+}
+
+/// The sessions of one shard. A [`Duration`] is a time on the shard's monotonic clock.
+#[derive(Debug)]
+pub struct Ledger {
+    sessions: BTreeMap<SessionId, Session>,
+    slots: Slots,
+    /// The sessions that have recorded a receipt since the last batch.
+    writers: Vec<SessionId>,
+    pending_bytes: usize,
+    max_bytes: usize,
+    n_batches: u64,
+    has_changed_sessions: bool,
+    needs_commit: bool,
+    is_sweep_due: bool,
+    sweep_at: Duration,
+}
+
+impl Ledger {
+    /// Loads the values of the slots, in order. All sessions are closed. If a value is malformed,
+    /// they are forgotten, because it may have held the receipts of any of them.
+    pub fn load(values: &[Bytes]) -> Self {
+        let mut ledger = Self {
+            sessions: BTreeMap::new(),
+            slots: Slots::default(),
+            writers: Vec::new(),
+            pending_bytes: 0,
+            max_bytes: MAX_BYTES,
+            n_batches: 0,
+            has_changed_sessions: false,
+            needs_commit: false,
+            is_sweep_due: false,
+            sweep_at: Duration::ZERO,
+        };
+        let Some((list, batches)) = values.split_first() else { return ledger };
+        let decoded = decode(list, batches);
+        ledger.has_changed_sessions = decoded.is_none();
+        let (sessions, n_users) = decoded.unwrap_or_default();
+        ledger.sessions = sessions;
+        for (index, value) in batches.iter().enumerate() {
+            ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
+        }
+        ledger
+    }
+
+    /// Lowers the limit on memory to `max_bytes`.
+    pub fn limit(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes.min(MAX_BYTES);
+    }
+
+    /// The memory of the receipts, in bytes.
+    pub const fn n_bytes(&self) -> usize {
+        self.slots.n_bytes() + self.pending_bytes
+    }
+
+    /// Opens a session on a connection. It records nothing until it is [resumed](Self::resume).
+    /// Returns false if the ID is taken.
+    pub fn open(&mut self, id: SessionId, connection: u64) -> bool {
+        let is_new = !self.sessions.contains_key(&id);
+        self.sessions.entry(id).or_insert_with(|| Session::new(State::Open(connection), SUSPENDED));
+        is_new
+    }
+
+    /// Makes a session that records no receipts do so from request number `from` on, none of which
+    /// may have run. That [needs a commit](Self::needs_commit).
+    pub fn resume(&mut self, id: SessionId, from: u64) {
+        let session = self.sessions.get_mut(&id);
+        let Some(session) = session.filter(|it| it.complete_from == SUSPENDED) else { return };
+        session.complete_from = from;
+        self.has_changed_sessions = true;
+        self.needs_commit = true;
+    }
+
+    /// Drops the pending receipts, and records no more for their sessions.
+    pub fn suspend(&mut self) {
+        for id in mem::take(&mut self.writers) {
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            session.complete_from = SUSPENDED;
+            session.pending = BytesMut::new();
+            session.pending_end = 0;
+            self.has_changed_sessions = true;
+        }
+        self.pending_bytes = 0;
+    }
+
+    /// Whether any router has opened a session.
+    pub fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
+    /// Whether a session may still write.
+    #[inline]
+    pub fn is_open(&self, id: SessionId) -> bool {
+        self.sessions.get(&id).is_some_and(|session| matches!(session.state, State::Open(_)))
+            || planted::is(Bug::SettledSessionWrites)
+    }
+
+    /// Adds a receipt to the next batch.
+    #[inline]
+    pub fn record(
+        &mut self,
+        id: SessionId,
+        number: u64,
+        reply: &Reply,
+        protocol: Protocol,
+        effect: Effect,
+    ) {
+        let n_bytes = reply.n_bytes();
+        if effect == Effect::Unchanged
+            && (n_bytes > MAX_UNCHANGED_REPLY_BYTES || planted::is(Bug::NoReceiptWithoutChange))
+        {
+            return;
+        }
+        let is_stored = n_bytes <= MAX_REPLY_BYTES.min(self.max_bytes / 2);
+        let has_room = self.make_room(if is_stored { n_bytes } else { HEADER_BYTES });
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        if session.complete_from == SUSPENDED {
+            return;
+        }
+        if !has_room {
+            session.complete_from = session.complete_from.max(number + 1);
+            self.has_changed_sessions = true;
+            return;
+        }
+        if session.pending_end == 0 {
+            self.writers.push(id);
+        }
+        session.pending_end = session.pending_end.max(number + 1);
+        self.pending_bytes += put_entry(&mut session.pending, number, |out| {
+            if is_stored {
+                reply.encode(out, protocol);
+            }
+        });
+    }
+
+    #[inline]
+    fn make_room(&mut self, n_bytes: usize) -> bool {
+        while self.n_bytes() + n_bytes > self.max_bytes {
+            if !self.drop_oldest() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Drops the oldest stored receipts of one session. Returns false if there are none.
+    #[cold]
+    fn drop_oldest(&mut self) -> bool {
+        let sessions = self.sessions.values_mut();
+        let oldest = sessions.min_by_key(|it| it.stored.front().map_or(u64::MAX, |it| it.batch));
+        let Some(session) = oldest else { return false };
+        let Some(Stored { slot, end, .. }) = session.stored.pop_front() else { return false };
+        if !planted::is(Bug::DroppedReceiptMeansNoEffect) {
+            session.complete_from = session.complete_from.max(end);
+        }
+        self.slots.release(slot);
+        self.has_changed_sessions = true;
+        true
+    }
+
+    /// Drops the receipts of a session whose numbers are below `unanswered`.
+    pub fn acknowledge(&mut self, id: SessionId, unanswered: u64) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        while let Some(stored) = session.stored.pop_front_if(|stored| stored.end <= unanswered) {
+            self.slots.release(stored.slot);
+        }
+        let pending = mem::take(&mut session.pending);
+        if session.pending_end > unanswered {
+            put_receipts_from(&mut session.pending, &pending, unanswered);
+        }
+        self.pending_bytes -= pending.len() - session.pending.len();
+    }
+
+    /// Closes a session, and returns its encoded [`Settlement`](crate::Settlement). That holds only
+    /// once all batches so far are committed.
+    pub fn settle(&mut self, Settle { session: id, from }: Settle) -> Bytes {
+        let mut encoded = BytesMut::new();
+        let Some(session) = self.sessions.get_mut(&id) else {
+            encoded.put_u64(if planted::is(Bug::ForgottenSessionHadNoEffect) {
+                0
+            } else {
+                SUSPENDED
+            });
+            return encoded.freeze();
+        };
+        session.state = State::Closed(None);
+        encoded.put_u64(session.complete_from);
+        for stored in session.stored.iter().filter(|stored| stored.end > from) {
+            let batch = entries(self.slots.value(stored.slot)).unwrap_or_default();
+            for (_, receipts) in batch.into_iter().filter(|(owner, _)| *owner == id.0) {
+                put_receipts_from(&mut encoded, receipts, from);
+            }
+        }
+        put_receipts_from(&mut encoded, &session.pending, from);
+        encoded.freeze()
+    }
+
+    /// Closes the session of a connection that has ended, if it has one.
+    pub fn disconnect(&mut self, connection: u64) {
+        for session in self.sessions.values_mut() {
+            if matches!(session.state, State::Open(id) if id == connection) {
+                session.state = State::Closed(None);
+            }
+        }
+    }
+
+    /// Forgets the sessions that have been closed for long. Call it every few seconds.
+    pub fn expire(&mut self, now: Duration) {
+        let mut closed = Vec::new();
+        for (id, session) in &mut self.sessions {
+            if let State::Closed(deadline) = &mut session.state {
+                closed.push((*deadline.get_or_insert(now + RETENTION), *id));
+            }
+        }
+        closed.sort_unstable();
+        let n_expired = closed.partition_point(|(deadline, _)| *deadline <= now);
+        closed.truncate(n_expired.max(closed.len().saturating_sub(MAX_CLOSED_SESSIONS)));
+        closed.into_iter().for_each(|(_, id)| self.forget(id));
+        if self.sweep_at <= now {
+            self.sweep_at = now + SWEEP_INTERVAL;
+            self.is_sweep_due = true;
+        }
+    }
+
+    /// Drops a session and its receipts, which leaves the outcomes of its writes unknown.
+    pub fn forget(&mut self, id: SessionId) {
+        let Some(session) = self.sessions.remove(&id) else { return };
+        session.stored.iter().for_each(|stored| self.slots.release(stored.slot));
+        self.pending_bytes -= session.pending.len();
+        self.writers.retain(|writer| *writer != id);
+        self.has_changed_sessions = true;
+    }
+
+    /// Asks for a batch, even if nothing else is written.
+    pub const fn request_commit(&mut self) {
+        self.needs_commit = true;
+    }
+
+    /// Whether there must be a batch. Other changes wait for one that is sealed anyway.
+    #[inline]
+    pub const fn needs_commit(&self) -> bool {
+        self.needs_commit
+    }
+
+    /// Whether the next batch would store receipts.
+    #[inline]
+    pub const fn has_pending(&self) -> bool {
+        self.pending_bytes > 0
+    }
+
+    /// Returns what the batch that is being sealed must store.
+    pub fn seal(&mut self) -> Vec<SlotChange> {
+        let mut changes = Vec::from_iter(self.store_pending());
+        if mem::take(&mut self.is_sweep_due) {
+            self.slots.sweep(&mut changes);
+        }
+        // A commit needs at least one change.
+        let lacks_change = mem::take(&mut self.needs_commit) && changes.is_empty();
+        if mem::take(&mut self.has_changed_sessions) || lacks_change {
+            changes.push((0, Some(self.encode_sessions())));
+        }
+        changes
+    }
+
+    fn store_pending(&mut self) -> Option<SlotChange> {
+        if self.writers.is_empty() {
+            return None;
+        }
+        let (slot, batch) = (self.slots.next(), self.n_batches);
+        let n_bytes = mem::take(&mut self.pending_bytes) + self.writers.len() * HEADER_BYTES;
+        let mut value = BytesMut::with_capacity(n_bytes);
+        let mut n_sessions = 0;
+        for id in self.writers.drain(..) {
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            let end = mem::take(&mut session.pending_end);
+            if session.pending.is_empty() {
+                continue;
+            }
+            put_entry(&mut value, id.0, |out| out.put_slice(&session.pending));
+            session.stored.push_back(Stored { slot, end, batch });
+            session.pending.clear();
+            if session.pending.capacity() > RETAINED_BUFFER_BYTES {
+                session.pending = BytesMut::new();
+            }
+            n_sessions += 1;
+        }
+        let value = (n_sessions > 0).then(|| value.freeze())?;
+        self.n_batches += 1;
+        self.slots.fill(value.clone(), n_sessions);
+        Some((slot, Some(value)))
+    }
+
+    fn encode_sessions(&self) -> Bytes {
+        let mut list = BytesMut::from(&[FORMAT][..]);
+        for (id, session) in &self.sessions {
+            put_entry(&mut list, id.0, |out| out.put_u64(session.complete_from));
+        }
+        list.freeze()
+    }
+}
+
+/// Returns the stored sessions, and how many of them use each slot after the first.
+fn decode(list: &[u8], batches: &[Bytes]) -> Option<(BTreeMap<SessionId, Session>, Vec<usize>)> {
+    let mut sessions = BTreeMap::new();
+    for (id, complete_from) in entries(list.strip_prefix(&[FORMAT])?)? {
+        let complete_from = u64::from_be_bytes(complete_from.try_into().ok()?);
+        sessions.insert(SessionId(id), Session::new(State::Closed(None), complete_from));
+    }
+    let mut n_users = Vec::with_capacity(batches.len());
+    for (slot, batch) in (1..).zip(batches) {
+        let mut n_sessions = 0;
+        for (id, receipts) in entries(batch)? {
+            let end = entries(receipts)?.iter().map(|(number, _)| *number).max()?.checked_add(1)?;
+            if let Some(session) = sessions.get_mut(&SessionId(id)) {
+                session.stored.push_back(Stored { slot, end, batch: 0 });
+                n_sessions += 1;
+            }
+        }
+        n_users.push(n_sessions);
+    }
+    // The oldest receipts are dropped first.
+    for session in sessions.values_mut() {
+        session.stored.make_contiguous().sort_unstable_by_key(|stored| stored.end);
+    }
+    Some((sessions, n_users))
+}

@@ -1,0 +1,26 @@
+//! Pure. How a router learns the replies to its writes after losing their connection (ADR 62).
+//!
+//! A *session* is one connection from a router to a shard. Both ends number its requests, starting
+//! at 0 with the handshake. A write runs only while its session is open, and its *receipt*, which
+//! is its number and its reply, is committed in the same batch. A router that has lost a connection
+//! sends [`Settle`] to the shard's current leader, which closes the session and returns the
+//! receipts. A request without a receipt has had no effect, and never will.
+//!
+//! A shard keeps a [`Ledger`]. A router keeps a [`Session`] for each connection, whose
+//! [`Acknowledgement`]s let the shard delete receipts.
+
+#![cfg_attr(not(test), warn(clippy::indexing_slicing))]
+
+mod format;
+mod ledger;
+mod messages;
+mod session;
+mod slots;
+
+pub use ledger::{Effect, Ledger, MAX_REPLY_BYTES};
+pub use messages::{Acknowledgement, Fate, SessionId, Settle, Settlement};
+pub use session::Session;
+pub use slots::SlotChange;
+
+#[cfg(test)]
+mod tests;

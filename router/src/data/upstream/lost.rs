@@ -1,0 +1,148 @@
+//! Shell. Decides what becomes of the requests that were pending when a connection was lost.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use planted::Bug;
+use receipts::{Fate, Session, Settle, Settlement};
+use router_protocol::RangeRefusal;
+use tokio::time::Instant;
+
+use super::queue::{Destination, LostRequests, PendingRequest};
+use crate::data::client::{ABANDONED, Client, PipelineEntry, RequestOutcome};
+use crate::data::receipts::settle;
+use crate::data::thread::Thread;
+use crate::error_replies::{error_reply, outcome_unknown, reply_lost, reply_not_kept};
+use crate::routing::table::ShardInfo;
+use crate::routing::wait_reason::WaitReason;
+
+/// A connection that has ended.
+pub(super) struct LostConnection {
+    pub(super) thread: Rc<Thread>,
+    pub(super) shard: ShardInfo,
+    pub(super) cluster_id: Arc<str>,
+    /// If the shard may have crashed, when the connection was opened.
+    pub(super) crashed_after: Option<Instant>,
+    pub(super) lost_at: Instant,
+}
+
+impl LostConnection {
+    /// Gives every request its outcome. Those of clients that have sent writes wait for the shard's
+    /// receipts, if it keeps any.
+    pub(super) fn resolve(self, lost: LostRequests) {
+        let LostRequests { sent, unsent, session, silent_since } = lost;
+        let session = session.and_then(Session::id);
+        let writes = sent.iter().filter(|request| request.writes && session.is_some());
+        let writers: BTreeSet<_> = writes.filter_map(client_of).collect();
+        let (in_doubt, others): (Vec<_>, Vec<_>) = sent
+            .into_iter()
+            .partition(|request| client_of(request).is_some_and(|it| writers.contains(&it)));
+        for to in in_doubt.iter().filter_map(|request| request.destination.as_ref()) {
+            if !planted::is(Bug::CommandsPassSettlement) {
+                to.client.state.borrow_mut().retry.stall();
+            }
+        }
+        let mut outcomes = self.outcomes(others, &Settlement::UNKNOWN);
+        outcomes.extend(unsent.into_iter().filter_map(|request| {
+            let outcome = unless_abandoned(&request, retry());
+            Some((request.destination?, outcome))
+        }));
+        deliver(outcomes);
+        let Some((session, first)) = session.zip(in_doubt.first()) else { return };
+        let request = Settle { session, from: first.number };
+        tokio::task::spawn_local(async move {
+            let Self { thread, shard, cluster_id, .. } = &self;
+            let settlement = settle(thread, shard, cluster_id, request, silent_since).await;
+            deliver(self.outcomes(in_doubt, &settlement));
+        });
+    }
+
+    /// A request without effect is sent again, unless a later one of its client may have run: it
+    /// must not take effect after that one, nor observe it.
+    fn outcomes(
+        &self,
+        sent: Vec<PendingRequest>,
+        settlement: &Settlement,
+    ) -> Vec<(Destination, RequestOutcome)> {
+        let name = &self.shard.name;
+        let reply = |reply: Bytes| RequestOutcome::Reply(reply.into());
+        let mut overtaken = BTreeSet::new();
+        let mut outcomes = Vec::with_capacity(sent.len());
+        for request in sent.into_iter().rev() {
+            let Some(client) = client_of(&request) else { continue };
+            let outcome = match fate(&request, settlement) {
+                Fate::Answered(refusal) if RangeRefusal::parse(&refusal).is_some() => {
+                    unless_abandoned(&request, retry())
+                }
+                Fate::NoEffect if overtaken.contains(&client) => reply(reply_lost(name)),
+                Fate::NoEffect => unless_abandoned(&request, self.retry_after_loss()),
+                Fate::Answered(answer) => {
+                    overtaken.insert(client);
+                    self.thread.counters.replies_recovered.add(1);
+                    reply(answer)
+                }
+                Fate::Applied => {
+                    overtaken.insert(client);
+                    RequestOutcome::Unknown(reply_not_kept(name))
+                }
+                Fate::Unknown => {
+                    overtaken.insert(client);
+                    self.thread.counters.outcomes_unknown.add(1);
+                    RequestOutcome::Unknown(outcome_unknown(name))
+                }
+            };
+            outcomes.extend(request.destination.map(|to| (to, outcome)));
+        }
+        outcomes.reverse();
+        outcomes
+    }
+
+    fn retry_after_loss(&self) -> RequestOutcome {
+        let Some(connected_at) = self.crashed_after else { return retry() };
+        let shard = Arc::clone(&self.shard.name);
+        RequestOutcome::Crashed { shard, connected_at, lost_at: self.lost_at }
+    }
+}
+
+/// A plain PUBLISH commits nothing, so it may have run without leaving a receipt.
+fn fate(request: &PendingRequest, settlement: &Settlement) -> Fate {
+    let is_message = |to: &Destination| {
+        to.client.state.borrow().pipeline.find(to.sequence).is_some_and(PipelineEntry::is_message)
+    };
+    if !request.writes {
+        return Fate::NoEffect;
+    }
+    match settlement.fate(request.number) {
+        Fate::NoEffect if request.destination.as_ref().is_some_and(is_message) => Fate::Unknown,
+        fate => fate,
+    }
+}
+
+const fn retry() -> RequestOutcome {
+    RequestOutcome::Retry(WaitReason::ConnectionLost)
+}
+
+fn unless_abandoned(request: &PendingRequest, retry: RequestOutcome) -> RequestOutcome {
+    if request.is_abandoned() {
+        RequestOutcome::Reply(error_reply(ABANDONED).into())
+    } else {
+        retry
+    }
+}
+
+/// Identifies the client of a request. The router's own requests have none.
+fn client_of(request: &PendingRequest) -> Option<*const Client> {
+    request.destination.as_ref().map(|to| Rc::as_ptr(&to.client))
+}
+
+fn deliver(outcomes: Vec<(Destination, RequestOutcome)>) {
+    let mut to_flush = Vec::new();
+    for (Destination { client, sequence, part }, outcome) in outcomes {
+        let needs_flush = client.complete(sequence, part, outcome);
+        client.state.borrow_mut().accounting().charge_replies();
+        to_flush.extend(needs_flush.then_some(client));
+    }
+    to_flush.iter().for_each(|client| client.flush());
+}
