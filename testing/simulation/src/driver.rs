@@ -133,6 +133,7 @@ pub(crate) fn run(
     report.coverage = shared.coverage.counts();
     // The history of a run that has ended early lacks the writes in flight, so it proves nothing.
     outcome?;
+    shared.true_replies.check()?;
     history.check()
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod cache;
 pub(crate) mod client;
+mod connection;
 pub(crate) mod controller;
 pub(crate) mod coordinator;
 mod database;

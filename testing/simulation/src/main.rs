@@ -16,6 +16,7 @@ mod shared;
 mod snapshot;
 mod trace;
 mod traffic;
+mod true_replies;
 mod violation;
 mod watchdog;
 mod world;

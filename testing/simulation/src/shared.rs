@@ -26,6 +26,7 @@ use crate::ledger::Ledger;
 use crate::plan::{Host, Plan, QUEUES, Workload};
 use crate::trace::Trace;
 use crate::traffic::Traffic;
+use crate::true_replies::TrueReplies;
 
 /// The ID of the simulated cluster.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
@@ -76,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
     pub(crate) history: RefCell<History>,
+    pub(crate) true_replies: Rc<TrueReplies>,
     pub(crate) ledgers: RefCell<[Ledger; QUEUES]>,
     /// The IDs of the messages whose publication was acknowledged.
     pub(crate) published: RefCell<BTreeSet<u64>>,
@@ -140,6 +142,7 @@ impl Shared {
             trace,
             coverage: Coverage::default(),
             history: RefCell::new(history),
+            true_replies: Rc::default(),
             ledgers: RefCell::default(),
             published: RefCell::default(),
             observed: Observed::default(),

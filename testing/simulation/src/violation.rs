@@ -28,6 +28,7 @@ pub(crate) enum Invariant {
     NoLostAck,
     NoResurrection,
     NoUnexplainedError,
+    TrueReplies,
     ExactCounters,
     KeysExpireOnTime,
     OneInstant,

@@ -23,7 +23,7 @@ use shell::simulation::next_u64;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::client::Connection;
+use super::connection::Connection;
 use super::transactions::logs;
 use super::{HTTP_PORT, RESP_PORT, below};
 use crate::coverage::Situation;
@@ -121,7 +121,7 @@ impl Backup {
     /// attempt with an unknown outcome does no harm if it takes effect late.
     async fn write_steps(&self, router: usize) -> anyhow::Result<()> {
         let address = format!("{}:{RESP_PORT}", Host::Router(router).name());
-        let mut connection = Connection::open(&address).await?;
+        let mut connection = Connection::open(&self.shared, &address).await?;
         while *self.writer_router.borrow() == Some(router) {
             let step = self.n_acknowledged.get() + 1;
             let reply = connection.call(&["SET", &step_key(step), "x"]).await?;

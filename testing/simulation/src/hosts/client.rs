@@ -1,31 +1,26 @@
 //! Shell. A simulated client. It reads and writes through the routers and records every operation.
 
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use bytes::BytesMut;
 use judge::INCR;
 use judge::append::Action as Increment;
 use judge::client_error::ErrorKind;
 use judge::key_group::Call;
 use judge::random::Random;
 use judge::register::{Action, NIL};
-use net::TcpStream;
-use resp::{Command, Limits, ReplyDecoder, Value};
+use resp::Value;
 use shell::simulation::next_u64;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::{RESP_PORT, below};
-use crate::collection::Words;
+use super::RESP_PORT;
+use super::connection::Connection;
 use crate::shared::{Phase, Shared};
 
 /// The register of [`use_hot_key`].
 pub(crate) const HOT_KEY: &str = "hot";
 const MAX_HOT_KEY_THINK_US: u64 = 150_000;
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before reconnecting, and between polls while waiting for the other clients.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// Maximum think time between operations.
@@ -80,7 +75,8 @@ impl Client {
 
     /// Only the client of the second router writes, so that no commit ever holds up the others.
     async fn run_hot_key(&mut self, router: usize) -> anyhow::Result<()> {
-        let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
+        let mut connection =
+            Connection::open(&self.shared, &format!("router-{router}:{RESP_PORT}")).await?;
         while self.shared.phase.get() == Phase::Workload {
             if router == 1 {
                 self.write(&mut connection, HOT_KEY).await?;
@@ -401,53 +397,5 @@ pub(super) fn text_of(value: &Value) -> String {
             format!("[{}]", values.iter().map(text_of).collect::<Vec<_>>().join(" "))
         }
         other => format!("{other:?}"),
-    }
-}
-
-/// A RESP connection.
-pub(super) struct Connection {
-    stream: TcpStream,
-    decoder: ReplyDecoder,
-    input: BytesMut,
-}
-
-impl Connection {
-    pub(super) async fn open(address: &str) -> anyhow::Result<Self> {
-        let stream = timeout(REPLY_TIMEOUT, TcpStream::connect(address)).await??;
-        let decoder = ReplyDecoder::new(Limits::default());
-        Ok(Self { stream, decoder, input: BytesMut::new() })
-    }
-
-    pub(super) async fn to_any_router(shared: &Shared) -> anyhow::Result<Self> {
-        Self::open(&format!("router-{}:{RESP_PORT}", below(shared.plan.routers))).await
-    }
-
-    pub(super) async fn call(&mut self, words: &[&str]) -> anyhow::Result<Value> {
-        timeout(REPLY_TIMEOUT, self.stream.write_all(Command::new(words).raw())).await??;
-        self.receive().await
-    }
-
-    /// Sends requests in one write, without waiting for their replies.
-    pub(super) async fn send(
-        &mut self,
-        requests: impl IntoIterator<Item = &Words>,
-    ) -> anyhow::Result<()> {
-        let mut output = Vec::new();
-        for words in requests {
-            output.extend_from_slice(Command::new(words).raw());
-        }
-        Ok(timeout(REPLY_TIMEOUT, self.stream.write_all(&output)).await??)
-    }
-
-    /// Reads the next reply or message.
-    pub(super) async fn receive(&mut self) -> anyhow::Result<Value> {
-        loop {
-            if let Some(reply) = self.decoder.decode(&mut self.input)? {
-                return Ok(Value::parse(&reply)?);
-            }
-            if timeout(REPLY_TIMEOUT, self.stream.read_buf(&mut self.input)).await?? == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
-        }
     }
 }

@@ -9,7 +9,7 @@ use ring::DatabaseSet;
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
-use super::client::Connection;
+use super::connection::Connection;
 use super::session::Outcome;
 use crate::collection::{Collection, Type, Words};
 use crate::shared::{Phase, Shared};

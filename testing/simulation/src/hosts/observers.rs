@@ -14,7 +14,7 @@ use shell::simulation::next_u64;
 use tokio::time::{Instant, sleep};
 
 use super::below;
-use super::client::Connection;
+use super::connection::Connection;
 use super::session::{Outcome, Session};
 use crate::coverage::Situation;
 use crate::shared::{Observed, Shared};

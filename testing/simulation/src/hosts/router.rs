@@ -14,6 +14,9 @@ use crate::shared::Shared;
 pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let name = Host::Router(number).name();
     let is_outdated = shared.plan.has_outdated_router && number == 0;
+    if is_outdated || shared.plan.hash_tags_at_ms.is_some() {
+        shared.true_replies.suspend();
+    }
     let url = if shared.plan.is_replicated {
         discovery::start(&shared, is_outdated)?
     } else if is_outdated {

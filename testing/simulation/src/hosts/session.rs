@@ -8,7 +8,7 @@ use resp::Value;
 use shell::simulation::next_u64;
 use tokio::time::sleep;
 
-use super::client::Connection;
+use super::connection::Connection;
 use crate::collection::element;
 use crate::shared::{Phase, Shared};
 use crate::violation::Invariant;

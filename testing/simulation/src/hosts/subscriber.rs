@@ -8,7 +8,7 @@ use anyhow::ensure;
 use resp::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::Connection;
+use super::connection::Connection;
 use crate::shared::Shared;
 use crate::violation::require;
 

@@ -201,6 +201,9 @@ impl Infrastructure {
     }
 
     fn set_free_bytes(&self, shard: &str, n_bytes: u64) {
+        if n_bytes == 0 {
+            self.shared.true_replies.suspend();
+        }
         if let Some(number) = (0..MACHINES).find(|it| Host::Shard(*it).name() == shard) {
             self.nodes.iter().for_each(|node| node.volumes[number].set_free_bytes(n_bytes));
         }

@@ -14,7 +14,8 @@ use super::logs;
 use super::session::{RETRY_INTERVAL, Session};
 use crate::coverage::Situation;
 use crate::hosts::RESP_PORT;
-use crate::hosts::client::{Connection, text_of};
+use crate::hosts::client::text_of;
+use crate::hosts::connection::Connection;
 use crate::shared::Shared;
 use crate::violation::require;
 
@@ -171,7 +172,9 @@ impl Load<'_> {
     /// Reads a field of a router's INFO.
     async fn counter(&self, router: usize, field: &str) -> anyhow::Result<u64> {
         let address = format!("router-{router}:{RESP_PORT}");
-        let info = text_of(&Connection::open(&address).await?.call(&["INFO", "stats"]).await?);
+        let info = text_of(
+            &Connection::open(self.shared, &address).await?.call(&["INFO", "stats"]).await?,
+        );
         let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         Ok(value.with_context(|| format!("INFO lacks {field}: {info}"))?.parse()?)
     }

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::collection::{Words, words};
 use crate::coverage::Situation;
-use crate::hosts::client::{Connection, text_of};
+use crate::hosts::client::text_of;
+use crate::hosts::connection::Connection;
 use crate::hosts::{RESP_PORT, below};
 use crate::shared::{Phase, Shared};
 use crate::violation::require;
@@ -65,7 +66,8 @@ impl<'a> Session<'a> {
                 self.router = below(self.shared.plan.routers);
             }
             let address = format!("router-{}:{RESP_PORT}", self.router);
-            let opening = tokio::time::timeout(4 * RETRY_INTERVAL, Connection::open(&address));
+            let opening =
+                tokio::time::timeout(4 * RETRY_INTERVAL, Connection::open(self.shared, &address));
             match opening.await {
                 Ok(Ok(connection)) => self.connection = Some(connection),
                 _ => sleep(RETRY_INTERVAL).await,
