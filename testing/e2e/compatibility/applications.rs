@@ -10,6 +10,7 @@ use e2e::scenario;
 use crate::{Target, directory_or_skip};
 
 mod confined_users;
+mod failovers;
 mod many_jobs;
 mod several_routers;
 
