@@ -11,6 +11,7 @@ use engine::MemoryEngine;
 use handoff::{ClusterId, Incarnation, Shard};
 use net::link::LENGTH_BYTES;
 use prometheus_client::registry::Registry;
+use receipts::{Acknowledgement, SessionId};
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
 use ring::{ClusterVersion, HashTags, Point, RingRange};
@@ -30,6 +31,8 @@ use crate::transfer::ToTarget;
 const N_RANGES: u128 = 128;
 /// The key accesses of a busy shard in one sampling interval. An idle shard samples every access.
 const N_ACCESSES: usize = 200_000;
+/// A router acknowledges every 100 ms, so this is far more often than under load.
+const REQUESTS_PER_ACKNOWLEDGEMENT: u64 = 1_024;
 const UNIX_MS: u64 = 1_700_000_000_000;
 
 /// A shard that owns the whole ring, split into many ranges, with one router session.
@@ -71,11 +74,30 @@ impl BenchShard {
         let client = resp::redis::Session::new(1, "router:1".into(), "node:1".into(), 0);
         let mut session = Session::new(client);
         session.is_router = true;
-        Self { executor, session, output: BytesMut::new() }
+        let mut shard = Self { executor, session, output: BytesMut::new() };
+        shard.acknowledge();
+        shard
+    }
+
+    /// Opens the router's session, or acknowledges all replies so far.
+    fn acknowledge(&mut self) {
+        let (session, number) = (SessionId(1), self.session.n_requests);
+        let request = Acknowledgement { session, number, unanswered: number, awaits_commit: false };
+        assert!(self.run_request(&request.command()), "the shard accepts the session");
     }
 
     /// Runs a command and encodes its reply. Returns `false` for an error, a null or no reply.
     pub fn run(&mut self, command: &Command) -> bool {
+        if self.session.n_requests.is_multiple_of(REQUESTS_PER_ACKNOWLEDGEMENT) {
+            self.acknowledge();
+        }
+        self.run_request(command)
+    }
+
+    #[inline]
+    fn run_request(&mut self, command: &Command) -> bool {
+        self.session.request_number = self.session.n_requests;
+        self.session.n_requests += 1;
         let (CommandOutcome::Reply(reply, _)
         | CommandOutcome::ReplyLazily(reply, _)
         | CommandOutcome::ReplyWhenDurable(reply, _)) = self.executor.execute(
