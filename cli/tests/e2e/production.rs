@@ -16,6 +16,9 @@ const VOLUME_BYTES: u64 = 256 << 20;
 const STRETCH: u32 = 5;
 /// Long enough for the steps that follow a transaction's reply.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// Stands for 1,024 digits that are new in each attempt, because the stream to followers is
+/// compressed.
+const RANDOM_VALUE: &str = "<random>";
 
 /// Unoptimized, the profile's sixteen processes miss their timeouts on a small, busy machine.
 fn can_run(profile: &Profile) -> bool {
@@ -40,10 +43,7 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
     scenario(async {
         let mut cluster = start(Profile::PRODUCTION.stretched(STRETCH)).await?;
         let [one, other] = keys_on_two_shards(&cluster).await?;
-        // Digits that do not repeat, because the stream to followers is compressed.
-        let mut random = SplitMix64::new(1);
-        let value = String::from_iter((0..64).map(|_| format!("{:016x}", random.next_u64())));
-        let set = require_cost(&cluster, &format!("SET {one} {value}"), 1, 1).await?;
+        let set = require_cost(&cluster, &format!("SET {one} {RANDOM_VALUE}"), 1, 1).await?;
         let get = require_cost(&cluster, &format!("GET {one}"), 1, 0).await?;
         ensure!(set.request_bytes > 1_000 && get.request_bytes > 1_000, "{set:?}, {get:?}");
         ensure!(set.network_bytes > set.request_bytes + 1_000, "no follower got it: {set:?}");
@@ -98,10 +98,13 @@ async fn require_cost(
 ) -> anyhow::Result<Costs> {
     let testbed = cluster.testbed()?;
     let mut client = cluster.client().await?;
+    let mut random = SplitMix64::new(1);
     let (cost, elapsed) = wait::poll(command, SETTLE_TIMEOUT, MAX_PAUSE, async || {
+        let value = String::from_iter((0..64).map(|_| format!("{:016x}", random.next_u64())));
+        let command = command.replace(RANDOM_VALUE, &value);
         let before = testbed.costs()?;
         let started = Instant::now();
-        let reply = client.words(command).await?;
+        let reply = client.words(&command).await?;
         let cost = testbed.costs()? - before;
         ensure!(!reply.starts_with('-'), "{reply}");
         ensure!(cost.round_trips <= round_trips.into(), "{cost:?}");
