@@ -46,8 +46,22 @@ pub enum Effect {
 enum State {
     /// The session is open on the connection with this ID.
     Open(u64),
-    /// It is closed, and forgotten at this time, which the next [`Ledger::expire`] sets.
-    Closed(Option<Duration>),
+    Closed {
+        /// Orders the sessions by when they were closed, even across failovers.
+        rank: usize,
+        /// When the session is forgotten. The next [`Ledger::expire`] sets it.
+        deadline: Option<Duration>,
+    },
+}
+
+impl State {
+    const fn closed(rank: usize) -> Self {
+        Self::Closed { rank, deadline: None }
+    }
+
+    const fn rank(self) -> usize {
+        if let Self::Closed { rank, .. } = self { rank } else { usize::MAX }
+    }
 }
 
 /// The receipts that one session has in one slot.
@@ -89,6 +103,7 @@ pub struct Ledger {
     pending_bytes: usize,
     max_bytes: usize,
     n_batches: u64,
+    next_rank: usize,
     has_changed_sessions: bool,
     needs_commit: bool,
     is_sweep_due: bool,
@@ -106,6 +121,7 @@ impl Ledger {
             pending_bytes: 0,
             max_bytes: MAX_BYTES,
             n_batches: 0,
+            next_rank: 0,
             has_changed_sessions: false,
             needs_commit: false,
             is_sweep_due: false,
@@ -115,6 +131,7 @@ impl Ledger {
         let decoded = decode(list, batches);
         ledger.has_changed_sessions = decoded.is_none();
         let (sessions, n_users) = decoded.unwrap_or_default();
+        ledger.next_rank = sessions.len();
         ledger.sessions = sessions;
         for (index, value) in batches.iter().enumerate() {
             ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
@@ -262,7 +279,8 @@ impl Ledger {
             });
             return encoded.freeze();
         };
-        session.state = State::Closed(None);
+        session.state = State::closed(self.next_rank);
+        self.next_rank += 1;
         encoded.put_u64(session.complete_from);
         for stored in session.stored.iter().filter(|stored| stored.end > from) {
             let batch = entries(self.slots.value(stored.slot)).unwrap_or_default();
@@ -278,7 +296,8 @@ impl Ledger {
     pub fn disconnect(&mut self, connection: u64) {
         for session in self.sessions.values_mut() {
             if matches!(session.state, State::Open(id) if id == connection) {
-                session.state = State::Closed(None);
+                session.state = State::closed(self.next_rank);
+                self.next_rank += 1;
             }
         }
     }
@@ -287,14 +306,14 @@ impl Ledger {
     pub fn expire(&mut self, now: Duration) {
         let mut closed = Vec::new();
         for (id, session) in &mut self.sessions {
-            if let State::Closed(deadline) = &mut session.state {
-                closed.push((*deadline.get_or_insert(now + RETENTION), *id));
+            if let State::Closed { rank, deadline } = &mut session.state {
+                closed.push((*deadline.get_or_insert(now + RETENTION), *rank, *id));
             }
         }
         closed.sort_unstable();
-        let n_expired = closed.partition_point(|(deadline, _)| *deadline <= now);
+        let n_expired = closed.partition_point(|(deadline, ..)| *deadline <= now);
         closed.truncate(n_expired.max(closed.len().saturating_sub(MAX_CLOSED_SESSIONS)));
-        closed.into_iter().for_each(|(_, id)| self.forget(id));
+        closed.into_iter().for_each(|(.., id)| self.forget(id));
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
             self.is_sweep_due = true;
@@ -369,9 +388,13 @@ impl Ledger {
         Some((slot, Some(value)))
     }
 
+    /// Lists the open sessions last. A new leader restarts the retention of all sessions, so after
+    /// many failovers in a row it must know which to forget first.
     fn encode_sessions(&self) -> Bytes {
+        let mut sessions = Vec::from_iter(&self.sessions);
+        sessions.sort_by_key(|(_, session)| session.state.rank());
         let mut list = BytesMut::from(&[FORMAT][..]);
-        for (id, session) in &self.sessions {
+        for (id, session) in sessions {
             put_entry(&mut list, id.0, |out| out.put_u64(session.complete_from));
         }
         list.freeze()
@@ -383,7 +406,8 @@ fn decode(list: &[u8], batches: &[Bytes]) -> Option<(BTreeMap<SessionId, Session
     let mut sessions = BTreeMap::new();
     for (id, complete_from) in entries(list.strip_prefix(&[FORMAT])?)? {
         let complete_from = u64::from_be_bytes(complete_from.try_into().ok()?);
-        sessions.insert(SessionId(id), Session::new(State::Closed(None), complete_from));
+        let session = Session::new(State::closed(sessions.len()), complete_from);
+        sessions.insert(SessionId(id), session);
     }
     let mut n_users = Vec::with_capacity(batches.len());
     for (slot, batch) in (1..).zip(batches) {

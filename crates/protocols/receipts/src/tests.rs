@@ -177,6 +177,23 @@ fn the_number_of_closed_sessions_is_limited() {
 }
 
 #[test]
+fn many_failovers_in_a_row_forget_only_the_oldest_sessions() {
+    let mut shard = Shard::new();
+    for term in (1..=20).rev() {
+        let ids = (term * 100..(term + 1) * 100).map(SessionId);
+        for id in ids.clone() {
+            shard.ledger.open(id, id.0);
+            shard.ledger.resume(id, 0);
+        }
+        shard.commit();
+        shard.fail_over();
+        shard.ledger.expire(Duration::ZERO);
+        assert!(ids.into_iter().all(|id| shard.fate(id, 1) == Fate::NoEffect), "term {term}");
+    }
+    assert_eq!(shard.fate(SessionId(2_000), 1), Fate::Unknown);
+}
+
+#[test]
 fn format_1_is_read_and_written() {
     let sessions = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x08\0\0\0\0\0\0\0\x02";
     let batch = b"\0\0\0\0\0\0\0\x07\0\0\0\x10\0\0\0\0\0\0\0\x03\0\0\0\x04:3\r\n";
