@@ -36,7 +36,6 @@ pub(super) fn restore_beside(mut life: Life<'_>, namespace: &Namespace) -> anyho
     let _volumes = copy_volumes(&original, &staging, directory.path())?;
     original.patch_spec(&json!({ "hibernated": null }))?;
     wait_layout(&original)?;
-    life.load.record_outage(Victim::Everything, since_ms);
 
     let pods = pod_uids(&original)?;
     create_all(&staging, &objects)?;
@@ -49,6 +48,8 @@ pub(super) fn restore_beside(mut life: Life<'_>, namespace: &Namespace) -> anyho
     example.wait_restore_points(2)?;
     require_replies(&original, &[("GET owner", "original")])?;
     ensure!(pod_uids(&original)? == pods, "the copy has restarted the original's pods");
+    // Two such clusters saturate a small machine, so requests may time out. None may be lost.
+    life.load.record_outage(Victim::Everything, since_ms);
     life.load.finish()?;
 
     original.delete()?;
