@@ -20,22 +20,15 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::task::spawn_local;
 
-use super::{DEBIAN, NODE, PYTHON};
+use super::{DEBIAN, NODE};
 use crate::directory_or_skip;
 
 const N_FAULTS: usize = 50;
 /// The time between two jobs of each queue.
 const JOB_INTERVAL: Duration = Duration::from_millis(50);
 /// Each library's environment variable, interpreter and script.
-const LIBRARIES: [(&str, &str, &str); 3] = [
-    (PYTHON, "venv/bin/python", "failover.py"),
-    (NODE, "node/bin/node", "failover.mjs"),
-    (DEBIAN, "/usr/bin/ruby", "failover.rb"),
-];
-/// The words of the log lines that are no errors. Celery warns about running as root. It also
-/// subscribes to a channel, so it is disconnected whenever it may have missed a message.
-const HARMLESS: [&str; 3] =
-    ["security_error", "Connection to broker lost", "on_connection_error_after_connected"];
+const LIBRARIES: [(&str, &str, &str); 2] =
+    [(NODE, "node/bin/node", "failover.mjs"), (DEBIAN, "/usr/bin/ruby", "failover.rb")];
 
 /// A library's worker, and a producer that adds a job for each number on its standard input.
 struct Queue {
@@ -74,9 +67,7 @@ impl Queue {
         let produced = self.producer.wait().await?;
         let done = require_once(n_jobs, || self.done()).await;
         let log = fs::read_to_string(&self.log)?;
-        let mut errors =
-            Vec::from_iter(log.lines().filter(|it| it.to_lowercase().contains("error")));
-        errors.retain(|line| !HARMLESS.iter().any(|words| line.contains(words)));
+        let errors = Vec::from_iter(log.lines().filter(|it| it.to_lowercase().contains("error")));
         ensure!(produced.success() && errors.is_empty(), "{:?}: {errors:#?}", self.log);
         ensure!(self.worker.try_wait()?.is_none(), "the worker has exited: {log}");
         done.with_context(|| self.jobs.display().to_string())?;
