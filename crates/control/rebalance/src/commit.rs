@@ -17,17 +17,18 @@ use crate::observe::Observation;
 use crate::space::Obstacles;
 use crate::store::{RingStore, RingStoreError};
 use crate::view::assignment_of;
+use crate::wait::Wait;
 
 /// How long the result of a failed free-space check is reused.
 const RECOUNT_AFTER: Duration = Duration::from_secs(5);
 
 impl<S: RingStore> Driver<S> {
     /// Commits the document that the plan or the desired state requires, and returns whether there
-    /// was one. An error holds the reasons why the commit must wait.
-    pub(crate) async fn commit_next(&mut self, plan: &Plan) -> Result<bool, Vec<String>> {
+    /// was one.
+    pub(crate) async fn commit_next(&mut self, plan: &Plan) -> Result<bool, Wait> {
         let Some(document) = &self.document else { return Ok(false) };
-        let next = next_document(document, plan, &self.desired, &self.observation.observed)?;
-        let Some(mut next) = next else {
+        let next = next_document(document, plan, &self.desired, &self.observation.observed);
+        let Some(mut next) = next.map_err(Wait::Obstacle)? else {
             self.failed_space_check = None;
             return Ok(false);
         };
@@ -59,27 +60,26 @@ impl<S: RingStore> Driver<S> {
 
     /// Chooses the tokens of a document that the desired state requires, and checks that every
     /// target has enough disk space for its incoming data.
-    async fn prepare(&mut self, next: RingDocument) -> Result<RingDocument, Vec<String>> {
+    async fn prepare(&mut self, next: RingDocument) -> Result<RingDocument, Wait> {
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let now = self.shared.clock.monotonic();
         if let Some((checked_members, since, obstacles)) = &self.failed_space_check
             && *checked_members == members
             && now.saturating_sub(*since) < RECOUNT_AFTER
         {
-            return Err(obstacles.reasons());
+            return Err(Wait::Obstacle(obstacles.reasons()));
         }
         let committed = self.document.iter().flat_map(|document| &document.members);
         let is_scaling = !committed.map(|one| &one.name).eq(&members);
         // Recovery from a lost volume must not depend on a measurement.
         let (next, measured) = match is_scaling && self.desired.accepted_losses.is_empty() {
-            true => self.place_members(next).await.map_err(|message| vec![message])?,
+            true => self.place_members(next).await?,
             false => (next, None),
         };
-        let obstacles = self.obstacles(&next, measured.as_deref()).await;
-        let obstacles = obstacles.map_err(|message| vec![message])?;
+        let obstacles = self.obstacles(&next, measured.as_deref()).await?;
         let reasons = obstacles.reasons();
         self.failed_space_check = (!reasons.is_empty()).then_some((members, now, obstacles));
-        if reasons.is_empty() { Ok(next) } else { Err(reasons) }
+        if reasons.is_empty() { Ok(next) } else { Err(Wait::Obstacle(reasons)) }
     }
 
     /// Counts the data that would move to `next`, and checks that the volumes have room for it.

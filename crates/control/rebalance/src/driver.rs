@@ -28,6 +28,7 @@ use crate::status::{BalanceStatus, ClusterState, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
 use crate::view::assignment_of;
+use crate::wait::{Retries, Wait};
 
 /// When the next round starts.
 enum NextRound {
@@ -52,6 +53,7 @@ pub(crate) struct Driver<S> {
     errors: Vec<String>,
     /// The last failed free-space check: the proposed members, the time, and the result.
     pub(crate) failed_space_check: Option<(Vec<String>, Duration, Obstacles)>,
+    retries: Retries,
     pub(crate) refused: Refused,
     pub(crate) schedule: Schedule,
     /// Set when the stored ring document differs from the cached one. Either another coordinator
@@ -80,6 +82,7 @@ impl<S: RingStore> Driver<S> {
             last_actions: Vec::new(),
             errors: Vec::new(),
             failed_space_check: None,
+            retries: Retries::default(),
             refused: Refused::default(),
             has_conflict: false,
         }
@@ -148,28 +151,31 @@ impl<S: RingStore> Driver<S> {
         let committed = match plan.commit_after_migration.clone() {
             Some(next) => {
                 self.report(Some(&plan), Vec::new());
-                self.migrate_tags(next).await.map(|()| true)
+                self.migrate_tags(next).await.map(|()| true).map_err(Wait::Retry)
             }
             None => match self.commit_next(&plan).await {
-                Ok(false) | Err(_) if self.is_cancel_requested() => self.cancel_balance().await,
+                Ok(false) | Err(_) if self.is_cancel_requested() => {
+                    self.cancel_balance().await.map_err(Wait::Retry)
+                }
                 Ok(false) if plan.state == ClusterState::Converged => {
                     // A probe can take long, so the status must not wait for it.
                     if self.colocation_status().1 {
                         self.report(Some(&plan), Vec::new());
                     }
-                    match self.colocate().await {
+                    let changed = match self.colocate().await {
                         Ok(false) => self.balance().await,
                         colocated => colocated,
-                    }
+                    };
+                    changed.map_err(Wait::Retry)
                 }
                 committed => committed,
             },
         };
-        let wait_reasons = match committed {
-            Ok(true) => return NextRound::Immediately,
-            Ok(false) => Vec::new(),
-            Err(wait_reasons) => wait_reasons,
-        };
+        let has_committed = matches!(committed, Ok(true));
+        let wait_reasons = self.retries.record(committed.err(), self.shared.clock.monotonic());
+        if has_committed {
+            return NextRound::Immediately;
+        }
         let is_idle = plan.state == ClusterState::Converged && wait_reasons.is_empty();
         self.report(Some(&plan), wait_reasons);
         if self.execute(plan.actions).await {
@@ -355,6 +361,7 @@ impl<S: RingStore> Driver<S> {
         let is_pending = is_colocation_pending || is_balance_pending;
         let state = match plan.map(|plan| plan.state) {
             // A pending change means that the cluster has not converged.
+            Some(ClusterState::Converged) if self.retries.is_within_grace => ClusterState::Moving,
             Some(ClusterState::Converged) if !wait_reasons.is_empty() => ClusterState::Blocked,
             Some(ClusterState::Converged) if is_pending => ClusterState::Moving,
             state => state.unwrap_or_default(),

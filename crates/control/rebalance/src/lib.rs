@@ -33,6 +33,7 @@ mod tag_migration;
 mod term;
 mod upgrade;
 mod view;
+mod wait;
 
 #[cfg(test)]
 mod tests;

@@ -137,6 +137,17 @@ async fn nothing_is_written_once_converged() {
 }
 
 #[tokio::test]
+async fn a_count_that_fails_briefly_does_not_block_scaling() {
+    let (shards, coordinator) = cluster(3).await;
+    shards.world().fails_counts = true;
+    shards.scale(&coordinator, 2).await.unwrap();
+    let has_failed = |it: &Status| it.reasons.iter().any(|why| why.contains("cannot count"));
+    assert_eq!(status_with(&coordinator, has_failed).await.state, ClusterState::Moving);
+    shards.world().fails_counts = false;
+    settled(&coordinator).await;
+}
+
+#[tokio::test]
 async fn a_new_coordinator_resumes_an_interrupted_rebalance() {
     let (shards, coordinator) = cluster(3).await;
     shards.scale(&coordinator, 6).await.unwrap();

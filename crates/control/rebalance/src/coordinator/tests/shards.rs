@@ -154,7 +154,8 @@ async fn handle(
         return std::future::pending().await;
     }
     let mut world = world.lock().unwrap();
-    if world.down.contains(&name) || !world.shards.contains_key(&name) {
+    let fails_count = world.fails_counts && uri.path().ends_with("/count");
+    if fails_count || world.down.contains(&name) || !world.shards.contains_key(&name) {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
     let request = uri.path().strip_prefix("/admin/v1/").unwrap_or_default();
