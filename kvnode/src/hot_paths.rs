@@ -15,6 +15,7 @@ use receipts::{Acknowledgement, SessionId};
 use resp::redis::{Reply, ServerInfo};
 use resp::{Command, Protocol};
 use ring::{ClusterVersion, HashTags, Point, RingRange};
+use router_protocol::{Caller, HEADER_BYTES, Header};
 use shard_api::RangeClaim;
 use shell::clock::Clock;
 use store::{BlockingLimit, Durability, HybridClock, RecordKey, Store, StoreConfig};
@@ -92,6 +93,19 @@ impl BenchShard {
             self.acknowledge();
         }
         self.run_request(command)
+    }
+
+    /// Encodes the header that a router sends with a command on one key.
+    #[must_use]
+    pub fn header_of(command: &Command) -> [u8; HEADER_BYTES] {
+        let point = range_table().key_hash(0).point(command.arg(1).unwrap_or_default());
+        Header { point, is_key_point: true, ..Header::new(0, Caller::default()) }.encode()
+    }
+
+    /// Like [`Self::run`], but first decodes the command's header.
+    pub fn run_routed(&mut self, mut header: &[u8], command: &Command) -> bool {
+        self.session.header = Header::decode(&mut header);
+        self.run(command)
     }
 
     #[inline]

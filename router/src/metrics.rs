@@ -107,9 +107,10 @@ pub(crate) struct Counters {
 impl Counters {
     pub(crate) fn refusals(&self, refusal: &RangeRefusal) -> &LocalCounter {
         match refusal {
-            RangeRefusal::Frozen(_) | RangeRefusal::Escaped(_) | RangeRefusal::Locked(_) => {
-                &self.frozen
-            }
+            RangeRefusal::Frozen(_)
+            | RangeRefusal::Escaped(_)
+            | RangeRefusal::Locked(_)
+            | RangeRefusal::MissingScript(_) => &self.frozen,
             RangeRefusal::Moved { .. } => &self.moved,
             RangeRefusal::Loading(_) => &self.loading,
         }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, Tls};
 use resp::redis::ErrorKind;
 use resp::{Command, Limits, ReplyDecoder};
-use router_protocol::{Hello, Welcome};
+use router_protocol::{Hello, Version, Welcome};
 use shard_api::{Secret, Token};
 use shell::backoff::Backoff;
 use shell::rng::OsRng;
@@ -115,7 +115,7 @@ impl ShardConnection {
             return Err(io::Error::other("the shard's incarnation is not known yet"));
         };
         let stream = access.tls.connect_stream(&shard.address).await?;
-        let welcome = Welcome { replies_after_fsync: false, takes_compact_requests: false };
+        let welcome = Welcome::default();
         let (decoder, input) = (ReplyDecoder::new(limits), BytesMut::new());
         let mut connection = Self { stream, decoder, input, welcome, n_calls: 0 };
         let incarnation = incarnation.to_string();
@@ -124,10 +124,8 @@ impl ShardConnection {
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: token.as_ref().map(Secret::reveal),
-            reads_resp3: true,
-            runs_transactions: true,
+            version: Version::NEWEST,
             max_value_bytes: Some(config.value_bytes_max),
-            reads_micros: true,
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;

@@ -23,10 +23,10 @@ use std::borrow::Cow;
 use commands::{CommandError, Growth, Session};
 use planted::Bug;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
+use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, lookup};
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
-use ring::{Feature, Point};
-use router_protocol::{RangeRefusal, alone, parse_in, routing_key};
+use ring::{Feature, KeyHash, Point};
+use router_protocol::{Caller, Header, RangeRefusal, alone, legacy, routing_key};
 use runner::Call;
 use store::RecordKey;
 
@@ -61,19 +61,19 @@ impl Executor {
             return CommandOutcome::Reply(reply, 0);
         }
         let Some(spec) = spec else { return run_unlisted(session, command) };
-        let mut invocation = Invocation::new(session.client.database(), prefetch);
-        invocation.reach = self.reach(session, spec.id);
-        invocation.is_no_touch = session.client.is_no_touch(spec.id);
         let inner;
-        let (command, spec) = if is_wrapper(spec.id) {
-            let Some((database, found, spec)) = command_within(command) else {
+        let (invocation, command, spec) = if matches!(spec.id, Id::RingkvIn | Id::RingkvAlone) {
+            // Only a direct client's wrapper gets here intact, because it may have to log in first.
+            let Some((header, found)) = legacy::unwrap(command) else {
                 return error_reply(NO_COMMAND_IN);
             };
-            invocation.apply_wrapper(command, database);
             inner = found;
-            (&inner, spec)
+            let spec = lookup(inner.name()).unwrap_or(spec);
+            (self.invocation(session, Some(&header), spec.id, prefetch), &inner, spec)
+        } else if let Some(Header { has_digests: true, point, .. }) = session.header {
+            return digests::refuse(session, point);
         } else {
-            (command, spec)
+            (self.invocation(session, session.header.as_ref(), spec.id, prefetch), command, spec)
         };
         self.may_have_been_slow = spec.spread != Spread::One || spec.kind == Kind::Internal;
         if !spec.accepts_arg_count(command.len()) {
@@ -130,23 +130,35 @@ impl Executor {
                 }
             }),
             Kind::Range => Ok(CommandOutcome::RunInChunks(spec.id)),
-            Kind::PubSub => self.run_pubsub(session, command, spec),
+            Kind::PubSub => self.run_pubsub(session, invocation.databases, command, spec),
             Kind::Internal => self.run_internal(session, invocation, command, spec.id),
         }
     }
 
-    /// The reach of a request whose outermost command is `id`.
+    /// The circumstances of the command `id`, which has come with this header.
     #[inline]
-    fn reach(&self, session: &Session, id: Id) -> Reach {
-        if !session.runs_transactions {
+    fn invocation(
+        &self,
+        session: &Session,
+        header: Option<&Header>,
+        id: Id,
+        prefetch: Prefetch,
+    ) -> Invocation {
+        let reach = if !session.runs_transactions() {
             Reach::Slot
-        } else if id == Id::RingkvAlone {
+        } else if header.is_some_and(|header| header.is_alone) {
             Reach::Shard
         } else if self.range_table.version.allows(Feature::Transactions) {
             Reach::SlotOrEscape
         } else {
             Reach::Slot
-        }
+        };
+        let Some(&Header { database, caller, origin, .. }) = header else {
+            let plain = Invocation::new(session.client.database(), prefetch);
+            return Invocation { reach, is_no_touch: session.client.is_no_touch(id), ..plain };
+        };
+        let Caller { databases, is_no_touch, .. } = caller;
+        Invocation { database, prefetch, reach, origin, is_no_touch, databases }
     }
 
     /// Like [`Self::resolve_not_run`], for a request that its router may rerun as a transaction.
@@ -163,7 +175,7 @@ impl Executor {
                 NotRun::Escaped
             }
             (Reach::SlotOrEscape, NotRun::Escaped) => {
-                let key = routing_key(command.raw()).unwrap_or_default();
+                let key = routing_key(command).unwrap_or_default();
                 let point = self.range_table.key_hash(invocation.database).point(&key);
                 NotRun::Refused(RangeRefusal::Escaped(point.slot()))
             }
@@ -206,12 +218,14 @@ impl Executor {
             && let Some(key) = self.upcoming.take(hash, command.arg(1).unwrap_or_default())
         {
             keys.push(key);
+        } else if let Some(key) = routed_key(session, command, spec, hash) {
+            keys.push(key);
         } else {
             invocation.reach.collect_keys(command, spec, hash, keys)?;
         }
         let keys = keys.as_slice();
         self.check_keys(session, invocation.database, command, spec, keys)?;
-        let limits = self.limits_of(session, spec.id, command);
+        let limits = self.limits_of(session, invocation.databases, spec.id, command);
         let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
         let Finished { result, depends_on } = self.transact(
             effects,
@@ -297,7 +311,7 @@ impl Executor {
     /// Arranges a wake-up for a command that has met a lock, and returns its refusal.
     fn await_unlock(&mut self, session: &Session, point: Point) -> RangeRefusal {
         // An older router would not understand the wake-up.
-        if session.is_router && !session.runs_transactions {
+        if session.is_router && !session.runs_transactions() {
             return RangeRefusal::Frozen(point.slot());
         }
         self.locks.note_refused(session, point);
@@ -317,16 +331,18 @@ fn run_unlisted(session: &Session, command: &Command) -> CommandOutcome {
     }
 }
 
-const fn is_wrapper(id: Id) -> bool {
-    matches!(id, Id::RingkvIn | Id::RingkvAlone)
-}
-
-/// Returns the database and the command within a RINGKV.IN, if that command is allowed there.
-fn command_within(command: &Command) -> Option<(u8, Command, &'static CommandSpec)> {
-    let (database, command) = parse_in(command)?;
-    let spec = lookup(command.name())?;
-    let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal);
-    (is_allowed && !is_wrapper(spec.id)).then_some((database, command, spec))
+/// The only key of a command, if its router has hashed it already.
+#[inline]
+fn routed_key(
+    session: &Session,
+    command: &Command,
+    spec: &CommandSpec,
+    hash: KeyHash,
+) -> Option<RecordKey> {
+    let header = session.header.as_ref().filter(|header| header.is_key_point)?;
+    let has_one_key = matches!(spec.keys, Keys { first: 1, last: 1, .. }) && spec.id != Id::Move;
+    let key = command.arg(1).filter(|key| has_one_key && check_key_length(key).is_ok())?;
+    Some(RecordKey::routed(hash, key, header.point))
 }
 
 fn immediate_reply(

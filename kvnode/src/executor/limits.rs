@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use commands::CommandError;
+use ring::DatabaseSet;
 
 use crate::Config;
 
@@ -57,8 +58,9 @@ impl ExecutorLimits {
 
     /// The limits that apply to each request.
     #[inline]
-    pub(crate) const fn per_request(&self) -> runner::Limits {
+    pub(crate) const fn per_request(&self, databases: Option<DatabaseSet>) -> runner::Limits {
         runner::Limits {
+            databases,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
             max_working_bytes: self.max_working_bytes,

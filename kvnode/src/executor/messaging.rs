@@ -10,7 +10,7 @@ use commands::{CommandError, Session, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use resp::redis::{Awaited, Reply, Subscriptions};
-use ring::{Feature, RingRange};
+use ring::{DatabaseSet, Feature, RingRange};
 use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
@@ -37,6 +37,7 @@ impl Executor {
     pub(super) fn run_pubsub(
         &mut self,
         session: &Session,
+        databases: Option<DatabaseSet>,
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
@@ -48,7 +49,7 @@ impl Executor {
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
             .map_err(NotRun::Refused)?;
         self.check_memory()?;
-        let limits = self.limits.per_request();
+        let limits = self.limits.per_request(databases);
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, limits);
         self.send_messages(reply.is_ok().then_some(0));
         Ok(CommandOutcome::Reply(reply?, 0))
@@ -222,5 +223,8 @@ pub(super) fn stage(
         let moved = RangeRefusal::Moved { range: RingRange::FULL, epoch: 0, owner: None };
         return Err(NotRun::Refused(moved));
     }
-    Ok(broker.execute(id, command, limits.max_atomic_bytes)?)
+    Ok(match id {
+        Id::PubSub => broker.inspect(command, limits.databases)?,
+        _ => broker.execute(id, command, limits.max_atomic_bytes)?,
+    })
 }

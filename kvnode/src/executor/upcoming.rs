@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
-use resp::redis::parse_integer;
 use resp::{is_keyword, peek_command};
 use ring::KeyHash;
+use router_protocol::Header;
 use store::RecordKey;
 
 /// How many frames are examined at a time.
@@ -49,24 +49,26 @@ impl UpcomingGets {
         self.keys.clear();
         let mut args = [&[][..]; MAX_ARGS];
         for _ in 0..MAX_FRAMES {
+            let header = Header::decode(&mut input);
             let Some(args) = peek_command(&mut input, &mut args) else { break };
-            let Some((hash, key)) = as_get(selected, args) else { continue };
+            let &[name, key] = args else { continue };
+            if !is_keyword(name, "GET") {
+                continue;
+            }
             if key.len() > MAX_KEY_BYTES {
                 break;
             }
-            self.keys.push_back((hash, RecordKey::of(hash, key)));
+            let database = header.map_or(selected.database, |header| header.database);
+            let hash = KeyHash { database, ..selected };
+            let key = match header {
+                Some(Header { is_key_point: true, point, .. }) => {
+                    RecordKey::routed(hash, key, point)
+                }
+                _ => RecordKey::of(hash, key),
+            };
+            self.keys.push_back((hash, key));
         }
         self.keys.iter().map(|(_, key)| key)
-    }
-}
-
-fn as_get<'a>(selected: KeyHash, args: &[&'a [u8]]) -> Option<(KeyHash, &'a [u8])> {
-    match *args {
-        [name, key] if is_keyword(name, "GET") => Some((selected, key)),
-        [b"RINGKV.IN", database, name, key] if is_keyword(name, "GET") => {
-            Some((KeyHash { database: parse_integer(database)?.try_into().ok()?, ..selected }, key))
-        }
-        _ => None,
     }
 }
 
@@ -74,6 +76,7 @@ fn as_get<'a>(selected: KeyHash, args: &[&'a [u8]]) -> Option<(KeyHash, &'a [u8]
 mod tests {
     use resp::Command;
     use ring::HashTags;
+    use router_protocol::Caller;
 
     use super::*;
 
@@ -87,10 +90,14 @@ mod tests {
 
     #[test]
     fn gets_find_their_keys_in_order_and_in_their_database() {
-        let mut upcoming = previewing(&["get a", "SET b 1", "", "RINGKV.IN 3 GET c"]);
+        let mut upcoming = previewing(&["get a", "SET b 1", "", "GET c"]);
         assert_eq!(upcoming.take(KeyHash::default(), b"a"), Some(RecordKey::new(b"a")));
         assert!(!upcoming.needs_refill());
         let hash = KeyHash { database: 3, ..KeyHash::default() };
+        let plain = Header::new(3, Caller::default());
+        let header = Header { point: hash.point(b"c"), is_key_point: true, ..plain };
+        let input = [&header.encode()[..], Command::new(&["GET", "c"]).raw()].concat();
+        upcoming.refill(KeyHash::default(), &input).for_each(drop);
         assert_eq!(upcoming.take(hash, b"c"), Some(RecordKey::of(hash, b"c")));
         assert!(upcoming.needs_refill());
     }
@@ -113,7 +120,7 @@ mod tests {
     fn the_preview_is_bounded() {
         assert_eq!(previewing(&["GET a"; MAX_FRAMES + 1]).keys.len(), MAX_FRAMES);
         for last in [format!("GET {}", "k".repeat(MAX_KEY_BYTES + 1)), "a ".repeat(MAX_ARGS + 1)] {
-            assert_eq!(previewing(&["RINGKV.IN 255 GET a", &last, "GET b"]).keys.len(), 1);
+            assert_eq!(previewing(&["GET a", &last, "GET b"]).keys.len(), 1);
         }
     }
 }

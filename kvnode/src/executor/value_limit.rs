@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use commands::Session;
 use resp::commands::Id;
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
+use ring::DatabaseSet;
 use shard_api::value_limit::{highest, lowest};
 
 use super::Executor;
@@ -54,8 +55,14 @@ impl Executor {
     /// The limits of a single command. A router passes on a value over the current limit only to
     /// restore it.
     #[inline]
-    pub(super) fn limits_of(&self, session: &Session, id: Id, command: &Command) -> runner::Limits {
-        let mut limits = self.limits.per_request();
+    pub(super) fn limits_of(
+        &self,
+        session: &Session,
+        databases: Option<DatabaseSet>,
+        id: Id,
+        command: &Command,
+    ) -> runner::Limits {
+        let mut limits = self.limits.per_request(databases);
         if matches!(id, Id::Set | Id::Restore | Id::RingkvLoad)
             && session.is_router
             && self.adaptive_limit.is_some()

@@ -1,6 +1,7 @@
 //! Shell. One client connection: a single task that reads commands, runs them and writes replies.
 
 mod ahead;
+mod decoding;
 mod execution;
 mod pressure;
 
@@ -16,7 +17,7 @@ use net::{Stream, close};
 use planted::Bug;
 use resp::redis::Reply;
 use resp::{CommandDecoder, ReadAhead};
-use router_protocol::{BYE, LEAVING};
+use router_protocol::{BYE, Header, LEAVING};
 use shell::drain::DrainToken;
 use store::BatchNo;
 use tokio::io::AsyncReadExt as _;
@@ -47,6 +48,8 @@ pub(super) struct Connection {
     drain: DrainToken,
     session: Session,
     decoder: CommandDecoder,
+    /// The header of the request that is being decoded.
+    header: Option<Header>,
     input: BytesMut,
     /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     read_ahead: ReadAhead,
@@ -100,6 +103,7 @@ impl Connection {
         Self {
             decoder: CommandDecoder::new(limits(&thread, &session)),
             released: thread.released.clone(),
+            header: None,
             awaited_durable_batch: None,
             input: BytesMut::new(),
             read_ahead: ReadAhead::default(),

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use resp::{Decoded, ProtocolError};
+use router_protocol::Header;
 use tokio::time::Instant;
 
 use super::prefetch::PrefetchTask;
@@ -25,6 +26,7 @@ type Input = Result<Decoded, ProtocolError>;
 /// A command that awaits its turn.
 pub(super) struct Queued {
     pub(super) input: Input,
+    pub(super) header: Option<Header>,
     /// How many requests the connection had decoded before it.
     pub(super) number: u64,
     pub(super) prefetch_task: Option<PrefetchTask>,

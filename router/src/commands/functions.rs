@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use resp::Command;
-use resp::commands::{arity_error, split_confined, unknown_subcommand_error};
+use resp::commands::{arity_error, unknown_subcommand_error};
 use resp::redis::{Catalog, Function, Glob, Library, MAX_CATALOG_BYTES, MAX_LIBRARY_BYTES, Reply};
 
 const _: () = assert!(rdb::functions::MAX_LIBRARY_BYTES == MAX_LIBRARY_BYTES);
@@ -76,19 +76,19 @@ pub(crate) enum Policy {
 
 impl FunctionCommand {
     /// An error is the text of the reply.
-    pub(crate) fn parse(command: &Command) -> Result<Self, String> {
+    pub(crate) fn parse(command: &Command, is_confined: bool) -> Result<Self, String> {
         let word = |index| command.arg_bytes(index).unwrap_or_default();
-        let (name, databases) = split_confined(command.arg(1).unwrap_or_default());
-        let subcommand = name.to_ascii_lowercase();
+        let subcommand = word(1).to_ascii_lowercase();
         Ok(match (subcommand.as_slice(), command.len()) {
             (b"load", length @ 3..) => {
                 if let Some(index) = (2..length - 1).find(|it| !command.arg_is(*it, "REPLACE")) {
                     return Err(format!("ERR Unknown option given: {}", shown(&word(index))));
                 }
                 let policy = if length > 3 { Policy::Replace } else { Policy::Append };
-                match databases {
-                    Some(_) => Self::Query(Query::Reload(word(length - 1), policy)),
-                    None => Self::Change(Change::Load(word(length - 1), policy)),
+                if is_confined {
+                    Self::Query(Query::Reload(word(length - 1), policy))
+                } else {
+                    Self::Change(Change::Load(word(length - 1), policy))
                 }
             }
             (b"restore", 3 | 4) => Self::Change(Change::Restore(word(2), parse_policy(command)?)),
@@ -287,8 +287,8 @@ mod tests {
         let mut catalog = Catalog::default();
         catalog.insert(&Arc::new(Library::new(1, "l".into(), "old".into(), Vec::new()))).unwrap();
         let load = |source: &str| {
-            let command = Command::new(&["FUNCTION", "LOAD@1", "REPLACE", source]);
-            match FunctionCommand::parse(&command) {
+            let command = Command::new(&["FUNCTION", "LOAD", "REPLACE", source]);
+            match FunctionCommand::parse(&command, true) {
                 Ok(FunctionCommand::Query(query)) => query.answer(&catalog),
                 other => panic!("{other:?} is not a query"),
             }

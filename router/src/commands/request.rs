@@ -5,7 +5,7 @@ use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{Transaction, is_function_call};
 use resp::{Command, Limits};
 use ring::KeyHash;
-use router_protocol::{exec, parse_exec, parse_in};
+use router_protocol::{exec, parse_exec};
 
 /// What a client expects to run atomically.
 #[derive(Clone, Debug)]
@@ -20,7 +20,6 @@ impl ClientRequest {
         // A part of a command still has the frame of the whole.
         let standalone = |part: &Command| Command::new(&Vec::from_iter(part.args()));
         let command = Command::from_frame(frame)?;
-        let command = parse_in(&command).map_or(command, |(_, inner)| standalone(&inner));
         if !command.name_is("RINGKV.EXEC") {
             return Some(Self::Command(command));
         }
@@ -31,7 +30,7 @@ impl ClientRequest {
         )))
     }
 
-    /// Encodes the request for a shard, without its database.
+    /// Encodes the request for a shard.
     pub(crate) fn frame(&self) -> Bytes {
         match self {
             Self::Command(command) => command.raw().clone(),
@@ -113,8 +112,6 @@ pub(crate) fn uses_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool
 
 #[cfg(test)]
 mod tests {
-    use router_protocol::in_database;
-
     use super::*;
 
     fn command(line: &str) -> Command {
@@ -122,17 +119,13 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_recovered_from_its_frame_in_any_database() {
+    fn a_request_is_recovered_from_its_frame() {
         let transaction = Transaction::new(Vec::new(), vec![command("INCR a"), command("PING")]);
         for request in
             [ClientRequest::Command(command("GET a")), ClientRequest::Transaction(transaction)]
         {
-            for frame in [request.frame(), in_database(&request.frame(), 3)] {
-                assert_eq!(
-                    ClientRequest::from_frame(&frame).unwrap().commands(),
-                    request.commands()
-                );
-            }
+            let recovered = ClientRequest::from_frame(&request.frame()).unwrap();
+            assert_eq!(recovered.commands(), request.commands());
         }
     }
 

@@ -49,7 +49,7 @@ mod waiter;
 use activity::Activity;
 use buffers::Buffers;
 pub(crate) use connection::{Connection, Sink};
-pub(crate) use entry::{PipelineEntry, Scope, Timing, Work, full_frame, tag_with_database};
+pub(crate) use entry::{PipelineEntry, Scope, Timing, Work, full_frame};
 pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};

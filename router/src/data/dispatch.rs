@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use planted::Bug;
 use renaming::Request;
-use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, confine, lookup, mark_of};
+use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, lookup};
 use resp::redis::{Blocking, DATABASES, Reply, Transaction};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
-use router_protocol::{MARKER_DATABASE, in_database_from, in_database_no_touch};
+use router_protocol::{Caller, MARKER_DATABASE};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ use crate::commands::route::{Route, route};
 use crate::commands::tracking::invalidation;
 use crate::data::client::{
     Action, Client, ClientState, CommandAdmission, PipelineEntry, ReplyMode, Scope, Timing, Work,
-    needs_admission, tag_with_database,
+    needs_admission,
 };
 use crate::data::thread::Thread;
 use crate::data::worker::Worker;
@@ -240,24 +240,10 @@ impl ClientState {
         ctx: &DispatchContext,
     ) {
         local::answer_info(&mut request, self.session.database(), ctx.worker);
-        self.mark_confined(request.commands_mut());
         let len = request.n_bytes();
         match self.script_resolver().look_up_or_plan(request, route) {
             Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
             Err(reply) => self.reply_with(&reply, false),
-        }
-    }
-
-    /// Adds a confined user's databases to the commands that are checked where they run.
-    fn mark_confined(&self, commands: &mut [Command]) {
-        let own = self.session.rights().databases;
-        for command in commands {
-            // A second mark invalidates one that the client has sent.
-            if let Some(databases) = own.or_else(|| mark_of(command))
-                && let Some(marked) = confine(command, databases)
-            {
-                *command = marked;
-            }
         }
     }
 
@@ -280,8 +266,7 @@ impl ClientState {
         true
     }
 
-    fn accept_pubsub(&mut self, spec: &CommandSpec, mut command: Command, ctx: &DispatchContext) {
-        self.mark_confined(std::slice::from_mut(&mut command));
+    fn accept_pubsub(&mut self, spec: &CommandSpec, command: Command, ctx: &DispatchContext) {
         let len = command.raw().len();
         let is_stream = self.connection.is_stream();
         match pubsub::plan(spec, command, is_stream, &mut self.accounting(), ctx.worker) {
@@ -336,22 +321,12 @@ impl ClientState {
         command: Option<Id>,
         database: u8,
         mut len: usize,
-        mut work: Work,
+        work: Work,
         ctx: &DispatchContext,
     ) {
-        if let Work::One { frame, point, writes, pinned, .. } = &mut work {
+        if let Work::One { frame, point, pinned, .. } = &work {
             if ctx.worker.transactions.is_queued(*point) {
                 self.retry.start_collecting();
-            }
-            let is_no_loop = self.tracking.as_ref().is_some_and(|tracking| tracking.is_no_loop);
-            if command.is_some_and(|id| self.session.is_no_touch(id)) {
-                let origin = if is_no_loop { self.session.id() } else { 0 };
-                *frame = in_database_no_touch(frame, database, origin);
-            } else if is_no_loop && *writes && !matches!(command, Some(Id::Publish | Id::SPublish))
-            {
-                *frame = in_database_from(frame, database, self.session.id());
-            } else {
-                tag_with_database(frame, database);
             }
             // A script counts in full, because the entry keeps it alive and may have to send it.
             len = frame.len() + pinned.as_ref().map_or(0, |source| source.text.len());
@@ -362,10 +337,15 @@ impl ClientState {
             len = spanning.memory_bytes();
             self.retry.start_collecting();
         }
+        let caller = Caller {
+            user: self.session.user_id(),
+            databases: self.session.rights().databases,
+            is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
+        };
         // Commands in the reserved databases are the cluster's own, not its clients'.
         let command = command.filter(|_| self.session.database() < DATABASES);
         let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
-        self.pipeline.push(self.session.protocol(), database, len, work, timing);
+        self.pipeline.push(self.session.protocol(), (database, caller), len, work, timing);
         self.activity.record_command(command);
         if self.thread.config.pipeline_order == PipelineOrder::Strict
             || self.tracking.is_some()
@@ -389,6 +369,9 @@ impl ClientState {
         entry.drops_reply = self.reply_mode.drops_next()
             && !matches!(entry.work.pending_action(), Some(Action::Subscription(..)));
         entry.is_tracked = self.tracking.as_ref().is_some_and(|tracking| tracking.is_caching);
+        entry.is_no_loop = self.tracking.as_ref().is_some_and(|tracking| tracking.is_no_loop)
+            && entry.writes()
+            && !matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
         // Imports, restores and the router's own commands need no order between keys.
         entry.is_strict = self.thread.config.pipeline_order == PipelineOrder::Strict
             && !matches!(entry.timing.command, None | Some(Id::RingkvInsert | Id::RingkvLoad))

@@ -8,6 +8,7 @@ use futures_util::future::join;
 use planted::Bug;
 use resp::redis::{Catalog, Library, Reply};
 use resp::{Command, Protocol, Value};
+use router_protocol::Caller;
 use router_protocol::FUNCTIONS_KEY;
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_local;
@@ -32,12 +33,14 @@ const UNREADABLE: &str = "ERR this router cannot read the stored libraries; upgr
 
 /// Executes a FUNCTION command in a task of its own, which delivers the reply to the client.
 /// Without a command, the task only makes the router's catalog valid for the client's request.
-pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker>) {
+pub(crate) fn spawn(command: Option<(Command, Caller)>, to: Destination, worker: Rc<Worker>) {
     spawn_local(async move {
         // Holds the memory for the reply until the client has been charged for it.
         let mut account = worker.thread.router.budget.account();
         let result = match command {
-            Some(command) => Box::pin(execute(&command, &mut account, &worker)).await,
+            Some((command, caller)) => {
+                Box::pin(execute(&command, caller, &mut account, &worker)).await
+            }
             None => refresh(Instant::now(), &worker).await.map(|()| Reply::Ok),
         };
         let mut out = BytesMut::new();
@@ -54,10 +57,11 @@ pub(crate) fn spawn(command: Option<Command>, to: Destination, worker: Rc<Worker
 
 async fn execute(
     command: &Command,
+    caller: Caller,
     account: &mut Account,
     worker: &Rc<Worker>,
 ) -> Result<Reply, String> {
-    match FunctionCommand::parse(command)? {
+    match FunctionCommand::parse(command, caller.databases.is_some())? {
         FunctionCommand::Local(reply) => Ok(reply),
         FunctionCommand::Query(query) => {
             refresh(Instant::now(), worker).await?;

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use resp::commands::{Rights, Role};
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Value};
 use ring::{HashTags, KeyHash, Point, Ring, RingDocument};
+use router_protocol::read_header;
 use shell::clock::SystemClock;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -73,6 +74,7 @@ impl Relay {
         let inside = tasks.enter();
         worker.install(Arc::new(table(document)));
         drop(inside);
+        worker.upstreams().iter().for_each(|upstream| upstream.assume_newest_version());
         let shards = worker.upstreams().into_iter().map(|upstream| ShardLink {
             upstream,
             decoder: ReplyDecoder::new(worker.thread.reply_limits()),
@@ -109,7 +111,9 @@ impl Relay {
             shard.upstream.write(self.now, |bytes| sent.extend_from_slice(bytes));
             let mut decoder = CommandDecoder::new(Limits::default());
             let mut out = BytesMut::new();
-            while let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut sent) {
+            while read_header(&mut sent, &decoder, &mut None)
+                && let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut sent)
+            {
                 respond(&command).encode(&mut out, Protocol::Resp2);
             }
             replies.push(out.freeze());

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use ring::{KeyHash, Point};
-use runner::{Body, Hints, Request, Scripts};
+use ring::{DatabaseSet, KeyHash, Point};
+use runner::{Body, Hints, Limits, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::RecordKey;
 use tokio::sync::Notify;
@@ -122,12 +122,14 @@ impl Transactions {
     }
 
     /// Parses a request for the database of `hash`, under this router's limits.
-    pub(crate) fn request(&self, hash: KeyHash, body: Body) -> Request {
-        let mut request = Request::new(
-            hash,
-            body,
-            memory::limits(&self.thread.config, self.thread.max_value_bytes.get()),
-        );
+    pub(crate) fn request(
+        &self,
+        hash: KeyHash,
+        body: Body,
+        databases: Option<DatabaseSet>,
+    ) -> Request {
+        let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
+        let mut request = Request::new(hash, body, Limits { databases, ..limits });
         request.cluster_version = self.thread.version.get();
         request
     }

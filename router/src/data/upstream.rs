@@ -14,7 +14,7 @@ use bytes::Bytes;
 use receipts::Session;
 use resp::redis::ScriptSource;
 use ring::{Feature, Point, RingRange};
-use router_protocol::digests;
+use router_protocol::{Header, Version, Welcome, digests};
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -64,8 +64,9 @@ pub(crate) struct Upstream {
     incoming: RefCell<Option<Incoming>>,
     waker: RefCell<Option<Waker>>,
     connected: Cell<bool>,
-    /// What the latest handshake has said.
-    takes_compact_requests: Cell<bool>,
+    /// The shard's reply to the handshake. Without a connection it is that of the oldest release,
+    /// because the next request could reach any.
+    welcome: Cell<Welcome>,
     sent_scripts: RefCell<SentScripts>,
     /// Why the latest connection attempt failed, if TLS was the cause.
     tls_failure: RefCell<Option<String>>,
@@ -102,7 +103,7 @@ impl Upstream {
             incoming: RefCell::default(),
             waker: RefCell::default(),
             connected: Cell::new(false),
-            takes_compact_requests: Cell::new(false),
+            welcome: Cell::default(),
             sent_scripts: RefCell::default(),
             tls_failure: RefCell::default(),
             retired: Cell::new(false),
@@ -196,45 +197,42 @@ impl Upstream {
         Ok(())
     }
 
-    /// Whether the shard takes lists of ranges and digests of scripts. Without a connection, the
-    /// next request could reach any release.
+    /// Whether the shard takes lists of ranges and digests of scripts.
     pub(crate) fn takes_compact_requests(&self) -> bool {
-        self.connected.get() && self.takes_compact_requests.get()
+        self.welcome.get().version >= Version::Compact
     }
 
     /// Replaces the scripts that the shard should know with their digests. The result must be sent
-    /// next. Returns `None` if the frame, which was routed by `point`, should be sent in full.
+    /// next, with `has_digests`. Returns `None` if the frame should be sent in full.
     #[inline]
-    pub(crate) fn abbreviate(
-        &self,
-        frame: &Bytes,
-        pinned: Option<&ScriptSource>,
-        point: Point,
-    ) -> Option<Bytes> {
+    pub(crate) fn abbreviate(&self, frame: &Bytes, pinned: Option<&ScriptSource>) -> Option<Bytes> {
         let is_short = pinned.is_none() && frame.len() < *digests::SCRIPT_BYTES.start();
         if is_short || !self.takes_compact_requests() {
             return None;
         }
         let mut sent = self.sent_scripts.borrow_mut();
         if let Some(source) = pinned.filter(|source| sent.contains(source)) {
-            return digests::abbreviate_call(frame, point, source);
+            return digests::abbreviate_call(frame, source);
         }
-        digests::abbreviate(&full_frame(frame, pinned), point, |text| {
+        digests::abbreviate(&full_frame(frame, pinned), |text| {
             sent.digest_or_insert(text, |digest| self.thread.scripts.text_of(digest))
         })
     }
 
     /// Queues a command. The connection task runs after the other ready tasks, so commands from
     /// many clients share one write.
-    pub(crate) fn send(&self, frame: &Bytes, to: Destination, writes: bool, now: Instant) {
-        self.queue.borrow_mut().push(frame, Some(to), writes, now);
+    #[inline]
+    pub(crate) fn send(
+        &self,
+        header: &Header,
+        frame: &Bytes,
+        to: Destination,
+        writes: bool,
+        now: Instant,
+    ) {
+        let version = self.welcome.get().version;
+        self.queue.borrow_mut().push_request((header, frame), version, Some(to), writes, now);
         self.wake();
-    }
-
-    /// Allows the next command to overtake those that wait for the shard's disk. Its client must
-    /// have nothing else in flight on this connection.
-    pub(crate) fn mark_independent(&self) {
-        self.queue.borrow_mut().mark_independent();
     }
 
     /// Stops reconnecting because the shard has moved or left. Requests already sent may finish.
@@ -366,7 +364,7 @@ impl Upstream {
     fn on_connected(&self, connection: &ShardConnection, session: Option<Session>) {
         self.connected.set(true);
         self.queue.borrow_mut().on_connected(connection.n_calls, session);
-        self.takes_compact_requests.set(connection.welcome.takes_compact_requests);
+        self.welcome.set(connection.welcome);
         self.sent_scripts.take();
         self.tls_failure.take();
         self.timed_out.set(false);
@@ -464,6 +462,7 @@ impl Upstream {
             incoming.release();
         }
         self.lock_waiters.take();
+        self.welcome.take();
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let connection = LostConnection {
             thread: Rc::clone(&self.thread),
@@ -475,6 +474,12 @@ impl Upstream {
         // Replies may have been delivered before the input turned out to be malformed.
         self.flush_clients();
         connection.resolve(lost);
+    }
+
+    /// Encodes requests for a shard of this release, although none is connected.
+    #[cfg(feature = "testing")]
+    pub(crate) fn assume_newest_version(&self) {
+        self.welcome.set(Welcome { version: Version::NEWEST, ..Welcome::default() });
     }
 
     /// Passes all queued bytes to `socket` and marks them as written.

@@ -35,6 +35,7 @@ impl From<RangeRefusal> for WaitReason {
             RangeRefusal::Frozen(_) => Self::Frozen,
             RangeRefusal::Locked(_) => Self::Locked,
             RangeRefusal::Escaped(_) => Self::Escaped,
+            RangeRefusal::MissingScript(_) => Self::MissingScript,
             RangeRefusal::Moved { .. } => Self::Moved,
             RangeRefusal::Loading(why) => Self::Loading(why),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ring::RingRange;
 use router::{Config, Router};
-use router_protocol::{Hello, feed};
+use router_protocol::{Hello, Version, feed};
 use shard_api::UsersFile;
 use tempfile::TempDir;
 use testkit::{Client, until};
@@ -115,9 +115,7 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,
-        reads_resp3: true,
-        runs_transactions: true,
-        reads_micros: false,
+        version: Version::Transactions,
     };
     connection.send_raw(hello.command().raw());
     connection.value();

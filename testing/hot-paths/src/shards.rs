@@ -30,13 +30,13 @@ const TOKEN_BUCKET: &str = "\
     return tokens - 1";
 
 pub(crate) const CASES: &[Case] = &[
-    Case::short("shard/GET a committed record", || run(shard(), (0..N_INPUTS).map(inputs::get))),
-    Case::short("shard/GET a pending record", || run(pending(), (0..N_INPUTS).map(inputs::get))),
+    Case::short("shard/GET a committed record", || routed(shard(), (0..N_INPUTS).map(inputs::get))),
+    Case::short("shard/GET a pending record", || routed(pending(), (0..N_INPUTS).map(inputs::get))),
     Case::short("shard/SET over a pending record", || {
-        run(pending(), (0..N_INPUTS).map(inputs::set))
+        routed(pending(), (0..N_INPUTS).map(inputs::set))
     }),
     Case::short("shard/INCR a pending record", || {
-        run(shard(), [Command::new(&["INCR", "counter"])])
+        routed(shard(), [Command::new(&["INCR", "counter"])])
     }),
     Case::short("shard/EVAL a lock release", || run(shard(), (0..N_INPUTS).map(inputs::release))),
     Case::short("shard/EVAL a token bucket", || run(shard(), (0..N_INPUTS).map(take_token))),
@@ -83,6 +83,12 @@ fn set_all(shard: &mut BenchShard) {
 
 fn run(mut shard: BenchShard, commands: impl IntoIterator<Item = Command>) -> Operation {
     each(commands, move |command| assert!(shard.run(command)))
+}
+
+/// Like [`run`], for commands on one key, which come with its point.
+fn routed(mut shard: BenchShard, commands: impl IntoIterator<Item = Command>) -> Operation {
+    let requests = commands.into_iter().map(|command| (BenchShard::header_of(&command), command));
+    each(requests, move |(header, command)| assert!(shard.run_routed(header, command)))
 }
 
 /// A transaction as a router sends it.
@@ -150,10 +156,11 @@ fn read_ranks() -> Operation {
 
 fn set_and_commit() -> Operation {
     let mut shard = shard();
-    let commands: Vec<Command> = (0..N_INPUTS).map(inputs::set).collect();
-    let batches: Vec<_> = commands.chunks(16).map(<[_]>::to_vec).collect();
-    each(batches, move |commands| {
-        commands.iter().for_each(|command| assert!(shard.run(command)));
+    let commands = (0..N_INPUTS).map(inputs::set);
+    let requests = Vec::from_iter(commands.map(|it| (BenchShard::header_of(&it), it)));
+    let batches: Vec<_> = requests.chunks(16).map(<[_]>::to_vec).collect();
+    each(batches, move |requests| {
+        requests.iter().for_each(|(header, command)| assert!(shard.run_routed(header, command)));
         shard.seal();
     })
 }

@@ -168,8 +168,9 @@ impl Users {
         let [first, second] = &account.or(self.accounts.values().next())?.passwords;
         let is_correct = std::hint::black_box(first.matches(password) | second.matches(password));
         let rights = account.filter(|_| is_correct)?.rights;
+        let id = User::id_of(name);
         let name = String::from_utf8_lossy(name).into_owned().into();
-        Some(User { name, rights, is_listed: true })
+        Some(User { name, id, rights, is_listed: true })
     }
 }
 

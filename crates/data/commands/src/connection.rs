@@ -10,6 +10,7 @@ use resp::commands::Id;
 use resp::redis::{CommandResult, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
+use router_protocol::{Header, Version};
 
 /// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked. Each slot
 /// in which a command waits for a lock takes one.
@@ -22,16 +23,16 @@ pub struct Session {
     pub client: ClientSession,
     /// Whether the peer is a router. A router's command that cannot run yet is rejected, not held.
     pub is_router: bool,
-    /// Whether the peer is a router that can rerun a request as a transaction across shards.
-    pub runs_transactions: bool,
-    /// Whether that router takes the shard's time in microseconds.
-    pub reads_micros: bool,
+    /// The protocol that the router has negotiated. It is the first one for any other peer.
+    pub version: Version,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
     pub n_requests: u64,
     /// The number of the request that is running, counted from 0.
     pub request_number: u64,
+    /// The header of that request.
+    pub header: Option<Header>,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
@@ -47,11 +48,11 @@ impl Session {
         Self {
             client,
             is_router: false,
-            runs_transactions: false,
-            reads_micros: false,
+            version: Version::Initial,
             receipts: None,
             n_requests: 0,
             request_number: 0,
+            header: None,
             router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
             arrived_by: Cell::new(None),
@@ -70,10 +71,24 @@ impl Session {
         self.client.is_locked()
     }
 
+    /// Whether the peer is a router that can rerun a request as a transaction across shards.
+    #[inline]
+    pub fn runs_transactions(&self) -> bool {
+        self.version >= Version::Transactions
+    }
+
+    /// The database of a request with this header.
+    #[inline]
+    pub fn database_of(&self, header: Option<&Header>) -> u8 {
+        header.map_or(self.client.database(), |header| header.database)
+    }
+
     /// Marks the peer as an authenticated router of this cluster.
-    pub fn authenticate_router(&mut self, reads_resp3: bool) {
+    pub fn authenticate_router(&mut self, version: Version) {
         self.client.unlock();
         self.is_router = true;
+        self.version = version;
+        let reads_resp3 = version >= Version::Resp3;
         self.router_protocol =
             if reads_resp3 { Protocol::Resp3WithResp2Nulls } else { Protocol::Resp2WithMaps };
     }
@@ -88,7 +103,7 @@ impl Session {
     ) -> CommandResult {
         if id == Id::Reset {
             self.is_router = false;
-            self.runs_transactions = false;
+            self.version = Version::Initial;
             self.blocked_ranges = RangeSet::default();
         }
         self.client.execute(id, command, now_ms, check)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use commands::CommandError;
+use ring::DatabaseSet;
 
 /// The error for a write that its shard has no room for.
 pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -22,6 +23,8 @@ pub struct Limits {
     pub max_atomic_bytes: usize,
     /// The limit on CPU time.
     pub max_transaction_time: Duration,
+    /// The databases to which the request's user is confined.
+    pub databases: Option<DatabaseSet>,
 }
 
 impl Limits {

@@ -10,7 +10,7 @@ use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
     Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
 };
-use ring::{ClusterVersion, KeyHash, Point};
+use ring::{ClusterVersion, DatabaseSet, KeyHash, Point};
 use router_protocol::attempt::Mode;
 use store::RecordKey;
 
@@ -127,6 +127,11 @@ impl Request {
     /// The hash function of the request's database.
     pub const fn hash(&self) -> KeyHash {
         self.hash
+    }
+
+    /// The databases to which the request's user is confined.
+    pub const fn databases(&self) -> Option<DatabaseSet> {
+        self.limits.databases
     }
 
     /// What the client has sent.

@@ -6,13 +6,10 @@ use std::time::Duration;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{
-    CommandSpec, Id, Kind, check_key_length, confine, lookup, missing_feature, split_confined,
-};
+use resp::commands::{CommandSpec, Id, Kind, check_key_length, lookup, missing_feature};
 use resp::redis::{
     NO_SUCH_FUNCTION, NOT_AN_INTEGER, Reply, Subscriptions, parse_integer, time_reply,
 };
-use ring::DatabaseSet;
 use router_protocol::RangeRefusal;
 use scripting::{FunctionCall, Host, Interpreter, Script};
 use store::RecordKey;
@@ -42,8 +39,6 @@ struct Run<'a, B> {
     declared_keys: &'a [RecordKey],
     limits: Limits,
     read_only: bool,
-    /// The databases to which the caller is confined.
-    databases: Option<DatabaseSet>,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
 }
@@ -86,7 +81,7 @@ impl Scripts {
     /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
     fn interpret(
         &mut self,
-        Call { command, keys, .. }: Call<'_>,
+        Call { keys, .. }: Call<'_>,
         read_only: bool,
         backend: &mut impl Backend,
         limits: Limits,
@@ -101,7 +96,6 @@ impl Scripts {
             declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only,
-            databases: split_confined(command.arg(2).unwrap_or_default()).1,
             aborted: None,
         };
         let outcome = self.interpreter.with(|interpreter| {
@@ -128,8 +122,7 @@ fn split_words<'a>(
     command: &'a Command,
     not_a_number: &'static str,
 ) -> Result<[Vec<&'a [u8]>; 2], &'static str> {
-    let (count, _) = split_confined(command.arg(2).unwrap_or_default());
-    let n_keys = parse_integer(count).ok_or(not_a_number)?;
+    let n_keys = command.arg(2).and_then(parse_integer).ok_or(not_a_number)?;
     let n_keys = usize::try_from(n_keys).map_err(|_| "ERR Number of keys can't be negative")?;
     let mut args = command.args().skip(3);
     if n_keys > args.len() {
@@ -185,12 +178,11 @@ impl<'a, B: Backend> Run<'a, B> {
         if self.read_only && spec.has_effects() {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if let Some(own) = self.databases {
+        if let Some(own) = self.limits.databases {
             spec.check_confinement(command, own, self.backend.hash().database)?;
         }
         let reply = if spec.kind == Kind::PubSub {
-            let confined = self.databases.and_then(|own| confine(command, own));
-            self.backend.publish(spec.id, confined.as_ref().unwrap_or(command), self.limits)
+            self.backend.publish(spec.id, command, self.limits)
         } else {
             let keys = self.keys_of(command, spec)?;
             let call = Call { command, spec, keys: &keys };

@@ -60,6 +60,14 @@ impl RecordKey {
         Self::in_database(hash.database, hash.point(key), key)
     }
 
+    /// Like [`RecordKey::of`], given the point by which a router has routed the key.
+    #[inline]
+    pub fn routed(hash: KeyHash, key: &[u8], point: Point) -> Self {
+        let point = hash.point_from(key, point);
+        debug_assert_eq!(point, hash.point(key), "a router has sent the point of another key");
+        Self::in_database(hash.database, point, key)
+    }
+
     /// Like [`RecordKey::of`], but faster if `key` has the hash tag of this key, which must have
     /// been built with the same `hash`.
     #[must_use]

@@ -10,10 +10,7 @@ mod table;
 
 use std::ops::Range;
 
-pub(crate) use confinement::unmarked_args;
-pub use confinement::{
-    Confinement, INVALIDATION_CHANNEL, confine, is_channel_visible, mark_of, split_confined,
-};
+pub use confinement::{Confinement, INVALIDATION_CHANNEL, is_channel_visible};
 pub use missing::missing_feature;
 pub(crate) use properties::Caching;
 pub use properties::{Change, Extent, Family, Growth};
@@ -178,9 +175,7 @@ impl CommandSpec {
         let words = command.len();
         let end = match usize::try_from(last) {
             Ok(0) if first > 0 => {
-                let word = command.arg(first - 1).unwrap_or_default();
-                let count =
-                    parse_integer(if self.is_script() { split_confined(word).0 } else { word });
+                let count = command.arg(first - 1).and_then(parse_integer);
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 first.saturating_add(count).min(words)
             }

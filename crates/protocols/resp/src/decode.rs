@@ -123,9 +123,15 @@ impl CommandDecoder {
         self.max_stored_bytes = max_bytes;
     }
 
+    /// Whether the decoder has not begun to read the next command.
+    #[inline]
+    pub const fn is_at_start(&self) -> bool {
+        matches!(self.state, State::Start)
+    }
+
     /// Whether there is no partially received command.
     pub fn is_between_commands(&self, buffer: &BytesMut) -> bool {
-        matches!(self.state, State::Start) && buffer.is_empty()
+        self.is_at_start() && buffer.is_empty()
     }
 
     fn advance(&mut self, buffer: &mut BytesMut) -> Result<Option<Decoded>, ProtocolError> {

@@ -53,6 +53,22 @@ impl KeyHash {
         }
     }
 
+    /// Like [`Self::point`], given the point of the same key and database under any settings.
+    ///
+    /// Settings decide only the slot, so a router with outdated ones cannot misplace a key.
+    #[must_use]
+    #[inline]
+    pub fn point_from(self, key: &[u8], known: Point) -> Point {
+        if self.is_colocated() {
+            return self.confine(known);
+        }
+        match hash_tag(key) {
+            None if known.slot_start() != colocated_slot(self.database) => known,
+            Some(tag) if self.hash_tags == HashTags::On => in_slot_of(Point::of(tag), known),
+            _ => self.point(key),
+        }
+    }
+
     /// Whether a common hash tag keeps two keys in one slot. This hashes neither of them.
     #[must_use]
     pub fn shares_tag(self, key: &[u8], other: &[u8]) -> bool {
@@ -186,6 +202,22 @@ mod tests {
             for key in keys {
                 for other in keys {
                     assert_eq!(hash.point_beside(key, other, hash.point(other)), hash.point(key));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_point_is_the_same_whatever_settings_the_router_has() {
+        for database in [0, 3] {
+            let colocated = DatabaseSet::from_iter([database]);
+            let hashes = [PLAIN, TAGGED, KeyHash { colocated, ..TAGGED }];
+            let hashes = hashes.map(|hash| KeyHash { database, ..hash });
+            for key in ["a", "{a}", "x{a}y", "{}a", "{a", ""].map(str::as_bytes) {
+                for shard in hashes {
+                    for router in hashes {
+                        assert_eq!(shard.point_from(key, router.point(key)), shard.point(key));
+                    }
                 }
             }
         }

@@ -1,17 +1,9 @@
 //! Pure. A request whose client has no other in flight. Nothing can overtake it, so it may use any
 //! keys that the shard serves, in any number of slots.
 
-use bytes::Bytes;
-use resp::Command;
-
 /// The error that replaces every [`RangeRefusal`](super::RangeRefusal). Nothing was applied, and no
 /// range is blocked. The router runs the request as a transaction across shards.
 pub const DECLINED: &str = "DECLINED this shard cannot run the request on its own";
-
-/// Wraps a frame in `RINGKV.ALONE <database> <arguments>...`, which takes the place of RINGKV.IN.
-pub fn frame(frame: &Bytes, database: u8) -> Bytes {
-    Command::prefixed_frame(&[b"RINGKV.ALONE", database.to_string().as_bytes()], frame)
-}
 
 /// Whether an encoded reply is [`DECLINED`].
 pub fn is_declined(reply: &[u8]) -> bool {

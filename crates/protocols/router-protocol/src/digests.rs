@@ -1,135 +1,119 @@
 //! Pure. Replaces the long scripts of a request with their digests on the way to a shard.
 //!
-//! `RINGKV.SCRIPTS <header> <arguments>...` wraps the whole request. The header holds the point by
-//! which it was routed, and the positions of the scripts among its arguments. At each position is
-//! either a text, which the shard caches, or the SHA-1 of one. The shard restores the request as
-//! soon as it has decoded it. If it cannot, it refuses the point's slot, which preserves the order
-//! of pipelines like any other refusal.
+//! If a header says [`has_digests`](crate::Header::has_digests), each long script is either a text,
+//! which the shard caches, or the SHA-1 of one. The shard restores the request as soon as it has
+//! decoded it. If it cannot, it refuses the request's slot, which preserves the order of pipelines
+//! like any other refusal.
 
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use resp::commands::split_confined;
 use resp::redis::{ScriptCache, ScriptSource, Sha, mentions_publish};
 use resp::{Command, Limits};
-use ring::{Point, RingRange};
 
-use super::{RangeRefusal, parse_number};
+use super::legacy::WRAPPER_ARGUMENTS;
+use super::parse_number;
 
-/// The name of the wrapper.
-pub const NAME: &str = "RINGKV.SCRIPTS";
 /// The sizes of the scripts that are replaced. Shorter ones are cheaper to send than to replace,
 /// and longer ones cannot run.
 pub const SCRIPT_BYTES: RangeInclusive<usize> = 512..=64 << 10;
 
-const WRAPPER_ARGUMENTS: usize = 2;
-const MISS: &str = " NOSCRIPT";
-
-/// Wraps a frame. `digest_of` returns the digest of a script that the shard should have cached.
-/// Returns `None` if the frame should be sent as it is.
-pub fn abbreviate(
-    frame: &Bytes,
-    point: Point,
-    mut digest_of: impl FnMut(&[u8]) -> Option<Sha>,
-) -> Option<Bytes> {
+/// Replaces the scripts for which `digest_of` returns a digest, because the shard should have
+/// cached them. Returns `None` if the frame must be sent without `has_digests`.
+pub fn abbreviate(frame: &Bytes, mut digest_of: impl FnMut(&[u8]) -> Option<Sha>) -> Option<Bytes> {
     let request = Command::from_frame(frame)?;
-    let positions = script_positions(&request)?;
+    let positions = positions(&request);
     // A refused slot does not hold back a later script that uses no key and only publishes.
     let may_be_overtaken = positions.iter().any(|position| has_no_keys(&request, *position))
         && mentions_publish(frame);
-    if positions.is_empty() || may_be_overtaken || is_too_long(&request) {
+    let is_ambiguous = positions.iter().any(|at| request.arg(*at).is_some_and(resembles_digest));
+    if positions.is_empty() || may_be_overtaken || is_ambiguous || is_too_long(&request) {
         return None;
     }
-    let mut header = point.to_be_bytes().to_vec();
-    let mut digests = Vec::new();
-    for position in positions {
-        header.extend(u32::try_from(position).ok()?.to_be_bytes());
-        digests.extend(digest_of(request.arg(position)?).map(|digest| (position, digest)));
-    }
-    let mut args: Vec<_> = [NAME.as_bytes(), &header].into_iter().chain(request.args()).collect();
+    let digests = positions.into_iter().filter_map(|at| Some((at, digest_of(request.arg(at)?)?)));
+    let digests = Vec::from_iter(digests);
+    let mut args = Vec::from_iter(request.args());
     for (position, digest) in &digests {
-        *args.get_mut(WRAPPER_ARGUMENTS + position)? = digest;
+        *args.get_mut(*position)? = digest;
     }
     Some(Command::new(&args).into_raw())
 }
 
-/// Rewrites the frame of an EVALSHA or `EVALSHA_RO`, in any database, with the text of its script.
+/// Rewrites the frame of an EVALSHA or `EVALSHA_RO` with the text of its script.
 pub fn expand_call(frame: &Bytes, source: &ScriptSource) -> Option<Bytes> {
-    let call = Command::from_frame(frame)?;
-    Some(Command::new(&Vec::from_iter(eval_args(&call, &source.text))).into_raw())
+    Some(as_eval(&Command::from_frame(frame)?, &source.text))
 }
 
 /// Equals [`expand_call`] followed by [`abbreviate`], but does not read the text. The script must
 /// be one that the shard should have cached.
-pub fn abbreviate_call(frame: &Bytes, point: Point, source: &ScriptSource) -> Option<Bytes> {
+pub fn abbreviate_call(frame: &Bytes, source: &ScriptSource) -> Option<Bytes> {
     let call = Command::from_frame(frame)?;
-    let position = name_position(&call) + 1;
-    let may_be_overtaken =
-        has_no_keys(&call, position) && (source.may_publish || mentions_publish(frame));
-    if may_be_overtaken || is_too_long(&call) {
-        return None;
-    }
-    let header =
-        [&point.to_be_bytes()[..], &u32::try_from(position).ok()?.to_be_bytes()[..]].concat();
-    let args = [NAME.as_bytes(), &header[..]].into_iter().chain(eval_args(&call, &source.sha));
-    Some(Command::new(&Vec::from_iter(args)).into_raw())
+    let may_be_overtaken = has_no_keys(&call, 1) && (source.may_publish || mentions_publish(frame));
+    (!may_be_overtaken && !is_too_long(&call)).then(|| as_eval(&call, &source.sha))
 }
 
-/// The arguments of an EVALSHA or `EVALSHA_RO`, as those of an EVAL or `EVAL_RO` of `script`.
-fn eval_args<'a>(call: &'a Command, script: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    let first = name_position(call);
-    let name = if call.arg_is(first, "EVALSHA") { "EVAL" } else { "EVAL_RO" };
-    call.args().take(first).chain([name.as_bytes(), script]).chain(call.args().skip(first + 2))
-}
-
-/// The position of the command's name, which follows the database if there is one.
-fn name_position(request: &Command) -> usize {
-    if request.name_is("RINGKV.IN") || request.name_is("RINGKV.ALONE") { 2 } else { 0 }
+/// Turns an EVALSHA or `EVALSHA_RO` into an EVAL or `EVAL_RO` of `script`.
+fn as_eval(call: &Command, script: &[u8]) -> Bytes {
+    let name = if call.name_is("EVALSHA") { "EVAL" } else { "EVAL_RO" };
+    let args = [name.as_bytes(), script].into_iter().chain(call.args().skip(2));
+    Command::new(&Vec::from_iter(args)).into_raw()
 }
 
 fn has_no_keys(request: &Command, script_position: usize) -> bool {
-    request.arg(script_position + 1).is_some_and(|count| split_confined(count).0 == b"0")
+    request.arg(script_position + 1) == Some(b"0")
 }
 
+const fn resembles_digest(script: &[u8]) -> bool {
+    script.len() == size_of::<Sha>()
+}
+
+/// Whether the wrappers for an older shard would not fit.
 fn is_too_long(request: &Command) -> bool {
-    WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args
+    2 * WRAPPER_ARGUMENTS + request.len() > Limits::default().max_args
 }
 
-/// Finds the scripts of [`SCRIPT_BYTES`] in a command or an [`exec`](super::exec), in any database.
-fn script_positions(request: &Command) -> Option<Vec<usize>> {
+/// Finds the digests and the scripts of [`SCRIPT_BYTES`] in a command or an [`exec`](super::exec).
+pub fn positions(request: &Command) -> Vec<usize> {
     let script_in = |mut command: Range<usize>| {
         let is_eval = ["EVAL", "EVAL_RO"].iter().any(|name| request.arg_is(command.start, name));
         let position = command.nth(1).filter(|_| is_eval)?;
-        SCRIPT_BYTES.contains(&request.arg(position)?.len()).then_some(position)
+        let script = request.arg(position)?;
+        (resembles_digest(script) || SCRIPT_BYTES.contains(&script.len())).then_some(position)
     };
-    let first = name_position(request);
-    if !request.arg_is(first, "RINGKV.EXEC") {
-        return Some(Vec::from_iter(script_in(first..request.len())));
+    if !request.name_is("RINGKV.EXEC") {
+        return Vec::from_iter(script_in(0..request.len()));
     }
-    let count = |index| usize::try_from(parse_number(request.arg(index)?)?).ok();
+    let count = |index| {
+        let count = usize::try_from(parse_number(request.arg(index)?)?).ok();
+        count.filter(|count| *count <= request.len())
+    };
     let mut positions = Vec::new();
-    let mut index = first + 2 + 2 * count(first + 1)?;
-    while index < request.len() {
-        let end = index + 1 + count(index)?;
+    let mut index = count(1).map_or(usize::MAX, |n_watched| 2 + 2 * n_watched);
+    while let Some(n_args) = count(index) {
+        let end = index + 1 + n_args;
         positions.extend(script_in(index + 1..end));
         index = end;
     }
-    Some(positions)
+    positions
 }
 
-/// Restores the request in a wrapper, and caches its texts. Returns `None` if a script is missing,
-/// if the request would exceed `max_bytes`, or if the wrapper is malformed.
-pub fn restore(wrapper: &Command, cache: &mut ScriptCache, max_bytes: usize) -> Option<Command> {
-    let (_, positions) = parse_header(wrapper)?;
-    let mut args: Vec<_> = wrapper.args().skip(WRAPPER_ARGUMENTS).collect();
+/// Restores the scripts at these positions, and caches the texts among them. Returns `None` if a
+/// script is missing, or if the request would exceed `max_bytes`.
+pub fn restore(
+    request: &Command,
+    positions: &[usize],
+    cache: &mut ScriptCache,
+    max_bytes: usize,
+) -> Option<Command> {
+    let mut args = Vec::from_iter(request.args());
     let mut texts = Vec::new();
-    let mut n_bytes = wrapper.raw().len();
-    for position in positions.iter().map(|bytes| u32::from_be_bytes(*bytes) as usize) {
-        let word = *args.get(position)?;
+    let mut n_bytes = request.raw().len();
+    for position in positions {
+        let word = *args.get(*position)?;
         if let Ok(digest) = Sha::try_from(word) {
             let text = cache.get(&digest).filter(|text| n_bytes + text.len() <= max_bytes)?;
             n_bytes += text.len();
-            texts.push((position, text));
+            texts.push((*position, text));
         } else {
             cache.insert(word);
         }
@@ -140,37 +124,17 @@ pub fn restore(wrapper: &Command, cache: &mut ScriptCache, max_bytes: usize) -> 
     Some(cache.encode(&args, n_bytes))
 }
 
-/// Returns the point, and at least one position. The positions ascend.
-fn parse_header(wrapper: &Command) -> Option<(Point, &[[u8; 4]])> {
-    let (point, positions) = wrapper.arg(1)?.split_first_chunk()?;
-    let (positions @ [_, ..], []) = positions.as_chunks() else { return None };
-    let is_ascending = positions.is_sorted_by(|position, next| position < next);
-    is_ascending.then_some((Point(u128::from_be_bytes(*point)), positions))
-}
-
-/// For a wrapper that was not restored, returns the slot to block and the text of the error, which
-/// is a [`RangeRefusal::Frozen`]. Returns `None` if the header is malformed.
-pub fn miss(wrapper: &Command) -> Option<(RingRange, String)> {
-    let slot = parse_header(wrapper)?.0.slot();
-    Some((slot, format!("{}{MISS}", RangeRefusal::Frozen(slot).text_for_router())))
-}
-
-/// Whether an encoded refusal is a [`miss`].
-pub fn is_miss(refusal: &[u8]) -> bool {
-    refusal.trim_ascii_end().ends_with(MISS.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use resp::commands::Role;
     use resp::redis::{Transaction, WatchedKey, script_digest, script_sha};
 
-    use super::super::{alone, exec, in_database};
+    use super::super::exec;
     use super::*;
 
-    fn wrap(frame: &Bytes, is_known: bool) -> Option<Command> {
+    fn shorten(frame: &Bytes, is_known: bool) -> Option<Command> {
         let digest_of = |text: &[u8]| is_known.then(|| script_digest(text));
-        Command::from_frame(&abbreviate(frame, Point::MAX, digest_of)?)
+        Command::from_frame(&abbreviate(frame, digest_of)?)
     }
 
     #[test]
@@ -179,17 +143,17 @@ mod tests {
         let read = Command::new(&["EVAL_RO", &"b".repeat(600), "0"]);
         let watched = vec![WatchedKey { key: "EVAL".into(), version: 1 }];
         let queued = vec![eval.clone(), Command::new(&["GET", "EVAL"]), read];
-        for plain in [eval, exec(&Transaction::new(watched, queued))].map(Command::into_raw) {
-            for frame in [in_database(&plain, 3), alone::frame(&plain, 0), plain] {
-                let mut cache = ScriptCache::default();
-                let short = wrap(&frame, true).unwrap();
-                assert!(short.raw().len() < 300, "{short:?}");
-                assert_eq!(restore(&short, &mut cache, usize::MAX), None);
-                for wrapper in [&wrap(&frame, false).unwrap(), &short] {
-                    assert_eq!(restore(wrapper, &mut cache, usize::MAX).unwrap().raw(), &frame);
-                }
-                assert_eq!(restore(&short, &mut cache, frame.len() - 1), None);
+        for frame in [eval, exec(&Transaction::new(watched, queued))].map(Command::into_raw) {
+            let mut cache = ScriptCache::default();
+            let mut restore =
+                |request, max_bytes| restore(request, &positions(request), &mut cache, max_bytes);
+            let [full, short] = &[false, true].map(|is_known| shorten(&frame, is_known).unwrap());
+            assert!(short.raw().len() < 300, "{short:?}");
+            assert_eq!(restore(short, usize::MAX), None);
+            for request in [full, short] {
+                assert_eq!(restore(request, usize::MAX).unwrap().raw(), &frame);
             }
+            assert_eq!(restore(short, frame.len() - 1), None);
         }
     }
 
@@ -197,9 +161,9 @@ mod tests {
     fn a_pinned_call_is_sent_like_its_eval_and_needs_no_cache() {
         for (word, count, argument, role, name) in [
             ("a", "0", "k", Role::Write, "EVAL"),
-            ("a", "1@1", "k", Role::Read, "EVAL_RO"),
+            ("a", "1", "k", Role::Read, "EVAL_RO"),
             ("a", "0", "publish", Role::Write, "EVAL"),
-            ("publish", "0@1", "k", Role::Write, "EVAL"),
+            ("publish", "0", "k", Role::Write, "EVAL"),
             ("publish", "1", "k", Role::Write, "EVAL"),
         ] {
             let text = word.repeat(600);
@@ -209,35 +173,25 @@ mod tests {
             let (call, source, _) = cache.pin(call, role);
             drop(cache);
             let source = source.unwrap();
-            let plain =
-                [call, Command::new(&[name, &text, count, argument])].map(Command::into_raw);
-            let tagged = plain.each_ref().map(|frame| in_database(frame, 3));
-            for [call, eval] in [plain, tagged] {
-                let expected = wrap(&eval, true).map(Command::into_raw);
-                assert_eq!(abbreviate_call(&call, Point::MAX, &source), expected);
-                assert_eq!(expand_call(&call, &source), Some(eval));
-            }
+            let eval = Command::new(&[name, &text, count, argument]).into_raw();
+            let expected = shorten(&eval, true).map(Command::into_raw);
+            assert_eq!(abbreviate_call(call.raw(), &source), expected);
+            assert_eq!(expand_call(call.raw(), &source), Some(eval));
         }
     }
 
     #[test]
-    fn other_requests_are_not_wrapped() {
-        for args in [
-            ["EVAL", &"a".repeat(SCRIPT_BYTES.start() - 1), "0"],
-            ["EVAL", &"a".repeat(SCRIPT_BYTES.end() + 1), "0"],
-            ["EVAL", &"PUBLISH".repeat(100), "0"],
-            ["EVAL", &"PUBLISH".repeat(100), "0@1"],
-            ["SET", "EVAL", &"a".repeat(600)],
+    fn other_requests_are_not_abbreviated() {
+        let eval = |text: String| Command::new(&["EVAL", &text, "0"]);
+        let ambiguous = vec![eval("a".repeat(600)), eval("a".repeat(size_of::<Sha>()))];
+        for request in [
+            eval("a".repeat(SCRIPT_BYTES.start() - 1)),
+            eval("a".repeat(SCRIPT_BYTES.end() + 1)),
+            eval("PUBLISH".repeat(100)),
+            Command::new(&["SET", "EVAL", &"a".repeat(600)]),
+            exec(&Transaction::new(Vec::new(), ambiguous)),
         ] {
-            assert_eq!(wrap(Command::new(&args).raw(), true), None);
-        }
-    }
-
-    #[test]
-    fn a_malformed_wrapper_is_not_restored() {
-        for header in [&[][..], &[0; 16], &[0; 21], &[0; 24], &[9; 20]] {
-            let wrapper = Command::new(&[NAME.as_bytes(), header, b"PING"]);
-            assert_eq!(restore(&wrapper, &mut ScriptCache::default(), usize::MAX), None);
+            assert_eq!(shorten(request.raw(), true), None);
         }
     }
 }

@@ -1,11 +1,41 @@
 //! Pure. The first request on a connection from a router, and its reply.
 
-use resp::Command;
+use bytes::Bytes;
 use resp::redis::Reply;
+use resp::{Command, Value};
 
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3 [TXN [bytes [MICROS]]]]]`: the
-/// handshake, in which a router authenticates and identifies the shard that it expects. An empty
-/// token means no token.
+use super::parse_number;
+
+/// The number of the protocol between a router and a shard. Each includes the earlier ones, and a
+/// connection uses the highest that both ends know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Version {
+    /// Replies use no RESP3 type but maps.
+    #[default]
+    Initial = 1,
+    /// Replies use all RESP3 types.
+    Resp3 = 2,
+    /// Release 0.3. The router can rerun a request as a transaction across shards.
+    Transactions = 3,
+    /// Release 0.4. It adds [`super::listing`], [`super::digests`] and times in microseconds.
+    Compact = 4,
+    /// Release 0.5. Requests have a [`super::Header`].
+    Headers = 5,
+}
+
+impl Version {
+    /// The version of this release.
+    pub const NEWEST: Self = Self::Headers;
+
+    /// Only versions from [`Self::Headers`] on are sent as numbers.
+    const fn from_number(number: u64) -> Option<Self> {
+        if number >= Self::Headers as u64 { Some(Self::NEWEST) } else { None }
+    }
+}
+
+/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3 [TXN [bytes [MICROS [version]]]]]]`:
+/// the handshake, in which a router authenticates and identifies the shard that it expects. An
+/// empty token means no token. The words stand for the versions before [`Version::Headers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster ID from the ring document.
@@ -14,77 +44,99 @@ pub struct Hello<'a> {
     pub incarnation: &'a [u8],
     /// The cluster's token, if shards require one.
     pub token: Option<&'a [u8]>,
-    /// Whether the router can parse all RESP3 types. Older routers parse only its maps, and older
-    /// shards ignore this argument.
-    pub reads_resp3: bool,
-    /// Whether the router understands [`super::RangeRefusal::Escaped`]. It requires `reads_resp3`.
-    pub runs_transactions: bool,
-    /// The largest value that suits the router. It requires `runs_transactions`.
+    /// The highest version that the router knows.
+    pub version: Version,
+    /// The largest value that suits the router, from [`Version::Compact`] on.
     pub max_value_bytes: Option<usize>,
-    /// Whether the router takes the shard's time in microseconds. It requires `max_value_bytes`.
-    pub reads_micros: bool,
 }
 
 impl<'a> Hello<'a> {
     /// Builds the command.
     pub fn command(&self) -> Command {
-        let limit = self.max_value_bytes.map(|n_bytes| n_bytes.to_string());
+        let limit = self.max_value_bytes.map(|n_bytes| n_bytes.to_string()).unwrap_or_default();
+        let number = (self.version as u8).to_string();
+        let token = self.token.unwrap_or_default();
+        let optional = [token, b"RESP3", b"TXN", limit.as_bytes(), b"MICROS", number.as_bytes()];
+        let n_optional = match self.version {
+            Version::Initial => usize::from(self.token.is_some()),
+            Version::Resp3 => 2,
+            Version::Transactions => 3,
+            Version::Compact => 5,
+            Version::Headers => optional.len(),
+        };
         let args = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
-        let mut args = args.to_vec();
-        if self.reads_resp3 {
-            args.extend([self.token.unwrap_or_default(), b"RESP3"]);
-            args.extend(self.runs_transactions.then_some(&b"TXN"[..]));
-            args.extend(limit.as_ref().map(String::as_bytes));
-            args.extend(self.reads_micros.then_some(&b"MICROS"[..]));
-        } else {
-            args.extend(self.token);
-        }
-        Command::new(&args)
+        Command::new(&Vec::from_iter(args.into_iter().chain(optional.into_iter().take(n_optional))))
     }
 
-    /// Parses the command. Returns `None` unless it is a version 1 handshake from a router.
+    /// Parses the command, and lowers its version to the newest that this release knows. Returns
+    /// `None` unless it is a handshake from a router.
     pub fn parse(command: &'a Command) -> Option<Self> {
         let is_known = command.arg(1) == Some(b"1") && command.arg_is(2, "ROUTER");
         let (cluster, incarnation) = command.arg(3).zip(command.arg(4)).filter(|_| is_known)?;
-        let token = command.arg(5).filter(|token| !token.is_empty());
+        let number = |index| parse_number(command.arg(index)?);
+        let version = match number(10).and_then(Version::from_number) {
+            Some(version) => version,
+            None if command.arg_is(9, "MICROS") => Version::Compact,
+            None if command.arg_is(7, "TXN") => Version::Transactions,
+            None if command.arg_is(6, "RESP3") => Version::Resp3,
+            None => Version::Initial,
+        };
         Some(Self {
             cluster,
             incarnation,
-            token,
-            reads_resp3: command.arg_is(6, "RESP3"),
-            runs_transactions: command.arg_is(7, "TXN"),
-            max_value_bytes: command.arg(8).and_then(|it| super::parse_number(it)?.try_into().ok()),
-            reads_micros: command.arg_is(9, "MICROS"),
+            token: command.arg(5).filter(|token| !token.is_empty()),
+            version,
+            max_value_bytes: number(8).and_then(|n_bytes| n_bytes.try_into().ok()),
         })
     }
 }
 
 /// The reply to an accepted [`Hello`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Welcome {
+    /// The version of the connection. All before [`Version::Compact`] read as the first.
+    pub version: Version,
     /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
     /// queueing reads behind writes.
     pub replies_after_fsync: bool,
-    /// Whether the shard understands [`super::listing`] and [`super::digests`]. A router of 0.3.0
-    /// must not be told, because it compares the whole reply.
-    pub takes_compact_requests: bool,
+    /// Whether a message reaches subscribers only after its commit, so that a PUBLISH without a
+    /// receipt can be repeated (ADR 63).
+    pub commits_messages: bool,
 }
 
 impl Welcome {
-    /// Builds the reply.
-    pub const fn reply(self) -> Reply {
-        match (self.replies_after_fsync, self.takes_compact_requests) {
-            (false, false) => Reply::Ok,
-            (true, false) => Reply::Simple("OK ALWAYS"),
-            (false, true) => Reply::Simple("OK COMPACT"),
-            (true, true) => Reply::Simple("OK ALWAYS COMPACT"),
+    /// Builds the reply: the three fields as integers, or the words that older routers expect.
+    pub fn reply(self) -> Reply {
+        let Self { version, replies_after_fsync, commits_messages } = self;
+        match (version, replies_after_fsync) {
+            (Version::Headers, _) => {
+                let fields = [version as i64, replies_after_fsync.into(), commits_messages.into()];
+                Reply::Array(fields.map(Reply::Integer).into())
+            }
+            (Version::Compact, false) => Reply::Simple("OK COMPACT"),
+            (Version::Compact, true) => Reply::Simple("OK ALWAYS COMPACT"),
+            (_, false) => Reply::Ok,
+            (_, true) => Reply::Simple("OK ALWAYS"),
         }
     }
 
-    /// Parses the reply. Any simple string means that the handshake succeeded.
+    /// Parses the reply. Returns `None` if the handshake has failed.
     pub fn parse(reply: &[u8]) -> Option<Self> {
-        let text = reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
-        let has = |word: &[u8]| text.split(|byte| *byte == b' ').any(|found| found == word);
-        Some(Self { replies_after_fsync: has(b"ALWAYS"), takes_compact_requests: has(b"COMPACT") })
+        if let Some(text) = reply.strip_prefix(b"+") {
+            let has = |word: &[u8]| text.split(u8::is_ascii_whitespace).any(|found| found == word);
+            let version = if has(b"COMPACT") { Version::Compact } else { Version::Initial };
+            return Some(Self { version, replies_after_fsync: has(b"ALWAYS"), ..Self::default() });
+        }
+        let fields = Value::parse(&Bytes::copy_from_slice(reply)).ok()?;
+        let [Value::Integer(version), Value::Integer(fsync), Value::Integer(commits), ..] =
+            fields.as_slice()?
+        else {
+            return None;
+        };
+        Some(Self {
+            version: Version::from_number(u64::try_from(*version).ok()?)?,
+            replies_after_fsync: *fsync == 1,
+            commits_messages: *commits == 1,
+        })
     }
 }

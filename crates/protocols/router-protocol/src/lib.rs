@@ -1,8 +1,11 @@
 //! Pure. The internal RESP commands and replies between routers and shards.
 //!
-//! A router opens every connection with [`Hello`]. From then on, if the shard cannot currently
-//! serve a key's range, it replies with a [`RangeRefusal`] instead of holding the command, and
-//! keeps refusing that range on this connection until the router sends [`resume`]. Commands that
+//! A router opens every connection with [`Hello`], and sends each client's request behind a
+//! [`Header`], or in its [`legacy`] encoding.
+//!
+//! If the shard cannot currently serve a key's range, it replies with a [`RangeRefusal`] instead of
+//! holding the command, and keeps refusing that range on this connection until the router sends
+//! [`resume`]. Commands that
 //! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
 //! long-polls for the ranges that the shard claims, which `shard_api::view` defines. Published
 //! messages arrive on a [`feed`], as do the wake-ups after an [`attempt`] at a blocking command.
@@ -17,6 +20,8 @@ pub mod attempt;
 pub mod digests;
 pub mod feed;
 mod handshake;
+mod header;
+pub mod legacy;
 pub mod listing;
 pub mod notifications;
 pub mod overtaking;
@@ -32,7 +37,8 @@ use resp::redis::{Reply, Transaction, WatchedKey, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{Point, RangeSet, RingRange};
 
-pub use handshake::{Hello, Welcome};
+pub use handshake::{Hello, Version, Welcome};
+pub use header::{Caller, HEADER_BYTES, Header, read_header};
 
 /// A push message announcing that the shard is shutting down. The router must send nothing more on
 /// this connection, and closes it after receiving the outstanding replies.
@@ -54,6 +60,8 @@ pub enum RangeRefusal {
     /// The request, such as a script, has used a key outside this slot. It must run [`alone`], or
     /// as a transaction across shards.
     Escaped(RingRange),
+    /// The shard lacks a script that a request in this slot has given by its digest.
+    MissingScript(RingRange),
     /// The shard does not own the range.
     Moved {
         /// The affected range.
@@ -74,6 +82,7 @@ impl RangeRefusal {
             Self::Frozen(range)
             | Self::Locked(range)
             | Self::Escaped(range)
+            | Self::MissingScript(range)
             | Self::Moved { range, .. } => *range,
         }
     }
@@ -86,6 +95,9 @@ impl RangeRefusal {
             Self::Locked(slot) => format!("FROZEN {} {} LOCKED", slot.start(), slot.last()).into(),
             Self::Escaped(slot) => {
                 format!("FROZEN {} {} ESCAPED", slot.start(), slot.last()).into()
+            }
+            Self::MissingScript(slot) => {
+                format!("FROZEN {} {} NOSCRIPT", slot.start(), slot.last()).into()
             }
             Self::Moved { range, epoch, owner } => {
                 let owner = owner.as_deref().unwrap_or("?");
@@ -110,7 +122,7 @@ impl RangeRefusal {
             Self::Moved { owner: Some(owner), .. } => {
                 format!("MOVED key belongs to {owner}; connect to the router").into()
             }
-            Self::Moved { owner: None, .. } | Self::Escaped(_) => {
+            Self::Moved { owner: None, .. } | Self::Escaped(_) | Self::MissingScript(_) => {
                 "MOVED key belongs to another shard; connect to the router".into()
             }
         }
@@ -132,6 +144,7 @@ impl RangeRefusal {
         Some(match code {
             "LOADING" => Self::Loading(rest.to_owned()),
             "FROZEN" if rest.ends_with(" ESCAPED") => Self::Escaped(range()?),
+            "FROZEN" if rest.ends_with(" NOSCRIPT") => Self::MissingScript(range()?),
             "FROZEN" if rest.ends_with(" LOCKED") => Self::Locked(range()?),
             "FROZEN" => Self::Frozen(range()?),
             "MOVED" => {
@@ -248,14 +261,12 @@ pub fn exec(transaction: &Transaction) -> Command {
     Command::new(&args)
 }
 
-/// Returns the key that the router used to choose the shard for this frame.
-pub fn routing_key(frame: &Bytes) -> Option<Bytes> {
-    let command = Command::from_frame(frame)?;
-    let command = parse_in(&command).map_or(command, |(_, command)| command);
+/// Returns the key that the router used to choose the shard for a request.
+pub fn routing_key(command: &Command) -> Option<Bytes> {
     if !command.name_is("RINGKV.EXEC") {
-        return first_key(&command);
+        return first_key(command);
     }
-    let Transaction { watched, commands, .. } = parse_exec(&command)?;
+    let Transaction { watched, commands, .. } = parse_exec(command)?;
     let watched = watched.first().map(|watched| watched.key.clone());
     watched.or_else(|| commands.iter().find_map(first_key))
 }
@@ -285,41 +296,6 @@ pub fn parse_exec(command: &Command) -> Option<Transaction> {
         index = end;
     }
     Some(Transaction::new(watched, commands))
-}
-
-/// Wraps a frame in `RINGKV.IN <database> <arguments>...`, to run it in a database other than 0.
-pub fn in_database(frame: &Bytes, database: u8) -> Bytes {
-    Command::prefixed_frame(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
-}
-
-/// Like [`in_database`], but also names the client, for invalidations that must skip it.
-pub fn in_database_from(frame: &Bytes, database: u8, client: u64) -> Bytes {
-    Command::prefixed_frame(&[b"RINGKV.IN", format!("{database}@{client}").as_bytes()], frame)
-}
-
-/// Like [`in_database_from`], for a client with CLIENT NO-TOUCH. `client` may be 0. A shard of
-/// release 0.3.0 uses only the database.
-pub fn in_database_no_touch(frame: &Bytes, database: u8, client: u64) -> Bytes {
-    Command::prefixed_frame(&[b"RINGKV.IN", format!("{database}@{client}@T").as_bytes()], frame)
-}
-
-/// Whether a RINGKV.IN was built by [`in_database_no_touch`].
-#[inline]
-pub fn is_no_touch(command: &Command) -> bool {
-    command.arg(1).is_some_and(|argument| argument.ends_with(b"@T"))
-}
-
-/// The client that [`in_database_from`] has named.
-pub fn parse_origin(command: &Command) -> Option<u64> {
-    parse_number(command.arg(1)?.split(|byte| *byte == b'@').nth(1)?)
-}
-
-/// Unwraps a command built by [`in_database`] or [`alone::frame`]. Returns `None` for any other.
-pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
-    let is_wrapped = command.name_is("RINGKV.IN") || command.name_is("RINGKV.ALONE");
-    let database = command.arg(1).filter(|_| is_wrapped)?.split(|byte| *byte == b'@').next()?;
-    let database = u8::try_from(parse_integer(database)?).ok()?;
-    Some((database, command.slice(2..command.len())?))
 }
 
 #[cfg(test)]

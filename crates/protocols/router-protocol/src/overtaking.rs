@@ -1,15 +1,11 @@
 //! Pure. Lets a command overtake those of other clients that wait for the disk (ADR 34).
 //!
-//! This needs no negotiation. Older shards skip [`INDEPENDENT`] like any empty array, and a shard
-//! sends a [`notice`] only for a request with that mark.
+//! A shard sends a [`notice`] only for a request that is
+//! [independent](crate::Header::is_independent).
 
 use bytes::BytesMut;
 use resp::encode;
 use resp::redis::parse_integer;
-
-/// Precedes a request whose client has no other in flight. The shard may run it before earlier
-/// requests, but may refuse its range only in turn.
-pub const INDEPENDENT: &[u8] = b"*0\r\n";
 
 const NOTICE_START: &[u8] = b">2\r\n$9\r\nOVERTAKES\r\n";
 

@@ -25,39 +25,35 @@ fn sent(reply: &Reply) -> Bytes {
 
 #[test]
 fn handshakes_round_trip() {
-    for (token, reads_resp3, expected) in [
-        (None, false, "RINGKV.HELLO 1 ROUTER c i"),
-        (Some(&b"t"[..]), false, "RINGKV.HELLO 1 ROUTER c i t"),
-        (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3"),
-        (Some(&b"t"[..]), true, "RINGKV.HELLO 1 ROUTER c i t RESP3"),
-        (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN"),
-        (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS"),
+    for (token, version, expected) in [
+        (None, Version::Initial, "RINGKV.HELLO 1 ROUTER c i"),
+        (Some(&b"t"[..]), Version::Initial, "RINGKV.HELLO 1 ROUTER c i t"),
+        (None, Version::Resp3, "RINGKV.HELLO 1 ROUTER c i  RESP3"),
+        (Some(&b"t"[..]), Version::Resp3, "RINGKV.HELLO 1 ROUTER c i t RESP3"),
+        (None, Version::Transactions, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN"),
+        (None, Version::Compact, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS"),
+        (None, Version::Headers, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
     ] {
-        let runs_transactions = expected.contains("TXN");
         let max_value_bytes = expected.contains('7').then_some(7);
-        let hello = Hello {
-            cluster: b"c",
-            incarnation: b"i",
-            token,
-            reads_resp3,
-            runs_transactions,
-            max_value_bytes,
-            reads_micros: expected.ends_with("MICROS"),
-        };
+        let hello = Hello { cluster: b"c", incarnation: b"i", token, version, max_value_bytes };
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }
+    let later = Vec::from_iter("RINGKV.HELLO 1 ROUTER c i t RESP3 TXN 7 MICROS 99".split(' '));
+    assert_eq!(Hello::parse(&Command::new(&later)).unwrap().version, Version::NEWEST);
     for other in ["2 ROUTER c i", "1 NODE c i", "1 ROUTER c"] {
         let args: Vec<&str> = ["RINGKV.HELLO"].into_iter().chain(other.split(' ')).collect();
         assert_eq!(Hello::parse(&Command::new(&args)), None, "{other}");
     }
-    for (replies_after_fsync, takes_compact_requests, expected) in [
-        (false, false, "+OK\r\n"),
-        (true, false, "+OK ALWAYS\r\n"),
-        (false, true, "+OK COMPACT\r\n"),
-        (true, true, "+OK ALWAYS COMPACT\r\n"),
+    for (replies_after_fsync, version, expected) in [
+        (false, Version::Initial, "+OK\r\n"),
+        (true, Version::Initial, "+OK ALWAYS\r\n"),
+        (false, Version::Compact, "+OK COMPACT\r\n"),
+        (true, Version::Compact, "+OK ALWAYS COMPACT\r\n"),
+        (false, Version::Headers, "*3\r\n:5\r\n:0\r\n:1\r\n"),
     ] {
-        let welcome = Welcome { replies_after_fsync, takes_compact_requests };
+        let commits_messages = version == Version::Headers;
+        let welcome = Welcome { version, replies_after_fsync, commits_messages };
         assert_eq!(sent(&welcome.reply()), expected);
         assert_eq!(Welcome::parse(expected.as_bytes()), Some(welcome));
     }
@@ -71,6 +67,7 @@ fn refusals_are_distinguished_from_ordinary_replies() {
         (RangeRefusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
         (RangeRefusal::Locked(range()), format!("FROZEN {LOW} {HIGH} LOCKED")),
         (RangeRefusal::Escaped(range()), format!("FROZEN {LOW} {HIGH} ESCAPED")),
+        (RangeRefusal::MissingScript(range()), format!("FROZEN {LOW} {HIGH} NOSCRIPT")),
         (RangeRefusal::Frozen(range()), format!("FROZEN {LOW} {HIGH}")),
         (
             RangeRefusal::Moved { range: range(), epoch: 7, owner },

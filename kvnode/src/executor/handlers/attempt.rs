@@ -40,7 +40,7 @@ impl Executor {
             self.check_keys(session, invocation.database, &command, spec, &keys)?;
         }
         let call = Call { command: &command, spec, keys: &keys };
-        let limits = self.limits.per_request();
+        let limits = self.limits.per_request(invocation.databases);
         let Finished { result, depends_on } = self.transact(
             Effects::Staged,
             invocation,

@@ -2,7 +2,8 @@
 
 use commands::Session;
 use resp::Command;
-use router_protocol::digests;
+use ring::Point;
+use router_protocol::{RangeRefusal, digests};
 
 use super::error_reply;
 use crate::executor::{CommandOutcome, Executor};
@@ -11,27 +12,27 @@ use crate::memory::UNCOUNTED_BYTES;
 /// Maximum total size of the routers' scripts. The interpreter keeps as much in compiled form.
 pub(crate) const MAX_CACHED_BYTES: usize = 4 << 20;
 
-const MALFORMED: &str = "ERR RINGKV.SCRIPTS takes a header, then a router's command";
-
 impl Executor {
-    /// Replaces a RINGKV.SCRIPTS with the request in it, unless a script is missing, or the request
+    /// Restores the scripts at these positions. Returns false if one is missing, or if the request
     /// would exceed `max_bytes` or the free memory. The router then sends it in full.
     #[inline(never)]
-    pub(crate) fn restore_scripts(&mut self, wrapper: &mut Command, max_bytes: usize) {
+    pub(crate) fn restore_scripts(
+        &mut self,
+        request: &mut Command,
+        positions: &[usize],
+        max_bytes: usize,
+    ) -> bool {
         let requests = &self.memory.requests;
         let n_free = requests.capacity().saturating_sub(requests.used()).max(UNCOUNTED_BYTES);
-        let max_bytes = max_bytes.min(n_free);
-        if let Some(request) = digests::restore(wrapper, &mut self.router_scripts, max_bytes) {
-            *wrapper = request;
-        }
+        let cache = &mut self.router_scripts;
+        let restored = digests::restore(request, positions, cache, max_bytes.min(n_free));
+        restored.map(|restored| *request = restored).is_some()
     }
 }
 
-/// Refuses a RINGKV.SCRIPTS that was not restored.
-pub(super) fn refuse(session: &mut Session, wrapper: &Command) -> CommandOutcome {
-    let Some((slot, text)) = digests::miss(wrapper).filter(|_| session.is_router) else {
-        return error_reply(MALFORMED);
-    };
-    session.block(slot);
-    error_reply(text)
+/// Refuses a request that was routed by `point`, and whose scripts were not restored.
+#[cold]
+pub(super) fn refuse(session: &mut Session, point: Point) -> CommandOutcome {
+    session.block(point.slot());
+    error_reply(RangeRefusal::MissingScript(point.slot()).text_for_router())
 }

@@ -47,11 +47,13 @@ impl Executor {
             );
             return Err(text.into());
         }
-        session.authenticate_router(hello.reads_resp3);
-        session.runs_transactions = hello.runs_transactions;
+        session.authenticate_router(hello.version);
         self.add_router_limit(session.client.id(), hello.max_value_bytes);
-        session.reads_micros = hello.reads_micros;
-        let replies_after_fsync = self.data.writer.store().durability() == Durability::Always;
-        Ok(Welcome { replies_after_fsync, takes_compact_requests: hello.reads_micros }.reply())
+        let welcome = Welcome {
+            version: hello.version,
+            replies_after_fsync: self.data.writer.store().durability() == Durability::Always,
+            commits_messages: false,
+        };
+        Ok(welcome.reply())
     }
 }

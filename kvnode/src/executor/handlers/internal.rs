@@ -7,8 +7,8 @@ use resp::redis::Reply;
 use router_protocol::{feed, next_reply, parse_range};
 use shard_api::view::{parse_watch, parse_watch_tag};
 
+use super::immediate_reply;
 use super::transact::Invocation;
-use super::{digests, immediate_reply};
 use crate::executor::{ChunkResult, CommandOutcome, Executor, NotRun};
 
 impl Executor {
@@ -35,7 +35,9 @@ impl Executor {
                 self.locks.unblock(session.client.id(), range);
                 Ok(CommandOutcome::Reply(Reply::Ok, 0))
             }
-            Id::RingkvScripts => Ok(digests::refuse(session, command)),
+            Id::RingkvScripts => {
+                Err("ERR RINGKV.SCRIPTS takes a header, then a router's command".into())
+            }
             Id::RingkvSession => self.acknowledge(session, command),
             Id::RingkvSettle => self.settle(session, command),
             Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),

@@ -8,7 +8,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
-use router_protocol::{attempt, parse_exec, parse_in};
+use router_protocol::{attempt, parse_exec};
 use runner::{Call, Limits, Scripts, collect_keys};
 use store::{BatchNo, RecordKey, Store};
 
@@ -44,11 +44,10 @@ impl Executor {
         command: &Command,
         reads: &mut Vec<RecordRead>,
     ) -> bool {
-        let (database, command) = unwrap_database(database, command);
-        let Some(spec) = valid_spec(&command) else { return false };
+        let Some(spec) = valid_spec(command) else { return false };
         let Some(extent) = extent_of_keys(spec.id) else { return false };
         let mut keys = Vec::new();
-        let result = collect_keys(&command, spec, self.range_table.key_hash(database), &mut keys);
+        let result = collect_keys(command, spec, self.range_table.key_hash(database), &mut keys);
         reads.extend(keys.into_iter().map(|key| RecordRead { key, extent }));
         result.is_ok()
     }
@@ -61,15 +60,13 @@ impl Executor {
         session: &mut Session,
         command: &Command,
     ) -> Option<(Reply, BatchNo)> {
-        let (database, inner) = unwrap_database(session.client.database(), command);
-        let spec = valid_spec(&inner)?;
-        let outer = lookup(command.name())?;
-        let reach = self.reach(session, outer.id);
-        let invocation = Invocation { reach, ..Invocation::new(database, Prefetch::NotStarted) };
+        let header = session.header.as_ref();
+        let spec = valid_spec(command).filter(|_| header.is_none_or(|it| !it.has_digests))?;
+        let invocation = self.invocation(session, header, spec.id, Prefetch::NotStarted);
         let recording = self.start_recording(session, spec).ok()?;
         let outcome = match spec.kind {
-            Kind::Read | Kind::Write => self.run_keyed(session, invocation, &inner, spec),
-            _ if spec.id == Id::RingkvExec => self.exec(session, invocation, &inner),
+            Kind::Read | Kind::Write => self.run_keyed(session, invocation, command, spec),
+            _ if spec.id == Id::RingkvExec => self.exec(session, invocation, command),
             _ => return None,
         };
         let finished = match outcome {
@@ -80,26 +77,25 @@ impl Executor {
         if let Some(recording) = recording {
             self.record(recording, session, &finished.0);
         }
-        self.metrics.count_command(Some(outer.kind));
+        self.metrics.count_command(Some(spec.kind));
         Some(finished)
     }
 
-    /// Rehearses any command of a connection that has selected `database`. This changes nothing.
+    /// Rehearses any command in `database`. This changes nothing.
     pub(crate) fn rehearse(&mut self, database: u8, command: &Command) -> ReadPlan {
-        let (database, command) = unwrap_database(database, command);
         let commands = match lookup(command.name()).map(|spec| spec.id) {
-            Some(Id::RingkvExec) => parse_exec(&command).map_or_else(Vec::new, |transaction| {
+            Some(Id::RingkvExec) => parse_exec(command).map_or_else(Vec::new, |transaction| {
                 let watch = |key: &[u8]| Command::new(&[b"EXISTS", key]);
                 let watched = transaction.watched.iter().map(|watched| watch(&watched.key));
                 watched.chain(transaction.commands).collect()
             }),
             Some(Id::RingkvTxn) => {
-                return ReadPlan { cold_reads: self.rehearse_step(&command), may_need_more: true };
+                return ReadPlan { cold_reads: self.rehearse_step(command), may_need_more: true };
             }
-            Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(&command).map(|it| it.2)),
-            _ => vec![command],
+            Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(command).map(|it| it.2)),
+            _ => vec![command.clone()],
         };
-        let limits = self.limits.per_request();
+        let limits = self.limits.per_request(None);
         let mut may_need_more = false;
         let outcome = self.transact(
             Effects::Discarded,
@@ -168,11 +164,6 @@ fn touch_other_keys(
             let _ = transaction.load_header(key);
         }
     }
-}
-
-/// Returns the database and the command within a RINGKV.IN, or else the arguments.
-pub(super) fn unwrap_database(selected: u8, command: &Command) -> (u8, Command) {
-    parse_in(command).unwrap_or_else(|| (selected, command.clone()))
 }
 
 fn valid_spec(command: &Command) -> Option<&'static CommandSpec> {

@@ -16,7 +16,6 @@ use store::{Flushes, Kind, RecordHeader, RecordKey, Scope, Store, StoreError};
 
 use super::listing::{parse_list, visit_ranges};
 use super::range::{ChunkResult, ChunkSource, Entries, MAX_CHUNK_RECORDS, examine};
-use super::rehearsal::unwrap_database;
 use crate::executor::{Executor, NotRun};
 
 /// The tables of a smaller store stay in the page cache, and the change of threads would only cost.
@@ -138,9 +137,8 @@ impl Executor {
 
     /// Returns the job for a router's command, if that lists or counts keys.
     pub(crate) fn plan_listing(&mut self, database: u8, command: &Command) -> Option<ScanJob> {
-        let (database, command) = unwrap_database(database, command);
         lookup(command.name()).filter(|spec| spec.id == Id::RingkvList)?;
-        let (request, kind) = parse_list(&command).ok()?;
+        let (request, kind) = parse_list(command).ok()?;
         Some(self.plan(database, request, kind))
     }
 

@@ -9,6 +9,7 @@ use resp::redis::{KeyEvent, Reply};
 use resp::{Command, Protocol};
 use ring::{Feature, PAGE_DATABASE, colocated_slot};
 use router_protocol::RangeRefusal;
+use router_protocol::{Version, legacy};
 use shell::clock::since_boot;
 use store::RecordKey;
 use transactions::{
@@ -84,7 +85,7 @@ impl Executor {
                 result?
             }
         };
-        let reply = Reply::Bulk(if session.reads_micros {
+        let reply = Reply::Bulk(if session.version >= Version::Compact {
             response.encode_after(nominations)
         } else {
             response.encode_coarsely()
@@ -250,12 +251,14 @@ impl Executor {
         let id = id
             .filter(|id| matches!(id, Id::Publish | Id::SPublish | Id::PubSub))
             .ok_or(MALFORMED)?;
+        let mut command = command.clone();
+        let databases = legacy::unmark(std::slice::from_mut(&mut command));
         messaging::stage(
             id,
-            command,
+            &command,
             &mut self.data.broker,
             &self.range_table,
-            self.limits.per_request(),
+            self.limits.per_request(databases),
         )
     }
 

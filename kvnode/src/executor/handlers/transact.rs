@@ -2,9 +2,7 @@
 //! commands and rehearsals all run through [`Executor::transact`].
 
 use commands::CommandError;
-use resp::Command;
-use ring::RangeSet;
-use router_protocol::{is_no_touch, parse_origin};
+use ring::{DatabaseSet, RangeSet};
 use runner::Scripts;
 use store::{BatchNo, RecordKey};
 
@@ -28,28 +26,29 @@ pub(crate) enum Prefetch {
 /// The circumstances in which one command runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Invocation {
-    /// The session's database, or the one that RINGKV.IN names.
+    /// The session's database, or the one in the request's header.
     pub(super) database: u8,
     pub(super) prefetch: Prefetch,
     pub(super) reach: Reach,
-    /// The client that RINGKV.IN names, or 0.
+    /// The client that wants no invalidations for these writes, or 0.
     pub(super) origin: u64,
     /// Whether the client has turned on CLIENT NO-TOUCH.
     pub(super) is_no_touch: bool,
+    /// The databases to which the client's user is confined.
+    pub(super) databases: Option<DatabaseSet>,
 }
 
 impl Invocation {
     /// An invocation that may use any keys of the shard.
     pub(super) const fn new(database: u8, prefetch: Prefetch) -> Self {
-        Self { database, prefetch, reach: Reach::Shard, origin: 0, is_no_touch: false }
-    }
-
-    /// Takes over the settings of a RINGKV.IN or RINGKV.ALONE that names `database`.
-    #[inline]
-    pub(super) fn apply_wrapper(&mut self, wrapper: &Command, database: u8) {
-        self.database = database;
-        self.origin = parse_origin(wrapper).unwrap_or(0);
-        self.is_no_touch = is_no_touch(wrapper);
+        Self {
+            database,
+            prefetch,
+            reach: Reach::Shard,
+            origin: 0,
+            is_no_touch: false,
+            databases: None,
+        }
     }
 }
 

@@ -9,13 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
-use resp::commands::{
-    Id, arity_error, is_channel_visible, split_confined, unknown_subcommand_error,
-};
+use resp::commands::{Id, arity_error, is_channel_visible, unknown_subcommand_error};
 use resp::redis::{
     EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
     TopicKind, check_not_sentinel_event,
 };
+use ring::DatabaseSet;
 use router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
@@ -195,7 +194,7 @@ impl Broker {
         }
     }
 
-    /// Executes PUBLISH, SPUBLISH or PUBSUB. Messages are staged, up to `max_bytes` in total, until
+    /// Executes PUBLISH or SPUBLISH. Messages are staged, up to `max_bytes` in total, until
     /// [`Self::commit`] or [`Self::discard`].
     pub(crate) fn execute(
         &mut self,
@@ -203,9 +202,6 @@ impl Broker {
         command: &Command,
         max_bytes: usize,
     ) -> Result<Reply, CommandError> {
-        if id == Id::PubSub {
-            return self.inspect(command);
-        }
         let [channel, payload] = [1, 2].map(|index| command.arg_bytes(index).unwrap_or_default());
         TopicKind::Channel.check_length(&channel).map_err(CommandError::limit)?;
         check_not_sentinel_event(&channel).map_err(CommandError::limit)?;
@@ -290,9 +286,13 @@ impl Broker {
         });
     }
 
-    /// Executes PUBSUB.
-    fn inspect(&self, command: &Command) -> Result<Reply, CommandError> {
-        let (word, databases) = split_confined(command.arg(1).unwrap_or_default());
+    /// Executes PUBSUB for a user who is confined to `databases`.
+    pub(crate) fn inspect(
+        &self,
+        command: &Command,
+        databases: Option<DatabaseSet>,
+    ) -> Result<Reply, CommandError> {
+        let word = command.arg(1).unwrap_or_default();
         let subcommand = String::from_utf8_lossy(word).to_ascii_lowercase();
         let is_sharded = subcommand.starts_with("shard");
         let kind = if is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };

@@ -205,7 +205,8 @@ fn renames_across_shards_never_outlast_a_change_of_placement() {
         let (source, target) = (b"a".to_vec(), b"b".to_vec());
         let rename = renaming::Rename { id: 1, database, source, target };
         let command = renaming::Request { rename, step: renaming::Step::Open }.command();
-        Command::parse(&router_protocol::in_database(command.raw(), database)).unwrap()
+        let header = Header::new(database, Caller::default());
+        Command::parse(&router_protocol::legacy::encode(&header, command.raw())).unwrap()
     };
     let mut fixture = fixture();
     fixture.call_command(&open(2));

@@ -7,7 +7,7 @@ const SCRIPT: &str = "EVAL redis.call('INCR','a')redis.call('INCR','b') 1 a";
 
 fn upgraded(range_table: &RangeTable) -> Fixture {
     let mut shard = Fixture::new();
-    shard.router.runs_transactions = true;
+    shard.router.version = Version::NEWEST;
     shard.publish(range_table);
     shard
 }
@@ -28,7 +28,7 @@ fn a_request_that_leaves_its_slot_goes_back_to_its_router() {
 fn leaving_the_slot_is_an_error_unless_router_and_ring_support_transactions() {
     for is_new_router in [false, true] {
         let mut shard = upgraded(&serving());
-        shard.router.runs_transactions = is_new_router;
+        shard.router.version = if is_new_router { Version::NEWEST } else { Version::Resp3 };
         let version = if is_new_router { ClusterVersion::V0_2 } else { ClusterVersion::NEWEST };
         shard.publish(&serving_at(version));
         assert!(shard.call_as_router(SCRIPT).contains("may only use its KEYS"));

@@ -165,6 +165,8 @@ fn a_script_loads_only_the_keys_that_it_uses() {
 fn a_confined_script_stays_in_its_databases() {
     let mut fixture = Fixture::new();
     fixture.call("SET k v");
+    let caller = Caller { databases: ring::DatabaseSet::parse(b"0,1"), ..Caller::default() };
+    fixture.client.header = Some(Header::new(0, caller));
     for (call, expected) in [
         ("'MOVE', 'k', 2", "NOPERM"),
         ("'COPY', 'k', 'k', 'DB', 2", "NOPERM"),
@@ -172,7 +174,7 @@ fn a_confined_script_stays_in_its_databases() {
         ("'MOVE', 'k', 1", "1"),
     ] {
         let text = format!("return redis.pcall({call})");
-        let reply = fixture.call_command(&Command::new(&["EVAL", &text, "1@0,1", "k"]));
+        let reply = fixture.call_command(&Command::new(&["EVAL", &text, "1", "k"]));
         assert!(reply.starts_with(expected), "{call}: {reply}");
     }
 }

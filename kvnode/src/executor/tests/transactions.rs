@@ -79,7 +79,7 @@ fn command_of(id: u64, request: &Request) -> Command {
 
 impl Fixture {
     fn upgraded(mut self) -> Self {
-        self.router.runs_transactions = true;
+        self.router.version = Version::Transactions;
         self.publish(&serving());
         self
     }

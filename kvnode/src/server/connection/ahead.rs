@@ -1,7 +1,7 @@
 //! Shell. Handles the commands that arrive while earlier ones wait for the disk (ADR 34).
 
 use resp::{Command, Decoded};
-use router_protocol::overtaking;
+use router_protocol::{Header, legacy, overtaking};
 use tokio::time::Instant;
 
 use super::super::lookahead::Queued;
@@ -29,19 +29,21 @@ impl Connection {
             if must_yield {
                 break;
             }
-            let is_independent =
-                self.session.is_router && self.input.starts_with(overtaking::INDEPENDENT);
+            let has_mark = self.session.is_router && self.input.starts_with(legacy::INDEPENDENT);
             let number = self.session.n_requests;
             let Some(input) = self.decode().transpose() else { break };
+            let header = self.header.take();
+            let is_independent = has_mark || header.is_some_and(|header| header.is_independent);
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
-                let (database, n_hints) = (self.session.client.database(), hints.len());
+                let database = self.session.database_of(header.as_ref());
+                let n_hints = hints.len();
                 let is_listed =
                     self.thread.executor.borrow().list_records(database, command, &mut hints);
                 let keys = hints[n_hints..].iter().map(|read| &read.key);
                 if is_independent
                     && self.thread.recent_keys.borrow_mut().touch(keys)
-                    && self.overtake(command, number)
+                    && self.overtake(command, header, number)
                 {
                     hints.truncate(n_hints);
                     continue;
@@ -51,7 +53,7 @@ impl Connection {
                 }
             }
             let deadline = now + self.thread.config.hold_wait;
-            self.lookahead.push(Queued { input, number, prefetch_task, deadline });
+            self.lookahead.push(Queued { input, header, number, prefetch_task, deadline });
         }
         if !hints.is_empty() {
             self.thread.readers.hint(hints);
@@ -60,11 +62,13 @@ impl Connection {
     }
 
     /// Tries to run a command before those that are waiting. Returns whether it has run.
-    fn overtake(&mut self, command: &Command, number: u64) -> bool {
+    fn overtake(&mut self, command: &Command, header: Option<Header>, number: u64) -> bool {
         let mut executor = self.thread.executor.borrow_mut();
         let held_number = std::mem::replace(&mut self.session.request_number, number);
+        let held_header = std::mem::replace(&mut self.session.header, header);
         let finished = executor.overtake(&mut self.session, command);
         self.session.request_number = held_number;
+        self.session.header = held_header;
         if executor.has_open_writes() {
             self.thread.seal_soon();
         }

@@ -104,16 +104,23 @@ impl Connection {
     fn next_request(
         &mut self,
     ) -> (Result<Option<Decoded>, ProtocolError>, Option<PrefetchTask>, Option<Instant>) {
-        let Some(Queued { input, number, prefetch_task, deadline }) = self.lookahead.pop() else {
+        let Some(Queued { input, header, number, prefetch_task, deadline }) = self.lookahead.pop()
+        else {
             self.session.request_number = self.session.n_requests;
-            return (self.decode(), None, None);
+            let decoded = self.decode();
+            if let Ok(Some(_)) = decoded {
+                self.session.header = self.header.take();
+            }
+            return (decoded, None, None);
         };
+        self.session.header = header;
         self.session.request_number = number;
         (input.map(Some), prefetch_task, Some(deadline.max(Instant::now() + MIN_READ_WAIT)))
     }
 
     pub(super) fn discard_input(&mut self) {
         self.lookahead = Lookahead::default();
+        self.header = None;
         self.input.clear();
         self.read_ahead = ReadAhead::default();
     }
@@ -175,7 +182,7 @@ impl Connection {
             CommandOutcome::Hold(hold @ Hold::Read) => {
                 let wait = self.thread.config.hold_wait;
                 let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
-                let database = self.session.client.database();
+                let database = self.session.database_of(self.session.header.as_ref());
                 let budget = self.lookahead.observe_miss();
                 let prefetch_task =
                     Some(prefetch::start_after_miss(&self.thread, database, &command, budget));

@@ -1,15 +1,12 @@
 //! Shell. Decides whether a connection may read more, and when its client is disconnected.
 
-use bytes::BytesMut;
-use resp::{CommandDecoder, Decoded, ProtocolError};
-use router_protocol::digests;
+use resp::CommandDecoder;
 use tokio::time::Instant;
 
 use super::super::memory::{
     ConnectionMemory, Eviction, MIN_PROGRESS_BYTES, ROUTER_STALL_FACTOR, Requests, StallTimer,
 };
 use super::Connection;
-use crate::memory::UNCOUNTED_BYTES;
 
 /// A router's request may wait for memory this many times as long as a client may stall. That
 /// outlasts a stalled client, but not the router's timeout.
@@ -25,26 +22,6 @@ pub(super) struct Allowance {
 }
 
 impl Connection {
-    /// Decodes the next command. A large one takes its buffer with it, so that both are freed.
-    #[inline]
-    pub(super) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
-        let n_before = self.input.len();
-        let mut decoded = self.decoder.decode(&mut self.input);
-        if n_before - self.input.len() > UNCOUNTED_BYTES {
-            self.input = BytesMut::from(&self.input[..]);
-            self.memory.end_request();
-        }
-        self.session.n_requests += u64::from(matches!(decoded, Ok(Some(_))));
-        if let Ok(Some(Decoded::Command(command))) = &mut decoded
-            && command.name_is(digests::NAME)
-            && self.session.is_router
-        {
-            let max_bytes = self.thread.config.decoder_limits().max_command_bytes;
-            self.thread.executor.borrow_mut().restore_scripts(command, max_bytes);
-        }
-        decoded
-    }
-
     /// Reserves memory for further input, and checks that the client is making progress.
     #[inline]
     pub(super) fn allowance(&mut self, has_unread_replies: bool) -> Result<Allowance, Eviction> {

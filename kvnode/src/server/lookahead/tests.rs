@@ -10,6 +10,7 @@ fn the_number_and_the_size_of_the_commands_are_limited() {
             let input = Ok(Decoded::Command(Command::new(&[vec![0; n_bytes]])));
             lookahead.push(Queued {
                 input,
+                header: None,
                 number: 0,
                 prefetch_task: None,
                 deadline: Instant::now(),
@@ -31,7 +32,13 @@ fn the_more_a_cold_command_reads_the_fewer_are_read_ahead() {
         lookahead.observe_miss().spend(n_bytes);
         assert_eq!(lookahead.max_commands(), limit);
         let input = Ok(Decoded::Command(Command::new(&["PING"])));
-        lookahead.push(Queued { input, number: 0, prefetch_task: None, deadline: Instant::now() });
+        lookahead.push(Queued {
+            input,
+            header: None,
+            number: 0,
+            prefetch_task: None,
+            deadline: Instant::now(),
+        });
         lookahead.observe_miss();
         assert_eq!(lookahead.max_commands(), limit, "the limit holds until the next size is known");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
 use ring::{HashTags, Point};
-use router_protocol::overtaking::INDEPENDENT;
+use router_protocol::legacy::INDEPENDENT;
 use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
 

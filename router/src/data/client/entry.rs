@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use resp::commands::Id;
 use resp::redis::{SCRIPT_DATABASE, ScriptSource, Session, mentions_publish};
-use resp::{Protocol, Rope, Value};
+use resp::{Command, Protocol, Rope, Value};
 use ring::{KeyHash, Point};
-use router_protocol::{alone, digests, in_database, routing_key};
+use router_protocol::{Caller, Header, alone, digests, routing_key};
 use tokio::time::Instant;
 
 use super::task::{Action, Task};
@@ -30,6 +30,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct PipelineEntry {
     pub(crate) protocol: Protocol,
     pub(crate) database: u8,
+    pub(crate) caller: Caller,
     /// Size of the command, in bytes.
     pub(crate) len: usize,
     /// The memory of the parts of the reply that have arrived, in bytes.
@@ -42,6 +43,8 @@ pub(crate) struct PipelineEntry {
     pub(crate) is_strict: bool,
     /// Whether the client tracks the keys that it reads.
     pub(crate) is_tracked: bool,
+    /// Whether the client wants no invalidations for its own writes.
+    pub(crate) is_no_loop: bool,
     /// The high bits of the point of a command that has finished before an earlier one.
     pub(super) ran_at: Option<u32>,
     /// Boxed to keep entries cheap to move, since most commands never wait.
@@ -158,20 +161,20 @@ pub(crate) fn full_frame<'a>(frame: &'a Bytes, pinned: Option<&ScriptSource>) ->
     expanded.map_or(Cow::Borrowed(frame), Cow::Owned)
 }
 
-/// Rewrites an encoded command so that it runs in `database`. Shards default to database 0.
-pub(crate) fn tag_with_database(frame: &mut Bytes, database: u8) {
-    if database != 0 {
-        *frame = in_database(frame, database);
-    }
-}
-
 impl PipelineEntry {
+    /// The header that all of the command's requests start from.
+    #[inline]
+    pub(crate) const fn header(&self) -> Header {
+        Header::new(self.database, self.caller)
+    }
+
     /// Recomputes the points of the keys after the hash function has changed.
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
         let hash = KeyHash { database: self.database, ..hash };
         match &mut self.work {
             Work::One { frame, point, .. } => {
-                *point = routing_key(frame).map_or(*point, |key| hash.point(&key));
+                let key = Command::from_frame(frame).as_ref().and_then(routing_key);
+                *point = key.map_or(*point, |key| hash.point(&key));
             }
             Work::Gather(gather) => gather.rehash(hash),
             Work::Lookup { gather, .. } => {

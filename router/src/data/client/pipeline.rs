@@ -7,8 +7,9 @@ use invariant::invariant;
 use planted::Bug;
 use resp::{Protocol, Rope};
 use ring::{KeyHash, Point};
+use router_protocol::Caller;
 
-use super::entry::{PipelineEntry, Timing, Work, tag_with_database};
+use super::entry::{PipelineEntry, Timing, Work};
 use crate::commands::blocking::BlockingCommand;
 use crate::data::output::Output;
 
@@ -193,11 +194,8 @@ impl Pipeline {
     }
 
     /// Gives the command at this position the work that a new plan has chosen.
-    pub(crate) fn replace_work(&mut self, position: usize, database: u8, mut work: Work) {
+    pub(crate) fn replace_work(&mut self, position: usize, database: u8, work: Work) {
         let Some(entry) = self.entry(position) else { return };
-        if let Work::One { frame, .. } = &mut work {
-            tag_with_database(frame, database);
-        }
         entry.database = database;
         entry.work = work;
         entry.wait = None;
@@ -211,7 +209,7 @@ impl Pipeline {
     pub(crate) fn push(
         &mut self,
         protocol: Protocol,
-        database: u8,
+        (database, caller): (u8, Caller),
         len: usize,
         work: Work,
         timing: Timing,
@@ -220,6 +218,7 @@ impl Pipeline {
         self.entries.push_back(PipelineEntry {
             protocol,
             database,
+            caller,
             len,
             partial_bytes: 0,
             work,
@@ -227,6 +226,7 @@ impl Pipeline {
             drops_reply: false,
             is_strict: false,
             is_tracked: false,
+            is_no_loop: false,
             ran_at: None,
             wait: None,
         });
@@ -235,7 +235,7 @@ impl Pipeline {
     /// Appends a reply that is already known. The queue must not be empty.
     pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Rope) {
         self.reply_bytes += reply.n_bytes();
-        self.push(protocol, 0, 0, Work::Done(reply), Timing::default());
+        self.push(protocol, (0, Caller::default()), 0, Work::Done(reply), Timing::default());
     }
 
     /// Records a command's reply, and moves the replies that are now in order to `output`.
@@ -312,7 +312,7 @@ mod tests {
                 pinned: None,
             };
             let timing = Timing { command: Some(id), read_at_micros: 0 };
-            pipeline.push(Protocol::Resp2, 0, 0, work, timing);
+            pipeline.push(Protocol::Resp2, (0, Caller::default()), 0, work, timing);
         }
         pipeline.delays_publishing(1)
     }
@@ -329,7 +329,7 @@ mod tests {
                 sent: true,
                 pinned: None,
             };
-            pipeline.push(Protocol::Resp2, 0, 3, work, Timing::default());
+            pipeline.push(Protocol::Resp2, (0, Caller::default()), 3, work, Timing::default());
         }
         pipeline
     }

@@ -3,17 +3,13 @@
 use resp::Command;
 use resp::commands::Id;
 use resp::redis::script_sha;
-use router_protocol::parse_in;
 
 use super::entry::Work;
 
 /// The command `id` that `work` was planned from, if it is still available.
 pub(super) fn reconstruct(id: Option<Id>, work: &Work) -> Option<Command> {
     let command = match work {
-        Work::One { frame, .. } => {
-            let command = Command::from_frame(frame)?;
-            parse_in(&command).map_or(command, |(_, command)| command)
-        }
+        Work::One { frame, .. } => Command::from_frame(frame)?,
         Work::Gather(gather) => gather.command(),
         Work::Spanning(spanning) => spanning.command(),
         Work::Walk(_) if id == Some(Id::Script) => Command::new(&["SCRIPT", "FLUSH"]),
@@ -40,7 +36,6 @@ fn by_digest(name: &str, eval: &Command) -> Option<Command> {
 #[cfg(test)]
 mod tests {
     use ring::Point;
-    use router_protocol::in_database;
 
     use super::*;
     use crate::commands::request::ClientRequest;
@@ -62,7 +57,7 @@ mod tests {
             (Id::EvalShaRo, "EVAL_RO return 0", &format!("EVALSHA_RO {sha} 0")),
         ] {
             let planned = command(planned);
-            let in_slot = Work::one(in_database(planned.raw(), 1), Point(0), true, Scope::Slot);
+            let in_slot = Work::one(planned.raw().clone(), Point(0), true, Scope::Slot);
             for work in [in_slot, Work::spanning(ClientRequest::Command(planned), None)] {
                 let logged = reconstruct(Some(id), &work).unwrap();
                 assert!(logged.args().eq(command(sent).args()), "{sent}: {logged:?}");

@@ -189,7 +189,10 @@ impl ClientState {
     ) -> Option<(Sender<'a>, &'a mut PipelineEntry)> {
         let sequence = self.pipeline.sequence_of(position);
         let entry = self.pipeline.entry(position)?;
-        Some((Sender::new(sequence, &mut self.in_flight, &self.routing, ctx), entry))
+        Some((
+            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx),
+            entry,
+        ))
     }
 
     fn send(&mut self, position: usize, ctx: &DispatchContext) -> Result<(), WaitReason> {
@@ -267,13 +270,18 @@ impl ClientState {
         }
         let Work::Task(task) = &mut entry.work else { return Ok(SendResult::Sent) };
         let Some(action) = task.start() else { return Ok(SendResult::Stalled) };
-        let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+        let mut sender =
+            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
         match action {
             Action::Rename(command) => {
                 (worker.spawn_rename)(command, entry.database, sender.start_request(0), worker);
             }
             Action::Function(command) => {
-                (worker.spawn_catalog_task)(Some(command), sender.start_request(0), worker);
+                (worker.spawn_catalog_task)(
+                    Some((command, entry.caller)),
+                    sender.start_request(0),
+                    worker,
+                );
             }
             Action::RefreshCatalog => {
                 (worker.spawn_catalog_task)(None, sender.start_request(0), worker);
@@ -322,7 +330,8 @@ impl ClientState {
         let overtakers = self.pipeline.overtakers();
         for position in run {
             let sequence = self.pipeline.sequence_of(position);
-            let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+            let mut sender =
+                Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
             let Some(entry) = self.pipeline.entry(position) else { continue };
             if entry.is_passable_message() {
                 continue;
@@ -338,7 +347,7 @@ impl ClientState {
                 break;
             }
             entry.enter_transaction();
-            sender.submit(self.session.id(), request);
+            sender.submit(request);
         }
         Ok(SendResult::Stalled)
     }
@@ -424,7 +433,13 @@ impl ClientState {
                     let register = || Waiter::new(ctx.worker.messaging.add_waiter(ctx.client));
                     let waiter = self.waiter.get_or_insert_with(register);
                     self.retry.pause_until(None);
-                    let mut sender = Sender::new(sequence, &mut self.in_flight, &self.routing, ctx);
+                    let mut sender = Sender::new(
+                        self.session.id(),
+                        sequence,
+                        &mut self.in_flight,
+                        &self.routing,
+                        ctx,
+                    );
                     match sender.send_attempt(blocking, mode, waiter, &self.session) {
                         Ok(()) => return SendResult::Stalled,
                         Err(reason) => blocking.on_failure(reason),

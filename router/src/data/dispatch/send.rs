@@ -8,8 +8,8 @@ use bytes::BytesMut;
 use resp::Protocol;
 use resp::redis::{Reply, Session};
 use ring::{Feature, Point};
-use router_protocol::alone;
 use router_protocol::attempt::{self, Mode};
+use router_protocol::{Caller, Header};
 use runner::{Body, Request};
 
 use super::DispatchContext;
@@ -20,7 +20,7 @@ use crate::commands::spanning::Stage;
 use crate::commands::walk::{Target, Walk};
 use crate::data::client::{
     DeferredReply, InFlight, PipelineEntry, RequestOutcome, Routing, Scope, Waiter, Work,
-    full_frame, tag_with_database,
+    full_frame,
 };
 use crate::data::transactions::{Submission, Track};
 use crate::data::upstream::{Destination, Upstream};
@@ -30,6 +30,7 @@ use crate::routing::wait_reason::WaitReason;
 /// Sends the requests of one command, and counts them as in flight. Its caller has established that
 /// the order of the pipeline allows this.
 pub(super) struct Sender<'a> {
+    client_id: u64,
     sequence: u64,
     in_flight: &'a mut InFlight,
     routing: &'a Routing,
@@ -38,12 +39,13 @@ pub(super) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     pub(super) const fn new(
+        client_id: u64,
         sequence: u64,
         in_flight: &'a mut InFlight,
         routing: &'a Routing,
         ctx: &'a DispatchContext<'a>,
     ) -> Self {
-        Self { sequence, in_flight, routing, ctx }
+        Self { client_id, sequence, in_flight, routing, ctx }
     }
 
     /// Counts a request as in flight, and returns where its outcome must be delivered.
@@ -62,7 +64,8 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let &DispatchContext { client, worker, now } = self.ctx;
         let for_reads = self.in_flight.choose_read_connections(entry.writes());
-        let PipelineEntry { work, wait, database, .. } = entry;
+        let mut header = entry.header();
+        let PipelineEntry { work, wait, is_no_loop, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
         }
@@ -72,23 +75,26 @@ impl<'a> Sender<'a> {
                 let upstream =
                     worker.owner(*point, trust_table)?.upstream.connection_for(for_reads);
                 upstream.check(*point, client, self.routing.bypasses_refusals())?;
-                if self.in_flight.count() == 0 {
-                    upstream.mark_independent();
-                }
-                if wait.as_ref().is_some_and(|wait| wait.needs_libraries)
+                header.point = *point;
+                header.is_key_point = *scope == Scope::Key;
+                header.is_independent = self.in_flight.count() == 0;
+                header.origin = if *is_no_loop { self.client_id } else { 0 };
+                let to = self.start_request(0);
+                if *scope == Scope::Key {
+                    upstream.send(&header, frame, to, *writes, now);
+                } else if wait.as_ref().is_some_and(|wait| wait.needs_libraries)
                     && let Some(request) = ClientRequest::from_frame(frame)
                 {
-                    let mut frame = worker.thread.scripts.frame_with_libraries(request);
-                    tag_with_database(&mut frame, *database);
-                    upstream.send(&frame, self.start_request(0), *writes, now);
+                    let frame = worker.thread.scripts.frame_with_libraries(request);
+                    upstream.send(&header, &frame, to, *writes, now);
                 } else if let Scope::Script(_) | Scope::Trial(_) = scope
                     && !wait.as_ref().is_some_and(|wait| may_have_missed(&wait.reason))
-                    && let Some(frame) = upstream.abbreviate(frame, pinned.as_deref(), *point)
+                    && let Some(frame) = upstream.abbreviate(frame, pinned.as_deref())
                 {
-                    upstream.send(&frame, self.start_request(0), *writes, now);
+                    header.has_digests = true;
+                    upstream.send(&header, &frame, to, *writes, now);
                 } else {
-                    let frame = full_frame(frame, pinned.as_deref());
-                    upstream.send(&frame, self.start_request(0), *writes, now);
+                    upstream.send(&header, &full_frame(frame, pinned.as_deref()), to, *writes, now);
                 }
                 *sent = true;
                 if let Scope::Script(_) = scope {
@@ -97,30 +103,26 @@ impl<'a> Sender<'a> {
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
                 let (groups, result) = group_by_shard(gather, self.ctx, trust_table, for_reads);
-                self.send_keys(gather, groups, *database);
+                self.send_keys(gather, groups, header);
                 result?;
             }
-            Work::Walk(walk) if walk.writes() => self.send_flushes(walk, *database, trust_table)?,
-            Work::Walk(walk) => self.send_round(walk, *database, trust_table, for_reads)?,
+            Work::Walk(walk) if walk.writes() => self.send_flushes(walk, &header, trust_table)?,
+            Work::Walk(walk) => self.send_round(walk, &header, trust_table, for_reads)?,
         }
         Ok(())
     }
 
     /// Sends keys of a multi-key command, in one request for each shard.
-    fn send_keys(mut self, gather: &mut Gather, groups: Groups, database: u8) {
-        let is_independent = self.in_flight.count() == 0;
+    fn send_keys(mut self, gather: &mut Gather, groups: Groups, mut header: Header) {
+        header.is_independent = self.in_flight.count() == 0;
         for (upstream, keys) in groups.into_values() {
             if keys.len() > 1 {
                 let points = keys.iter().map(|key| gather.point(*key));
                 points.for_each(|point| self.in_flight.add_key(point, gather.writes()));
             }
-            let mut frame = gather.frame(&keys);
-            tag_with_database(&mut frame, database);
-            if is_independent {
-                upstream.mark_independent();
-            }
+            let frame = gather.frame(&keys);
             let to = self.start_request(gather.record_sent(keys));
-            upstream.send(&frame, to, gather.writes(), self.ctx.now);
+            upstream.send(&header, &frame, to, gather.writes(), self.ctx.now);
         }
     }
 
@@ -128,7 +130,7 @@ impl<'a> Sender<'a> {
     fn send_round(
         mut self,
         walk: &mut Walk,
-        database: u8,
+        header: &Header,
         trust_table: bool,
         for_reads: bool,
     ) -> Result<(), WaitReason> {
@@ -146,9 +148,8 @@ impl<'a> Sender<'a> {
             upstreams.insert(shard, upstream);
             Ok((target, range.last()))
         })?;
-        for (shard, part, mut frame) in round {
-            tag_with_database(&mut frame, database);
-            upstreams[&shard].send(&frame, self.start_request(part), false, now);
+        for (shard, part, frame) in round {
+            upstreams[&shard].send(header, &frame, self.start_request(part), false, now);
         }
         Ok(())
     }
@@ -157,7 +158,7 @@ impl<'a> Sender<'a> {
     fn send_flushes(
         mut self,
         walk: &mut Walk,
-        database: u8,
+        header: &Header,
         trust_table: bool,
     ) -> Result<(), WaitReason> {
         let &DispatchContext { client, worker, now } = self.ctx;
@@ -167,16 +168,16 @@ impl<'a> Sender<'a> {
             let takes_several = owned.is_some();
             let owned = owned.unwrap_or_else(|| range.into());
             owned.iter().try_for_each(|range| upstream.check_range(range, client))?;
-            if let Some((part, mut frame)) = walk.take_flush(&owned, takes_several) {
-                tag_with_database(&mut frame, database);
-                upstream.send(&frame, self.start_request(part), true, now);
+            if let Some((part, frame)) = walk.take_flush(&owned, takes_several) {
+                upstream.send(header, &frame, self.start_request(part), true, now);
             }
         }
         Ok(())
     }
 
     /// Hands a request to the transaction service.
-    pub(super) fn submit(&mut self, client_id: u64, request: Request) {
+    pub(super) fn submit(&mut self, request: Request) {
+        let client_id = self.client_id;
         let to = self.start_request(0);
         let track = request.is_tracked.then(|| -> Track {
             let worker = Rc::clone(self.ctx.worker);
@@ -195,6 +196,7 @@ impl<'a> Sender<'a> {
     pub(super) fn offer_to_shard(&mut self, entry: &mut PipelineEntry, request: &Request) -> bool {
         let &DispatchContext { client, worker, .. } = self.ctx;
         let is_cached_script = entry.is_cached_script();
+        let header = entry.header();
         let Work::Spanning(spanning) = &mut entry.work else { return false };
         let points = || request.keys().iter().map(|key| key.point());
         if spanning.stage != Stage::New
@@ -223,13 +225,13 @@ impl<'a> Sender<'a> {
         } else {
             spanning.request.frame()
         };
-        let mut frame = alone::frame(&frame, entry.database);
         // After a miss, the request runs as a transaction, so it must not be too large for one.
-        if spanning.script.is_some() && spanning.too_large.is_none() {
-            frame = upstream.abbreviate(&frame, None, point).unwrap_or(frame);
-        }
-        upstream.mark_independent();
-        upstream.send(&frame, self.start_request(0), spanning.writes, self.ctx.now);
+        let may_abbreviate = spanning.script.is_some() && spanning.too_large.is_none();
+        let abbreviated = may_abbreviate.then(|| upstream.abbreviate(&frame, None)).flatten();
+        let has_digests = abbreviated.is_some();
+        let header = Header { point, has_digests, is_independent: true, is_alone: true, ..header };
+        let frame = abbreviated.unwrap_or(frame);
+        upstream.send(&header, &frame, self.start_request(0), spanning.writes, self.ctx.now);
         spanning.stage = Stage::AtShard;
         true
     }
@@ -244,6 +246,7 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let worker = self.ctx.worker;
         let hash = self.routing.key_hash(session.database());
+        let databases = session.rights().databases;
         let points = || blocking.points.iter().copied();
         let needs_transaction = blocking.avoids_shard()
             || !worker.table().has_one_owner(points())
@@ -251,12 +254,13 @@ impl<'a> Sender<'a> {
         if mode == Mode::Peek || !needs_transaction || !worker.thread.allows(Feature::Transactions)
         {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
-            return self.send_to_shards(blocking, mode, waiter, hash.database);
+            let caller = Caller { user: session.user_id(), databases, is_no_touch: false };
+            return self.send_to_shards(blocking, mode, waiter, Header::new(hash.database, caller));
         }
         points().try_for_each(|point| connection(worker, point, false).map(drop))?;
         blocking.path = Path::Transaction;
         let body = Body::Attempt(mode, blocking.command.clone());
-        self.submit(session.id(), worker.transactions.request(hash, body));
+        self.submit(worker.transactions.request(hash, body, databases));
         Ok(())
     }
 
@@ -266,8 +270,9 @@ impl<'a> Sender<'a> {
         blocking: &BlockingCommand,
         mode: Mode,
         waiter: &mut Waiter,
-        database: u8,
+        mut header: Header,
     ) -> Result<(), WaitReason> {
+        header.is_alone = blocking.spans_slots;
         let &DispatchContext { client, worker, .. } = self.ctx;
         let writes = blocking.writes(mode);
         let for_reads = self.in_flight.choose_read_connections(writes);
@@ -280,17 +285,12 @@ impl<'a> Sender<'a> {
         }
         waiter.on_attempt(owners.keys().cloned());
         for ((upstream, indexes), part) in owners.into_values().zip(0..) {
-            let mut frame = if blocking.spans_slots && mode == Mode::Peek {
+            let frame = if blocking.spans_slots && mode == Mode::Peek {
                 attempt::frame(waiter.id(), mode, &blocking.restricted_to(&indexes))
             } else {
                 attempt::frame(waiter.id(), mode, &blocking.command)
             };
-            if blocking.spans_slots {
-                frame = alone::frame(&frame, database);
-            } else {
-                tag_with_database(&mut frame, database);
-            }
-            upstream.send(&frame, self.start_request(part), writes, self.ctx.now);
+            upstream.send(&header, &frame, self.start_request(part), writes, self.ctx.now);
         }
         Ok(())
     }

@@ -53,7 +53,7 @@ pub(super) fn request_of(
         ClientRequest::Transaction(transaction) => Body::Exec(transaction),
     };
     let hash = routing.key_hash(entry.database);
-    let mut request = worker.transactions.request(hash, body);
+    let mut request = worker.transactions.request(hash, body, entry.caller.databases);
     request.is_tracked = entry.is_tracked;
     Some(request.with_catalog(|| worker.thread.scripts.functions.catalog()))
 }

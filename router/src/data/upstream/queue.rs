@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use receipts::Session;
 use ring::{Point, RingRange};
-use router_protocol::overtaking;
+use router_protocol::{Header, Version, legacy};
 use tokio::time::Instant;
 
 use crate::data::client::Client;
@@ -150,12 +150,31 @@ impl Queue {
         self.pending.is_empty()
     }
 
-    /// Allows the next request to overtake earlier ones.
-    pub(crate) fn mark_independent(&mut self) {
-        if !self.pending.is_empty() {
-            self.output.write(|out| out.extend_from_slice(overtaking::INDEPENDENT));
-            self.queued_bytes += overtaking::INDEPENDENT.len() as u64;
+    /// Queues a client's request, in the encoding that a shard of this version understands.
+    #[inline]
+    pub(crate) fn push_request(
+        &mut self,
+        (header, frame): (&Header, &Bytes),
+        version: Version,
+        destination: Option<Destination>,
+        writes: bool,
+        now: Instant,
+    ) {
+        if version < Version::Headers {
+            if header.is_independent && !self.pending.is_empty() {
+                self.push_prefix(legacy::INDEPENDENT);
+            }
+            return self.push(&legacy::encode(header, frame), destination, writes, now);
         }
+        self.push_prefix(&header.encode());
+        self.push(frame, destination, writes, now);
+    }
+
+    /// Queues bytes that belong to the next request.
+    #[inline]
+    fn push_prefix(&mut self, prefix: &[u8]) {
+        self.output.write(|out| out.extend_from_slice(prefix));
+        self.queued_bytes += prefix.len() as u64;
     }
 
     pub(crate) fn push(

@@ -6,13 +6,12 @@ use bytes::{Bytes, BytesMut};
 use resp::redis::SLOW_THRESHOLD;
 use resp::{PIECE_BYTES, ReplyDecoder};
 use router_protocol::wakeup::Wakeup;
-use router_protocol::{BYE, RangeRefusal, digests, overtaking};
+use router_protocol::{BYE, RangeRefusal, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};
 use super::queue::{Destination, PendingRequest};
 use crate::data::client::{RequestOutcome, SHORT_REPLY_BYTES};
-use crate::routing::wait_reason::WaitReason;
 use crate::shard_connection::unexpected_reply;
 
 impl Upstream {
@@ -97,15 +96,10 @@ impl Upstream {
                 match refusal {
                     RangeRefusal::Locked(slot) => waiters.add_refused(slot, &to.client),
                     RangeRefusal::Escaped(slot) => waiters.block(slot),
-                    _ if digests::is_miss(start) => drop(self.sent_scripts.take()),
+                    RangeRefusal::MissingScript(_) => drop(self.sent_scripts.take()),
                     _ => self.thread.counters.refusals(&refusal).add(1),
                 }
-                let reason = if digests::is_miss(start) {
-                    WaitReason::MissingScript
-                } else {
-                    refusal.into()
-                };
-                outcome = RequestOutcome::Retry(reason);
+                outcome = RequestOutcome::Retry(refusal.into());
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
             } else {

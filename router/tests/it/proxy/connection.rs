@@ -10,7 +10,7 @@ use resp::commands::{Id, lookup};
 use resp::redis::SYNTAX_ERROR;
 use resp::{Command, CommandDecoder, Decoded, Limits, ReplyDecoder, Value, encode};
 use ring::{Point, RangeSet, RingRange};
-use router_protocol::{BYE, LEAVING, RangeRefusal, Welcome};
+use router_protocol::{BYE, Header, LEAVING, RangeRefusal, Welcome, legacy, read_header};
 use shard_api::{RangeClaim, ShardView};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -69,10 +69,13 @@ impl Connection<'_> {
         let mut decoder = CommandDecoder::new(Limits::default());
         let mut input = BytesMut::new();
         let mut changes = self.proxy.changes.subscribe();
+        let mut header = None;
         loop {
-            while let Some(decoded) = decoder.decode(&mut input).expect("valid RESP") {
-                if let Decoded::Command(command) = decoded {
-                    self.handle(&command).await?;
+            while read_header(&mut input, &decoder, &mut header)
+                && let Some(decoded) = decoder.decode(&mut input).expect("valid RESP")
+            {
+                if let (header, Decoded::Command(command)) = (header.take(), decoded) {
+                    self.handle(header, &command).await?;
                 }
             }
             if self.proxy.state().leaves && std::mem::take(&mut self.is_established) {
@@ -88,7 +91,10 @@ impl Connection<'_> {
         }
     }
 
-    async fn handle(&mut self, command: &Command) -> Option<()> {
+    /// Tests refer to a request by its legacy encoding, which shows the header as text.
+    async fn handle(&mut self, header: Option<Header>, sent: &Command) -> Option<()> {
+        let frame = header.map_or_else(|| sent.raw().clone(), |it| legacy::encode(&it, sent.raw()));
+        let command = &Command::from_frame(&frame).expect("a command");
         let proxy = self.proxy;
         let spec = lookup(command.name()).expect("a known command");
         if spec.id == Id::RingkvSession {
@@ -127,7 +133,10 @@ impl Connection<'_> {
         } else if proxy.state().is_old_release && text.ends_with(" OLD") {
             self.refuse(SYNTAX_ERROR).await?;
         } else {
-            let mut reply = self.forward(command).await?;
+            if let Some(header) = header {
+                let _ = self.shard.write_all(&header.encode()).await;
+            }
+            let mut reply = self.forward(sent).await?;
             if spec.id == Id::RingkvHello && proxy.state().is_old_release {
                 reply = "+OK\r\n".into();
             }
@@ -157,7 +166,7 @@ impl Connection<'_> {
 
     fn record(&mut self, id: Id, command: &Command, text: String, reply: &[u8]) {
         let mut state = self.proxy.state();
-        let database = router_protocol::parse_in(command).map(|(database, _)| database);
+        let database = legacy::unwrap(command).map(|(header, _)| header.database);
         match id {
             Id::RingkvHello => {
                 self.is_established = Welcome::parse(reply).is_some();

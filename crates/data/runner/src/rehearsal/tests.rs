@@ -21,6 +21,7 @@ use crate::Limits;
 const HASH: KeyHash =
     KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
 const LIMITS: Limits = Limits {
+    databases: None,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_working_bytes: 64 << 20,

@@ -15,6 +15,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::{Blocking, Reply};
 use ring::KeyHash;
 use router_protocol::attempt::Mode;
+use router_protocol::legacy;
 use shell::rng::SplitMix64;
 use store::{RecordHeader, RecordKey};
 use tokio::time::Instant;
@@ -313,8 +314,14 @@ impl Backend for View<'_> {
         }
     }
 
-    fn publish(&mut self, id: Id, command: &Command, _: Limits) -> Result<Reply, CommandError> {
-        let query = query_of(id, command);
+    fn publish(
+        &mut self,
+        id: Id,
+        command: &Command,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
+        let query =
+            legacy::mark(command, limits.databases).unwrap_or_else(|| query_of(id, command));
         if !self.copies.answers.contains_key(query.raw()) {
             self.miss(|misses| misses.add_query(query.clone()))?;
         }

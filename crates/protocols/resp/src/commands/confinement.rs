@@ -2,9 +2,9 @@
 
 use ring::DatabaseSet;
 
-use super::{CommandSpec, Id, lookup};
+use super::{CommandSpec, Id};
+use crate::Command;
 use crate::number::parse_integer;
-use crate::{Command, is_keyword};
 
 /// The channel on which a RESP2 client gets redirected invalidations.
 pub const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -65,7 +65,7 @@ impl CommandSpec {
             }
             Confinement::Channels if self.has_own_channels(command, own) => Ok(()),
             Confinement::Channels => Err(FOREIGN_CHANNEL.to_owned()),
-            // Whether a load changes anything is decided later, from the mark of `confine`.
+            // Whether a load changes anything is decided when it runs.
             Confinement::Functions if command.arg_is(1, "LOAD") => Ok(()),
             Confinement::Functions | Confinement::Denied => {
                 self.check_subcommand(command, &format!("{} for all databases", self.role))
@@ -108,55 +108,10 @@ pub fn is_channel_visible(channel: &[u8], own: DatabaseSet) -> bool {
     suffix.starts_with(b"__:") && database_number(number).is_some_and(|it| own.contains(it))
 }
 
-/// Marks a command that can be checked only while it runs, and returns `None` for any other.
-///
-/// The mark is `@` and the databases, after a script's number of keys or after the subcommand. It
-/// is part of the command, so it survives retries, transactions and forwarding. Code that does not
-/// expect a mark rejects the argument, and so does all code if the client has sent a mark too.
-pub fn confine(command: &Command, own: DatabaseSet) -> Option<Command> {
-    let position = mark_position(command)?;
-    let marked = [command.arg(position)?, format!("@{own}").as_bytes()].concat();
-    let mut words: Vec<&[u8]> = command.args().collect();
-    *words.get_mut(position)? = marked.as_slice();
-    Some(Command::new(&words))
-}
-
-/// The databases in a command's mark, if it has a valid one. See [`confine`].
-pub fn mark_of(command: &Command) -> Option<DatabaseSet> {
-    split_confined(command.arg(mark_position(command)?)?).1
-}
-
-/// The name and the arguments of a command, without the mark of [`confine`].
-pub(crate) fn unmarked_args(command: &Command) -> impl Iterator<Item = &[u8]> {
-    let position = mark_position(command);
-    let words = command.args().enumerate();
-    words.map(move |(at, word)| if Some(at) == position { split_confined(word).0 } else { word })
-}
-
-fn mark_position(command: &Command) -> Option<usize> {
-    let spec = lookup(command.name())?;
-    match spec.id {
-        _ if spec.is_script() => Some(2),
-        Id::PubSub => Some(1),
-        Id::Function if is_keyword(split_confined(command.arg(1)?).0, "LOAD") => Some(1),
-        _ => None,
-    }
-}
-
-/// Splits an argument into its text and the databases of [`confine`]. An invalid mark stays in the
-/// text.
-pub fn split_confined(word: &[u8]) -> (&[u8], Option<DatabaseSet>) {
-    let mut parts = word.splitn(2, |byte| *byte == b'@');
-    match (parts.next(), parts.next().and_then(DatabaseSet::parse)) {
-        (Some(text), Some(own)) if !own.is_empty() => (text, Some(own)),
-        _ => (word, None),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::{COMMANDS, Rights, Role};
+    use crate::commands::{COMMANDS, Rights, Role, lookup};
 
     const OWN: DatabaseSet = DatabaseSet::from_bits(0b110);
 
@@ -223,17 +178,5 @@ mod tests {
         for line in ["FLUSHDB", "SET k v", "FUNCTION LOAD code"] {
             assert!(check(Role::Read, 1, line).expect_err(line).ends_with("role write"));
         }
-    }
-
-    #[test]
-    fn a_mark_keeps_the_keys_and_cannot_be_widened() {
-        let marked = confine(&command("EVAL script 2 a b c"), OWN).unwrap();
-        assert_eq!(split_confined(marked.arg(2).unwrap()), (&b"2"[..], Some(OWN)));
-        assert!(lookup(b"eval").unwrap().key_positions(&marked).eq([3, 4]));
-        for count in ["0@", "0@3", "0@3,"] {
-            let marked = confine(&command(&format!("FCALL f {count}")), OWN).unwrap();
-            assert_eq!(parse_integer(split_confined(marked.arg(2).unwrap()).0), None, "{count}");
-        }
-        assert_eq!(confine(&command("GET k"), OWN), None);
     }
 }

@@ -209,6 +209,13 @@ impl Session {
         self.user().map_or(DEFAULT_USER, |user| &user.name)
     }
 
+    /// The ID of that user.
+    #[inline]
+    pub const fn user_id(&self) -> u32 {
+        const DEFAULT_ID: u32 = User::id_of(DEFAULT_USER.as_bytes());
+        if let Login::User(user) = &self.login { user.id } else { DEFAULT_ID }
+    }
+
     /// What the client may do. A locked client has no database, so RESET never widens its rights.
     #[inline]
     pub const fn rights(&self) -> Rights {

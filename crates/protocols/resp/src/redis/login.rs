@@ -15,6 +15,8 @@ const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user i
 pub struct User {
     /// The user's name.
     pub name: Cow<'static, str>,
+    /// The [ID](Self::id_of) of that name.
+    pub id: u32,
     /// What the user may do.
     pub rights: Rights,
     /// Whether the password came from the users file, so that changes to that file apply.
@@ -25,9 +27,21 @@ impl User {
     /// The user of the single password, and of a server that requires none.
     pub const DEFAULT: Self = Self {
         name: Cow::Borrowed(DEFAULT_USER),
+        id: Self::id_of(DEFAULT_USER.as_bytes()),
         rights: Rights::of(Role::Admin),
         is_listed: false,
     };
+
+    /// Identifies a user in requests to shards. It is the FNV-1a hash of the name, so all routers
+    /// agree on it.
+    pub const fn id_of(mut name: &[u8]) -> u32 {
+        let mut hash = 0x811c_9dc5_u32;
+        while let [byte, rest @ ..] = name {
+            hash = (hash ^ *byte as u32).wrapping_mul(0x0100_0193);
+            name = rest;
+        }
+        hash
+    }
 }
 
 /// The result of checking a user's name and password.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{CommandResult, Reply, parse_integer};
 use crate::Command;
-use crate::commands::{arity_error, unknown_subcommand_error, unmarked_args};
+use crate::commands::{arity_error, unknown_subcommand_error};
 
 /// Commands that take at least this long are logged. Matches Redis' default.
 pub const SLOW_THRESHOLD: Duration = Duration::from_millis(10);
@@ -123,7 +123,8 @@ fn describe((number, slow): &(u64, SlowCommand)) -> Reply {
 /// Truncates a command as Redis does, noting how many arguments and bytes were omitted.
 fn truncated(command: &Command) -> Command {
     let n_shown = if command.len() > MAX_WORDS { MAX_WORDS - 1 } else { MAX_WORDS };
-    let mut words: Vec<Vec<u8>> = unmarked_args(command)
+    let mut words: Vec<Vec<u8>> = command
+        .args()
         .take(n_shown)
         .map(|word| match word.split_at_checked(MAX_WORD_BYTES) {
             Some((shown, rest)) if !rest.is_empty() => {
@@ -141,18 +142,6 @@ fn truncated(command: &Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_databases_of_a_confined_user_are_not_shown_as_arguments() {
-        let command = |line: &str| Command::new(&Vec::from_iter(line.split(' ')));
-        for (executed, shown) in [
-            ("EVAL script 1@1,3 k@1", "EVAL script 1 k@1"),
-            ("PUBSUB CHANNELS@1", "PUBSUB CHANNELS"),
-            ("SET k@1 v@1", "SET k@1 v@1"),
-        ] {
-            assert_eq!(truncated(&command(executed)), command(shown));
-        }
-    }
 
     #[test]
     fn recent_slow_commands_are_reported_as_in_redis() {

@@ -128,7 +128,8 @@ fn a_confined_listing_omits_the_event_channels_of_other_databases() {
     for name in ["__keyspace@1__:own", "__keyspace@2__:other"] {
         broker.set_count(1, &Topic { kind: TopicKind::Channel, name: name.into() }, 1);
     }
-    let listed = broker.inspect(&Command::new(&["PUBSUB", "CHANNELS@1"])).unwrap();
+    let own = DatabaseSet::parse(b"1");
+    let listed = broker.inspect(&Command::new(&["PUBSUB", "CHANNELS"]), own).unwrap();
     assert_eq!(listed, Reply::Array(vec![Reply::Bulk("__keyspace@1__:own".into())]));
-    assert!(broker.inspect(&Command::new(&["PUBSUB", "CHANNELS@2@1"])).is_err());
+    assert!(broker.inspect(&Command::new(&["PUBSUB", "CHANNELS@2"]), own).is_err());
 }

@@ -64,7 +64,7 @@ fn a_refused_command_is_woken_before_a_queued_transaction() {
 fn an_older_router_gets_no_wakeup() {
     let mut shard = shard();
     let ticket = shard.lock_key(1, "a");
-    shard.router.runs_transactions = false;
+    shard.router.version = Version::Resp3;
     assert_eq!(
         shard.call_as_router("GET a"),
         RangeRefusal::Frozen(slot("a").slot()).text_for_router()

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ring::{KeyHash, Point};
+use router_protocol::legacy;
 use runner::Verdict;
 use shell::clock::since_boot;
 use tokio::time::sleep;
@@ -56,14 +57,16 @@ impl Transactions {
         let mut n_bytes = 0;
         let mut jobs = Vec::with_capacity(run.requests.len());
         thread.scripts.insert_all(&run.scripts);
-        for Forwarded { database, form, commands, undeclared, spans_shards } in run.requests {
+        for Forwarded { database, form, mut commands, undeclared, spans_shards } in run.requests {
+            let databases = legacy::unmark(&mut commands);
             let commands = commands.into_iter().map(|command| {
                 let command = thread.scripts.expand(command).ok_or(Status::MissingScript)?;
                 n_bytes += command.raw().len();
                 if n_bytes <= max_bytes { Ok(command) } else { Err(DECLINED) }
             });
             let body = unpack(form, commands.collect::<Result<_, _>>()?).ok_or(DECLINED)?;
-            let request = self.request(KeyHash { database, ..thread.key_hash.get() }, body);
+            let request =
+                self.request(KeyHash { database, ..thread.key_hash.get() }, body, databases);
             let request = request.with_catalog(|| thread.scripts.functions.catalog());
             if !request.has_bound_libraries() {
                 return Err(DECLINED);

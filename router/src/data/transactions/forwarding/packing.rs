@@ -7,6 +7,7 @@ use resp::Command;
 use resp::redis::{Transaction, WatchedKey, script_sha};
 use router_protocol::attempt::Mode;
 use router_protocol::digests::SCRIPT_BYTES;
+use router_protocol::legacy;
 use runner::Body;
 use transactions::forwarding::{Form, Forwarded, Run};
 
@@ -25,10 +26,14 @@ pub(super) fn pack<'a>(jobs: impl Iterator<Item = &'a Job>) -> Run {
             Body::Attempt(Mode::First, _) => Form::FirstAttempt,
             Body::Attempt(..) => Form::LaterAttempt,
         };
+        let commands = body.commands().iter().map(|command| {
+            let command = abbreviate(command, &mut digests);
+            legacy::mark(&command, job.request.databases()).unwrap_or(command)
+        });
         Forwarded {
             database: job.request.hash().database,
             form,
-            commands: body.commands().iter().map(|it| abbreviate(it, &mut digests)).collect(),
+            commands: commands.collect(),
             undeclared: job.undeclared.clone(),
             spans_shards: job.spans_shards,
         }

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use resp::Command;
+use router_protocol::{Caller, HEADER_BYTES};
 
 use super::*;
 
@@ -169,16 +170,24 @@ fn a_reply_that_overtakes_does_not_count_towards_a_barrier() {
     assert!(case.queue.pop().is_none(), "only two requests are pending");
 }
 
+const INDEPENDENT: Header = Header {
+    is_independent: true,
+    ..Header::new(0, Caller { user: 0, databases: None, is_no_touch: false })
+};
+
 #[test]
-fn a_mark_expires_with_its_request() {
-    let mut case = Case::new();
-    for _ in 0..2 {
-        case.queue.mark_independent();
-        case.push(1);
+fn a_header_expires_with_its_request() {
+    for (version, n_extra_bytes) in
+        [(Version::Compact, legacy::INDEPENDENT.len()), (Version::Headers, 2 * HEADER_BYTES)]
+    {
+        let mut case = Case::new();
+        for _ in 0..2 {
+            case.queue.push_request((&INDEPENDENT, &frame()), version, None, true, case.now);
+        }
+        assert_eq!(case.queue.output().len(), 2 * frame().len() + n_extra_bytes);
+        assert_eq!(case.queue.expire(case.now).len(), 2);
+        assert!(case.queue.output().is_empty());
     }
-    assert_eq!(case.queue.output().len(), 2 * frame().len() + overtaking::INDEPENDENT.len());
-    assert_eq!(case.queue.expire(case.now).len(), 2);
-    assert!(case.queue.output().is_empty());
 }
 
 #[test]
@@ -186,11 +195,10 @@ fn removing_a_request_leaves_the_others_to_be_sent() {
     let mut case = Case::new();
     let frames = ["a", "bb", "ccc"].map(|key| Command::new(&["INCR", key]).into_raw());
     for frame in &frames {
-        case.queue.mark_independent();
-        case.queue.push(frame, None, true, case.now);
+        case.queue.push_request((&INDEPENDENT, frame), Version::Compact, None, true, case.now);
     }
     assert_eq!(case.queue.remove(|request| request.number == 1).len(), 1);
     let sent = case.queue.write(case.now, Output::take);
-    assert_eq!(sent, [&frames[0], overtaking::INDEPENDENT, &frames[2]].concat());
+    assert_eq!(sent, [&frames[0], legacy::INDEPENDENT, &frames[2]].concat());
     assert_eq!(case.queue.take_lost(case.now).sent.len(), 2);
 }

@@ -15,6 +15,7 @@ fn password(name: &[u8], given: &[u8]) -> PasswordCheck {
     match (name, given) {
         (b"default", b"secret") => PasswordCheck::Correct(User::DEFAULT),
         (b"ann", b"hers") => PasswordCheck::Correct(User {
+            id: User::id_of(b"ann"),
             name: "ann".into(),
             rights: Rights::of(Role::Read),
             is_listed: true,

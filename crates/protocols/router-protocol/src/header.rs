@@ -1,0 +1,197 @@
+//! Pure. The context of a request, which a router sends in front of the client's unchanged frame.
+//!
+//! A shard reads headers only from a router that has negotiated [`Version::Headers`]. The router's
+//! own requests, such as the steps of a transaction, have none.
+//!
+//! [`Version::Headers`]: crate::Version::Headers
+
+use bytes::{Buf as _, BytesMut};
+use resp::CommandDecoder;
+use ring::{DatabaseSet, Point};
+
+/// The size of an encoded header.
+pub const HEADER_BYTES: usize = 33;
+/// The first byte of a header. No RESP frame starts with it.
+const MARKER: u8 = 0xff;
+
+const KEY_POINT: u8 = 1;
+const INDEPENDENT: u8 = 1 << 1;
+const ALONE: u8 = 1 << 2;
+const DIGESTS: u8 = 1 << 3;
+const NO_TOUCH: u8 = 1 << 4;
+const CONFINED: u8 = 1 << 5;
+
+/// The client's user and settings at the time when the router accepted its command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Caller {
+    /// The [ID](resp::redis::User::id_of) of the user.
+    pub user: u32,
+    /// The databases to which the user is confined. The router has checked the user's role, and
+    /// everything else that does not depend on what a script does.
+    pub databases: Option<DatabaseSet>,
+    /// Whether the client has turned on CLIENT NO-TOUCH.
+    pub is_no_touch: bool,
+}
+
+/// Everything that a shard needs to know about a request, apart from its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags of a wire format")]
+pub struct Header {
+    /// The database, which may be a reserved one.
+    pub database: u8,
+    /// Who has sent the request.
+    pub caller: Caller,
+    /// The ID of a client that wants no invalidations for its own writes, or 0.
+    pub origin: u64,
+    /// The point by which the request was routed. Only the two flags below refer to it.
+    pub point: Point,
+    /// Whether the point is that of the command's only key, which then need not be hashed again.
+    pub is_key_point: bool,
+    /// Whether long scripts may be given by their [`digests`](crate::digests). If one is missing,
+    /// the shard refuses the slot of the point.
+    pub has_digests: bool,
+    /// Whether the client has nothing else in flight, so that the request may
+    /// [overtake](crate::overtaking) others. The shard may refuse its range only in turn.
+    pub is_independent: bool,
+    /// Whether the request runs [`alone`](crate::alone).
+    pub is_alone: bool,
+}
+
+impl Header {
+    /// The header of a plain request.
+    pub const fn new(database: u8, caller: Caller) -> Self {
+        Self {
+            database,
+            caller,
+            origin: 0,
+            point: Point::MIN,
+            is_key_point: false,
+            has_digests: false,
+            is_independent: false,
+            is_alone: false,
+        }
+    }
+
+    /// Encodes the header. All numbers are little-endian.
+    #[inline]
+    pub fn encode(&self) -> [u8; HEADER_BYTES] {
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let flags = flag(self.is_key_point, KEY_POINT)
+            | flag(self.is_independent, INDEPENDENT)
+            | flag(self.is_alone, ALONE)
+            | flag(self.has_digests, DIGESTS)
+            | flag(self.caller.is_no_touch, NO_TOUCH)
+            | flag(self.caller.databases.is_some(), CONFINED);
+        let databases = self.caller.databases.map_or(0, DatabaseSet::bits);
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..3].copy_from_slice(&[MARKER, flags, self.database]);
+        bytes[3..5].copy_from_slice(&databases.to_le_bytes());
+        bytes[5..9].copy_from_slice(&self.caller.user.to_le_bytes());
+        bytes[9..17].copy_from_slice(&self.origin.to_le_bytes());
+        bytes[17..].copy_from_slice(&self.point.0.to_le_bytes());
+        bytes
+    }
+
+    /// Decodes the header at the start of `input`, and advances past it. Returns `None` if there is
+    /// no complete header.
+    #[inline]
+    pub fn decode(input: &mut &[u8]) -> Option<Self> {
+        let (&[MARKER, flags, database, ref fields @ ..], rest) =
+            input.split_first_chunk::<HEADER_BYTES>()?
+        else {
+            return None;
+        };
+        let (databases, fields) = fields.split_first_chunk()?;
+        let (user, fields) = fields.split_first_chunk()?;
+        let (origin, point) = fields.split_first_chunk()?;
+        let has = |flag: u8| flags & flag != 0;
+        let databases = DatabaseSet::from_bits(u16::from_le_bytes(*databases));
+        *input = rest;
+        Some(Self {
+            database,
+            caller: Caller {
+                user: u32::from_le_bytes(*user),
+                databases: has(CONFINED).then_some(databases),
+                is_no_touch: has(NO_TOUCH),
+            },
+            origin: u64::from_le_bytes(*origin),
+            point: Point(u128::from_le_bytes(*point.first_chunk()?)),
+            is_key_point: has(KEY_POINT),
+            has_digests: has(DIGESTS),
+            is_independent: has(INDEPENDENT),
+            is_alone: has(ALONE),
+        })
+    }
+}
+
+/// Moves the header of the next request, if it has one, from `input` to `header`. Returns whether
+/// `decoder` may continue, which it must not while that header is incomplete.
+#[inline]
+pub fn read_header(
+    input: &mut BytesMut,
+    decoder: &CommandDecoder,
+    header: &mut Option<Header>,
+) -> bool {
+    if input.first() != Some(&MARKER) || header.is_some() || !decoder.is_at_start() {
+        return true;
+    }
+    *header = Header::decode(&mut &input[..]);
+    if header.is_some() {
+        input.advance(HEADER_BYTES);
+    }
+    header.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::{Command, Decoded, Limits};
+
+    use super::*;
+
+    fn full() -> Header {
+        let databases = Some(DatabaseSet::from_bits(0x0102));
+        Header {
+            origin: 7,
+            point: Point(9),
+            is_key_point: true,
+            is_alone: true,
+            ..Header::new(3, Caller { user: 5, databases, is_no_touch: true })
+        }
+    }
+
+    #[test]
+    fn the_wire_format_is_stable() {
+        let expected =
+            [&b"\xff\x35\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15]].concat();
+        assert_eq!(full().encode()[..], expected);
+        let without_databases = Caller { databases: Some(DatabaseSet::EMPTY), ..Caller::default() };
+        let other = Header::new(0, without_databases);
+        for header in [full(), Header { has_digests: true, is_independent: true, ..other }] {
+            assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
+        }
+    }
+
+    #[test]
+    fn a_header_stays_with_its_request_however_the_stream_is_split() {
+        let frame = |value: &[u8]| Command::new(&[b"SET", &b"k"[..], value]).into_raw();
+        // The last value is too large, so its bytes are discarded as they arrive.
+        let stream = [&full().encode()[..], &frame(b"a"), &frame(b"b"), &frame(&[MARKER; 99])];
+        let stream = stream.concat();
+        for n_bytes in 1..=stream.len() {
+            let limits = Limits { max_bulk_bytes: 10, ..Limits::default() };
+            let mut decoder = CommandDecoder::new(limits);
+            let mut input = BytesMut::new();
+            let mut header = None;
+            let mut requests = Vec::new();
+            for chunk in stream.chunks(n_bytes) {
+                input.extend_from_slice(chunk);
+                while read_header(&mut input, &decoder, &mut header)
+                    && let Some(decoded) = decoder.decode(&mut input).unwrap()
+                {
+                    requests.push((header.take(), matches!(decoded, Decoded::Command(_))));
+                }
+            }
+            assert_eq!(requests, [(Some(full()), true), (None, true), (None, false)]);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Pure. Translates a [`Header`] to and from the encodings of releases up to 0.4, which wrap or
+//! modify the command. A shard accepts them from any router, because a router that is not connected
+//! yet cannot know the shard's version.
+//!
+//! | Encoding | Carries |
+//! |---|---|
+//! | A preceding [`INDEPENDENT`] | `is_independent` |
+//! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
+//! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin` and `is_no_touch` |
+//! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
+//! | A [`mark`] in each script and PUBSUB | `databases` |
+
+use bytes::Bytes;
+use resp::Command;
+use resp::commands::{Id, Kind, lookup};
+use resp::redis::parse_integer;
+use ring::{DatabaseSet, Point};
+
+use crate::{Caller, Header, digests, exec, parse_exec, parse_number};
+
+/// An empty array, which shards that predate overtaking skip.
+pub const INDEPENDENT: &[u8] = b"*0\r\n";
+/// How many arguments a wrapper adds.
+pub(crate) const WRAPPER_ARGUMENTS: usize = 2;
+
+/// A request that has been translated.
+#[derive(Debug)]
+pub struct Translated {
+    /// Its context, apart from `is_independent`.
+    pub header: Header,
+    /// The command without wrappers and marks.
+    pub command: Command,
+    /// The positions of the arguments that [`digests::restore`] needs.
+    pub scripts: Vec<usize>,
+}
+
+/// Encodes everything in a header, apart from `is_independent`, into the request's frame.
+pub fn encode(header: &Header, frame: &Bytes) -> Bytes {
+    let Header { database, origin, caller, .. } = *header;
+    let request = if header.is_key_point { None } else { Command::from_frame(frame) };
+    let marked = request.as_ref().and_then(|request| mark_request(request, caller.databases));
+    let mut frame = marked.map_or_else(|| frame.clone(), Command::into_raw);
+    let is_wrapped = header.is_alone || database != 0 || origin != 0 || caller.is_no_touch;
+    if is_wrapped {
+        let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
+        let context = match (origin, caller.is_no_touch) {
+            (0, false) => database.to_string(),
+            (_, false) => format!("{database}@{origin}"),
+            (_, true) => format!("{database}@{origin}@T"),
+        };
+        frame = Command::prefixed_frame(&[name.as_bytes(), context.as_bytes()], &frame);
+    }
+    let Some(request) = request.filter(|_| header.has_digests) else { return frame };
+    let offset = if is_wrapped { WRAPPER_ARGUMENTS } else { 0 };
+    let mut context = header.point.to_be_bytes().to_vec();
+    for position in digests::positions(&request) {
+        context.extend(u32::try_from(offset + position).unwrap_or(u32::MAX).to_be_bytes());
+    }
+    Command::prefixed_frame(&[b"RINGKV.SCRIPTS", &context], &frame)
+}
+
+/// Reverses [`encode`]. Returns `None` if the command has no context, or is malformed.
+pub fn decode(command: &Command) -> Option<Translated> {
+    let mut request = if command.name_is("RINGKV.SCRIPTS") {
+        unwrap_scripts(command)?
+    } else {
+        let header = Header::new(0, Caller::default());
+        Translated { header, command: command.clone(), scripts: Vec::new() }
+    };
+    let unwrapped = unwrap(&request.command);
+    let is_wrapped = unwrapped.is_some() || request.header.has_digests;
+    if let Some((header, command)) = unwrapped {
+        let Header { point, has_digests, .. } = request.header;
+        request.header = Header { point, has_digests, ..header };
+        request.command = command;
+        for position in &mut request.scripts {
+            *position = position.checked_sub(WRAPPER_ARGUMENTS)?;
+        }
+    }
+    let databases = unmark_request(&mut request.command);
+    request.header.caller.databases = databases;
+    (is_wrapped || databases.is_some()).then_some(request)
+}
+
+fn unwrap_scripts(wrapper: &Command) -> Option<Translated> {
+    let (point, positions) = wrapper.arg(1)?.split_first_chunk()?;
+    let (positions @ [_, ..], []) = positions.as_chunks::<4>() else { return None };
+    let point = Point(u128::from_be_bytes(*point));
+    positions.is_sorted_by(|position, next| position < next).then_some(Translated {
+        header: Header { point, has_digests: true, ..Header::new(0, Caller::default()) },
+        command: wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?,
+        scripts: positions.iter().map(|bytes| u32::from_be_bytes(*bytes) as usize).collect(),
+    })
+}
+
+/// Unwraps a RINGKV.IN or RINGKV.ALONE. Returns `None` for any other command, and if the one inside
+/// is not allowed there.
+pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
+    let is_alone = wrapper.name_is("RINGKV.ALONE");
+    let context = wrapper.arg(1).filter(|_| is_alone || wrapper.name_is("RINGKV.IN"))?;
+    let mut parts = context.split(|byte| *byte == b'@');
+    let database = u8::try_from(parse_integer(parts.next()?)?).ok()?;
+    let origin = parts.next().and_then(parse_number).unwrap_or(0);
+    let caller = Caller { is_no_touch: parts.next() == Some(b"T"), ..Caller::default() };
+    let command = wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?;
+    let spec = lookup(command.name())?;
+    let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal)
+        && !matches!(spec.id, Id::RingkvIn | Id::RingkvAlone);
+    is_allowed.then_some((Header { origin, is_alone, ..Header::new(database, caller) }, command))
+}
+
+fn mark_request(request: &Command, databases: Option<DatabaseSet>) -> Option<Command> {
+    if !request.name_is("RINGKV.EXEC") {
+        return mark(request, databases);
+    }
+    let mut transaction = parse_exec(request)?;
+    let mut has_marks = false;
+    for command in &mut transaction.commands {
+        if let Some(marked) = mark(command, databases) {
+            *command = marked;
+            has_marks = true;
+        }
+    }
+    has_marks.then(|| exec(&transaction))
+}
+
+fn unmark_request(request: &mut Command) -> Option<DatabaseSet> {
+    if !request.name_is("RINGKV.EXEC") {
+        return unmark(std::slice::from_mut(request));
+    }
+    let mut transaction = parse_exec(request)?;
+    let databases = unmark(&mut transaction.commands)?;
+    *request = exec(&transaction);
+    Some(databases)
+}
+
+/// Appends `@` and the databases of a confined user to a script's number of keys, or to the
+/// subcommand of PUBSUB. Returns `None` if the command can be sent as it is.
+///
+/// A mark that the client has sent gets a second one, which makes the argument invalid. The queries
+/// of a transaction and the requests that routers forward to each other carry marks too.
+pub fn mark(command: &Command, databases: Option<DatabaseSet>) -> Option<Command> {
+    let position = mark_position(command)?;
+    let word = command.arg(position)?;
+    let databases = databases.or_else(|| split_mark(word).map(|(_, forged)| forged))?;
+    Some(replace(command, position, &[word, format!("@{databases}").as_bytes()].concat()))
+}
+
+/// Removes the valid marks from the commands of one request, and returns their databases.
+pub fn unmark(commands: &mut [Command]) -> Option<DatabaseSet> {
+    let mut confined_to = None;
+    for command in commands {
+        if let Some(position) = mark_position(command)
+            && let Some((word, databases)) = command.arg(position).and_then(split_mark)
+        {
+            *command = replace(command, position, word);
+            confined_to = Some(databases);
+        }
+    }
+    confined_to
+}
+
+fn mark_position(command: &Command) -> Option<usize> {
+    let spec = lookup(command.name())?;
+    if spec.is_script() { Some(2) } else { (spec.id == Id::PubSub).then_some(1) }
+}
+
+fn split_mark(word: &[u8]) -> Option<(&[u8], DatabaseSet)> {
+    let mut parts = word.splitn(2, |byte| *byte == b'@');
+    parts.next().zip(parts.next().and_then(DatabaseSet::parse).filter(|own| !own.is_empty()))
+}
+
+fn replace(command: &Command, position: usize, word: &[u8]) -> Command {
+    let words = command.args().enumerate().map(|(at, old)| if at == position { word } else { old });
+    Command::new(&Vec::from_iter(words))
+}
+
+#[cfg(test)]
+mod tests;

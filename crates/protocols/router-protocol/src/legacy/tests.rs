@@ -1,0 +1,72 @@
+use super::*;
+
+const OWN: Option<DatabaseSet> = Some(DatabaseSet::from_bits(0b110));
+
+fn command(line: &str) -> Command {
+    Command::new(&Vec::from_iter(line.split(' ')))
+}
+
+fn encoded(header: &Header, line: &str) -> Command {
+    Command::from_frame(&encode(header, command(line).raw())).unwrap()
+}
+
+#[test]
+fn each_field_has_the_encoding_of_release_0_4() {
+    let plain = Header::new(0, Caller::default());
+    let confined = Header::new(1, Caller { databases: OWN, ..Caller::default() });
+    let no_touch = Header::new(3, Caller { is_no_touch: true, ..Caller::default() });
+    for (header, line, expected) in [
+        (Header { database: 3, ..plain }, "GET k", "RINGKV.IN 3 GET k"),
+        (Header { origin: 77, ..plain }, "DEL k", "RINGKV.IN 0@77 DEL k"),
+        (no_touch, "GET k", "RINGKV.IN 3@0@T GET k"),
+        (Header { is_alone: true, ..plain }, "DEL a b", "RINGKV.ALONE 0 DEL a b"),
+        (confined, "EVAL s 1 k", "RINGKV.IN 1 EVAL s 1@1,2 k"),
+        (Header { database: 0, ..confined }, "PUBSUB CHANNELS", "PUBSUB CHANNELS@1,2"),
+        (
+            confined,
+            "RINGKV.EXEC 1 k 5 2 GET k 3 FCALL f 0",
+            "RINGKV.IN 1 RINGKV.EXEC 1 k 5 2 GET k 3 FCALL f 0@1,2",
+        ),
+    ] {
+        assert_eq!(encoded(&header, line), command(expected));
+        let decoded = decode(&command(expected)).unwrap();
+        assert_eq!(decoded.header, header, "{expected}");
+        assert!(decoded.command.args().eq(command(line).args()), "{decoded:?}");
+    }
+    assert_eq!(encoded(&plain, "EVAL s 1 k@1"), command("EVAL s 1 k@1"));
+    assert!(decode(&command("EVAL s 1 k@1")).is_none());
+}
+
+#[test]
+fn the_positions_of_scripts_count_the_inner_wrapper() {
+    let line = format!("EVAL {} 0", "a".repeat(40));
+    for (database, position) in [(0, 1_u32), (3, 3)] {
+        let plain = Header::new(database, Caller { databases: OWN, ..Caller::default() });
+        let header = Header { point: Point(9), has_digests: true, ..plain };
+        let wrapper = encoded(&header, &line);
+        let expected = [&9_u128.to_be_bytes()[..], &position.to_be_bytes()].concat();
+        assert_eq!(wrapper.arg(1), Some(&expected[..]));
+        let decoded = decode(&wrapper).unwrap();
+        assert_eq!((decoded.header, decoded.scripts), (header, vec![1]));
+        assert_eq!(decoded.command, command(&line));
+    }
+}
+
+#[test]
+fn a_mark_that_a_client_has_sent_is_never_valid() {
+    for (databases, count) in [(OWN, "0@"), (OWN, "0@3"), (OWN, "0@3,"), (None, "0@3")] {
+        let mut marked = [mark(&command(&format!("FCALL f {count}")), databases).unwrap()];
+        assert_eq!(unmark(&mut marked), None, "{count}");
+        assert_eq!(parse_integer(marked[0].arg(2).unwrap()), None, "{count}");
+    }
+}
+
+#[test]
+fn a_malformed_wrapper_is_not_translated() {
+    for context in [&[][..], &[0; 16], &[0; 21], &[0; 24]] {
+        assert!(decode(&Command::new(&[b"RINGKV.SCRIPTS", context, b"PING"])).is_none());
+    }
+    for line in ["RINGKV.IN 1 PING", "RINGKV.IN x GET k", "RINGKV.IN 1 RINGKV.IN 1 GET k"] {
+        assert!(decode(&command(line)).is_none(), "{line}");
+    }
+}
