@@ -69,6 +69,7 @@ use eviction::EvictionDriver;
 use handlers::scanned::ScannedChunk;
 use locks::Locks;
 use messaging::broker::Broker;
+use messaging::journal::Journal;
 use messaging::trackers::Trackers;
 use messaging::waiters::Waiters;
 use outcome::NotRun;
@@ -136,7 +137,7 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn new(
-        writer: Writer,
+        mut writer: Writer,
         clock: HybridClock,
         identity: Identity,
         limits: ExecutorLimits,
@@ -153,6 +154,7 @@ impl Executor {
         broker.notified_classes = notifications.classes;
         Self {
             data: ShardData {
+                journal: Journal::new(&mut writer),
                 writer,
                 clock,
                 provisional_ttls: ProvisionalTtls::default(),

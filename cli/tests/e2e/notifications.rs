@@ -10,7 +10,7 @@ use e2e::resp::Client;
 use e2e::{scenario, wait};
 use serde_json::json;
 
-use crate::pubsub::{Router, expect, expect_closed, replace_leader, replicated};
+use crate::pubsub::{Router, expect, replace_leader, replicated};
 
 const GET_SETTING: &str = "CONFIG GET notify-keyspace-events";
 
@@ -141,8 +141,9 @@ fn a_leader_change_loses_no_event_and_leaves_no_stale_cache() -> anyhow::Result<
         caching.require("CLIENT TRACKING ON", "OK").await?;
         caching.require("GET a0", "1").await?;
         replace_leader(&cluster, "kv-1", Signal::KILL).await?;
-        expect_closed(&mut subscriber).await?;
         expect(&mut caching, "[invalidate _]").await?;
+        let crash = replace_leader(&cluster, "kv-2", Signal::KILL);
+        write_during(&cluster, &mut subscriber, crash).await?;
         cluster.kill_all().await
     })
 }

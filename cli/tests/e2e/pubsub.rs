@@ -216,9 +216,29 @@ fn subscribers_stay_connected_through_rescaling() -> anyhow::Result<()> {
 }
 
 #[test]
-fn only_an_unplanned_leader_change_disconnects_subscribers() -> anyhow::Result<()> {
+fn subscribers_get_every_message_once_while_leaders_crash() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(replicated()).await?;
+        let router = Router::start(&cluster).await?;
+        let mut subscriber = router.client().await?;
+        subscriber.require("PSUBSCRIBE c*", "[psubscribe c* 1]").await?;
+        let crashes = async {
+            for shard in ["kv-0", "kv-1", "kv-2"] {
+                replace_leader(&cluster, shard, Signal::KILL).await?;
+            }
+            Ok(())
+        };
+        deliver_during(&cluster, &mut subscriber, crashes).await?;
+        subscriber.require("PING", "[pong ]").await?;
+        cluster.kill_all().await
+    })
+}
+
+#[test]
+fn before_finalization_a_crash_of_a_leader_disconnects_subscribers() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::prepare(replicated())?;
+        cluster.start_with(&["--cluster-version=0.4"]).await?;
         let mut subscriber = cluster.client().await?;
         subscriber.require("PSUBSCRIBE c*", "[psubscribe c* 1]").await?;
         let transfer = replace_leader(&cluster, "kv-0", Signal::TERM);

@@ -2,6 +2,7 @@
 //! written keys that their clients wait for or cache.
 
 pub(super) mod broker;
+pub(super) mod journal;
 mod relay;
 pub(super) mod trackers;
 pub(super) mod waiters;
@@ -33,6 +34,11 @@ impl Executor {
         self
     }
 
+    /// Whether the shard has replicas. Otherwise no leader follows that could use a journal.
+    pub(super) const fn is_replicated(&self) -> bool {
+        self.data.broker.succession.term.is_some()
+    }
+
     /// Runs a pub/sub command outside a script or transaction.
     pub(super) fn run_pubsub(
         &mut self,
@@ -49,10 +55,13 @@ impl Executor {
         check_unblocked(&self.range_table, session.blocked_ranges(), point)
             .map_err(NotRun::Refused)?;
         self.check_memory()?;
+        if spec.publishes() && self.data.journal.is_active() {
+            self.check_backlog()?;
+        }
         let limits = self.limits.per_request(databases);
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, limits);
-        self.send_messages(reply.is_ok().then_some(0));
-        Ok(CommandOutcome::Reply(reply?, 0))
+        let batch = self.send_messages(reply.is_ok().then_some(0));
+        Ok(CommandOutcome::Reply(reply?, batch))
     }
 
     /// Sends the messages of a script or transaction, or drops them if it was aborted. They wait
@@ -68,15 +77,18 @@ impl Executor {
         if needs_receipt {
             self.data.writer.note_effect();
         }
-        self.send_messages(is_applied.then(|| self.data.writer.last_batch()));
-        if needs_receipt { self.data.writer.last_batch() } else { 0 }
+        let batch = self.send_messages(is_applied.then(|| self.data.writer.last_batch()));
+        if needs_receipt { self.data.writer.last_batch() } else { batch }
     }
 
-    /// Sends the staged messages once `batch` is released, or drops them if it is `None`.
-    fn send_messages(&mut self, batch: Option<BatchNo>) {
-        let Some(batch) = batch else { return self.data.broker.discard() };
-        let n_messages = self.data.broker.commit(batch, since_boot);
-        self.metrics.published.inc_by(n_messages as u64);
+    /// Sends the staged messages once `batch` is released, or drops them if it is `None`. Returns
+    /// the batch that the journal makes them wait for, or 0.
+    fn send_messages(&mut self, batch: Option<BatchNo>) -> BatchNo {
+        let messages = self.data.broker.take_staged();
+        let Some(batch) = batch.filter(|_| !messages.is_empty()) else { return 0 };
+        messages.iter().for_each(|message| self.data.publish(batch, message));
+        self.metrics.published.inc_by(messages.len() as u64);
+        self.data.journal.batch()
     }
 
     /// Opens a feed. Returns `None` while an earlier connection still has the ID.
@@ -132,12 +144,29 @@ impl Executor {
 
     pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
         let owns_ranges = self.may_own_ranges();
+        let may_open_journal = self.is_replicated()
+            && !self.data.broker.has_ended()
+            && self.range_table.version.allows(Feature::Receipts);
         let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
         match request {
             Request::Count(topic, count) => broker.set_count(feed, &topic, count),
             Request::Start(predecessor) => broker.start(feed, predecessor),
+            Request::Resume(position, predecessor) => {
+                let messages = self.data.writer.receipts().messages_from(position);
+                if !messages.is_some_and(|it| broker.resume(feed, self.data.journal.batch(), &it)) {
+                    broker.start(feed, predecessor);
+                }
+            }
             Request::Sync(number) => {
-                broker.send(feed, 0, &Event::Synced { number, owns_ranges });
+                let (journal, writer) = (&mut self.data.journal, &mut self.data.writer);
+                if broker.has_subscribers() {
+                    journal.renew(writer, may_open_journal);
+                }
+                // The feeds without subscribers need not wait for a commit.
+                let position =
+                    writer.receipts().journal_position().filter(|_| broker.has_subscribed(feed));
+                let batch = if position.is_some() { journal.batch() } else { 0 };
+                broker.send(feed, batch, &Event::Synced { number, owns_ranges, position });
                 // Routers sync every second, so this doubles as the timer.
                 broker.expire_backlog(since_boot());
                 waiters.expire(since_boot());

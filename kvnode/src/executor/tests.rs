@@ -11,6 +11,7 @@ mod expiry;
 mod field_ttls;
 mod flush;
 mod handoff;
+mod journal;
 mod large_values;
 mod notifications;
 mod pages;

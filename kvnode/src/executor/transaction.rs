@@ -29,13 +29,13 @@ use ring::{ClusterVersion, Point, RangeSet};
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
-use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
 use super::messaging::broker::Broker;
+use super::messaging::journal::Journal;
 use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
@@ -73,6 +73,7 @@ pub(super) struct ShardData {
     pub(super) stats: Stats,
     pub(super) evictor: Evictor,
     pub(super) broker: Broker,
+    pub(super) journal: Journal,
     pub(super) waiters: Waiters,
     pub(super) trackers: Trackers,
     /// Whether this process has written a record, other than for a handoff.
@@ -365,7 +366,8 @@ impl<'a> Transaction<'a> {
         let Some(staged) = &mut self.staged else {
             let is_early = planted::is(Bug::EventBeforeCommit);
             let batch = if is_early { 0 } else { self.data.writer.last_batch() };
-            return self.data.broker.notify(batch, &event, since_boot);
+            let messages = event.messages(self.data.broker.notified_classes);
+            return messages.for_each(|message| self.data.publish(batch, &message));
         };
         staged.n_bytes += event.n_bytes();
         staged.events.push(event);

@@ -106,7 +106,12 @@ impl Feed<'_> {
                 }
                 _ => None,
             };
-            self.thread.executor.borrow_mut().handle_feed_request(self.id, request);
+            let mut executor = self.thread.executor.borrow_mut();
+            let had_open_writes = executor.has_open_writes();
+            executor.handle_feed_request(self.id, request);
+            if executor.has_open_writes() && !had_open_writes {
+                self.thread.seal_soon();
+            }
         }
         Ok(())
     }

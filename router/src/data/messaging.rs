@@ -320,13 +320,16 @@ impl Messaging {
                 feed.send(&Request::Count(topic, clients.len() as u64).encode());
             }
         }
-        feed.send(&Request::Start(feed.coverage.borrow().predecessor()).encode());
+        feed.send(&feed.coverage.borrow().start_request().encode());
         feed.send(&Request::Sync(self.last_sync.get()).encode());
     }
 
     fn on_event(&self, feed: &Feed, event: Event) {
         match event {
-            Event::Message(message) => self.deliver(&message),
+            Event::Message(message, number) => {
+                feed.coverage.borrow_mut().on_message(number);
+                self.deliver(&message);
+            }
             Event::Wake(number) => match self.waiters.borrow().get(&number) {
                 Some(client) => client.hint(Hint::Woken),
                 None => feed.send(&Request::Cancel(number).encode()),
@@ -342,8 +345,8 @@ impl Messaging {
                 self.caches.invalidate(origin, database, &keys);
             }
             Event::Flushed => self.caches.flush_all(),
-            Event::Synced { number, owns_ranges } => {
-                feed.coverage.borrow_mut().on_synced(number, owns_ranges);
+            Event::Synced { number, owns_ranges, position } => {
+                feed.coverage.borrow_mut().on_synced(number, owns_ranges, position);
                 self.settle();
             }
             Event::Ended(predecessor) => {

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use receipts::{Acknowledgement, Session, SessionId, Settle, Settlement};
+use receipts::{Acknowledgement, Fate, Session, SessionId, Settle, Settlement};
 use resp::Value;
 use resp::redis::ErrorKind;
 use ring::Feature;
@@ -65,11 +65,18 @@ pub(crate) async fn settle(
             sleep(TICK_INTERVAL).await;
         }
     };
-    tokio::select! {
+    let settlement = tokio::select! {
         biased;
         settlement = follow_shard(thread, shard.clone(), cluster, request) => settlement,
-        () = timed_out => Settlement::UNKNOWN,
+        () = timed_out => {
+            tracing::warn!(%shard, "the shard has not reported the outcome of lost writes in time");
+            return Settlement::UNKNOWN;
+        }
+    };
+    if settlement.fate(request.from) == Fate::Unknown {
+        tracing::warn!(%shard, "the shard no longer has the receipts of lost writes");
     }
+    settlement
 }
 
 /// Keeps asking, and starts over whenever the shard has a new address.

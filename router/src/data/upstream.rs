@@ -462,12 +462,13 @@ impl Upstream {
             incoming.release();
         }
         self.lock_waiters.take();
-        self.welcome.take();
+        let Welcome { commits_messages, .. } = self.welcome.take();
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let connection = LostConnection {
             thread: Rc::clone(&self.thread),
             shard: self.shard.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
+            commits_messages,
             crashed_after,
             lost_at: self.thread.now(),
         };

@@ -2,6 +2,8 @@
 //! transfers running throughout, and an archiver from the upgrade on.
 //! `cargo xtask test --only rollback` provides the binaries.
 
+mod confined_users;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

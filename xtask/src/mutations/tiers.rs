@@ -424,6 +424,13 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Unit("kvnode", "a_settlement_waits_for_the_writes_and_ends_them")],
     ),
     (
+        &[Bug::MessageBeforeJournal],
+        &[Unit(
+            "kvnode",
+            "a_message_is_committed_before_it_is_sent_and_the_next_leader_replays_it",
+        )],
+    ),
+    (
         &[Bug::NoReceiptWithoutChange, Bug::ReceiptInLaterBatch],
         &[Unit("kvnode", "a_write_and_its_receipt_are_committed_together")],
     ),

@@ -272,6 +272,8 @@ bugs! {
     ForgottenSessionHadNoEffect = "forgotten-session-had-no-effect",
     /// A receipt is stored in the batch after that of its write.
     ReceiptInLaterBatch = "receipt-in-later-batch",
+    /// A replicated shard sends a message before it is committed to the journal.
+    MessageBeforeJournal = "message-before-journal",
     /// A shard returns receipts before their writes are committed.
     SettleBeforeCommit = "settle-before-commit",
     /// A client's new commands are sent while its lost ones are being settled.

@@ -1,6 +1,8 @@
 //! Pure. A shard's sessions and their receipts. It says what each batch must store, so that the
 //! ledger on disk always describes the committed writes.
 
+mod journal;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use resp::redis::Reply;
 use crate::format::{HEADER_BYTES, entries, put_entry, put_receipts_from};
 use crate::messages::{SessionId, Settle};
 use crate::slots::{SlotChange, Slots};
+use journal::{JOURNAL, Journal};
 
 /// A larger reply is not stored. Its receipt says only that the write has taken effect.
 pub const MAX_REPLY_BYTES: usize = 1 << 20;
@@ -97,6 +100,7 @@ impl Session {
 #[derive(Debug)]
 pub struct Ledger {
     sessions: BTreeMap<SessionId, Session>,
+    journal: Journal,
     slots: Slots,
     /// The sessions that have recorded a receipt since the last batch.
     writers: Vec<SessionId>,
@@ -116,6 +120,7 @@ impl Ledger {
     pub fn load(values: &[Bytes]) -> Self {
         let mut ledger = Self {
             sessions: BTreeMap::new(),
+            journal: Journal::default(),
             slots: Slots::default(),
             writers: Vec::new(),
             pending_bytes: 0,
@@ -132,6 +137,7 @@ impl Ledger {
         ledger.has_changed_sessions = decoded.is_none();
         let (sessions, n_users) = decoded.unwrap_or_default();
         ledger.next_rank = sessions.len();
+        ledger.journal = Journal::of(sessions.get(&JOURNAL));
         ledger.sessions = sessions;
         for (index, value) in batches.iter().enumerate() {
             ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
@@ -169,6 +175,9 @@ impl Ledger {
 
     /// Drops the pending receipts, and records no more for their sessions.
     pub fn suspend(&mut self) {
+        if self.writers.contains(&JOURNAL) {
+            self.close_journal();
+        }
         for id in mem::take(&mut self.writers) {
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             session.complete_from = SUSPENDED;
@@ -207,6 +216,18 @@ impl Ledger {
         {
             return;
         }
+        self.put(id, number, n_bytes, |out| reply.encode(out, protocol));
+    }
+
+    /// Adds an entry of about `n_bytes` to the next batch. If it is too large, it stays empty.
+    #[inline]
+    fn put(
+        &mut self,
+        id: SessionId,
+        number: u64,
+        n_bytes: usize,
+        encode: impl FnOnce(&mut BytesMut),
+    ) {
         let is_stored = n_bytes <= MAX_REPLY_BYTES.min(self.max_bytes / 2);
         let has_room = self.make_room(if is_stored { n_bytes } else { HEADER_BYTES });
         let Some(session) = self.sessions.get_mut(&id) else { return };
@@ -224,7 +245,7 @@ impl Ledger {
         session.pending_end = session.pending_end.max(number + 1);
         self.pending_bytes += put_entry(&mut session.pending, number, |out| {
             if is_stored {
-                reply.encode(out, protocol);
+                encode(out);
             }
         });
     }
@@ -242,9 +263,13 @@ impl Ledger {
     /// Drops the oldest stored receipts of one session. Returns false if there are none.
     #[cold]
     fn drop_oldest(&mut self) -> bool {
-        let sessions = self.sessions.values_mut();
-        let oldest = sessions.min_by_key(|it| it.stored.front().map_or(u64::MAX, |it| it.batch));
-        let Some(session) = oldest else { return false };
+        let age = |session: &Session| session.stored.front().map_or(u64::MAX, |it| it.batch);
+        let oldest = self.sessions.iter().min_by_key(|(_, session)| age(session));
+        oldest.map(|(id, _)| *id).is_some_and(|id| self.drop_oldest_of(id))
+    }
+
+    fn drop_oldest_of(&mut self, id: SessionId) -> bool {
+        let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(Stored { slot, end, .. }) = session.stored.pop_front() else { return false };
         if !planted::is(Bug::DroppedReceiptMeansNoEffect) {
             session.complete_from = session.complete_from.max(end);
@@ -282,14 +307,20 @@ impl Ledger {
         session.state = State::closed(self.next_rank);
         self.next_rank += 1;
         encoded.put_u64(session.complete_from);
+        self.put_entries_from(&mut encoded, id, from);
+        encoded.freeze()
+    }
+
+    /// Appends a session's stored and pending entries whose numbers are at least `from`.
+    fn put_entries_from(&self, out: &mut BytesMut, id: SessionId, from: u64) {
+        let Some(session) = self.sessions.get(&id) else { return };
         for stored in session.stored.iter().filter(|stored| stored.end > from) {
             let batch = entries(self.slots.value(stored.slot)).unwrap_or_default();
             for (_, receipts) in batch.into_iter().filter(|(owner, _)| *owner == id.0) {
-                put_receipts_from(&mut encoded, receipts, from);
+                put_receipts_from(out, receipts, from);
             }
         }
-        put_receipts_from(&mut encoded, &session.pending, from);
-        encoded.freeze()
+        put_receipts_from(out, &session.pending, from);
     }
 
     /// Closes the session of a connection that has ended, if it has one.
@@ -314,6 +345,7 @@ impl Ledger {
         let n_expired = closed.partition_point(|(deadline, ..)| *deadline <= now);
         closed.truncate(n_expired.max(closed.len().saturating_sub(MAX_CLOSED_SESSIONS)));
         closed.into_iter().for_each(|(.., id)| self.forget(id));
+        self.trim_journal(now);
         if self.sweep_at <= now {
             self.sweep_at = now + SWEEP_INTERVAL;
             self.is_sweep_due = true;

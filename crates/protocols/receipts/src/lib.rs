@@ -7,7 +7,8 @@
 //! receipts. A request without a receipt has had no effect, and never will.
 //!
 //! A shard keeps a [`Ledger`]. A router keeps a [`Session`] for each connection, whose
-//! [`Acknowledgement`]s let the shard delete receipts.
+//! [`Acknowledgement`]s let the shard delete receipts. The ledger also holds the *journal* of
+//! recently published messages (ADR 63).
 
 #![cfg_attr(not(test), warn(clippy::indexing_slicing))]
 

@@ -1,3 +1,5 @@
+mod journal;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

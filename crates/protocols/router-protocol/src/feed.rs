@@ -2,6 +2,8 @@
 //! worker of a router. The worker opens it with [`open`]. From then on, the worker sends
 //! [`Request`]s and the shard sends [`Event`]s, each as an array of bulk strings.
 
+use std::iter::once;
+
 use bytes::Bytes;
 use resp::commands::Id;
 use resp::redis::{Message, Topic, TopicKind};
@@ -65,6 +67,8 @@ pub enum Request {
     Count(Topic, u64),
     /// Starts the messages. With a predecessor, also asks for all that the process has published.
     Start(Option<Predecessor>),
+    /// Like `Start`, but first asks for the messages from this position in the shard's journal on.
+    Resume(u64, Option<Predecessor>),
     /// Asks for [`Event::Synced`] with this number.
     Sync(u64),
     /// The waiter with this number no longer waits.
@@ -94,6 +98,11 @@ impl Request {
                 frame("COUNT", &[*kind as u64, *count], &[name])
             }
             Self::Start(after) => frame("START", after.map(Predecessor::number).as_slice(), &[]),
+            Self::Resume(position, after) => frame(
+                "RESUME",
+                &Vec::from_iter(once(*position).chain(after.map(Predecessor::number))),
+                &[],
+            ),
             Self::Sync(number) => frame("SYNC", &[*number], &[]),
             Self::Cancel(waiter) => frame("CANCEL", &[*waiter], &[]),
             Self::Join(router) => frame("JOIN", &[*router], &[]),
@@ -117,6 +126,7 @@ impl Request {
             }
             (b"START", 1) => Self::Start(None),
             (b"START", 2) => Self::Start(Some(Predecessor::from_number(number(1)?))),
+            (b"RESUME", 2 | 3) => Self::Resume(number(1)?, number(2).map(Predecessor::from_number)),
             (b"SYNC", 2) => Self::Sync(number(1)?),
             (b"CANCEL", 2) => Self::Cancel(number(1)?),
             (b"JOIN", 2) => Self::Join(number(1)?),
@@ -139,19 +149,21 @@ impl Request {
 /// What a shard sends on a feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The reply to [`Request::Start`].
+    /// The reply to [`Request::Start`] or [`Request::Resume`].
     Started {
-        /// Whether every message since the requested predecessor follows.
+        /// Whether every message since the requested position or predecessor follows.
         is_continuous: bool,
     },
-    /// A message that has a subscriber on the worker.
-    Message(Message),
+    /// A message that has a subscriber on the worker, and its number if it is in the journal.
+    Message(Message, Option<u64>),
     /// All earlier requests are in effect, and all earlier messages have been sent.
     Synced {
         /// The number in the [`Request::Sync`].
         number: u64,
         /// Whether the shard owns a range. If not, it cannot publish.
         owns_ranges: bool,
+        /// The number of the next message, if the shard keeps a journal (ADR 63).
+        position: Option<u64>,
     },
     /// The waiter with this number should try again.
     Wake(u64),
@@ -184,11 +196,15 @@ impl Event {
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Started { is_continuous } => frame("STARTED", &[(*is_continuous).into()], &[]),
-            Self::Message(Message { is_sharded, channel, payload }) => {
-                frame("MESSAGE", &[(*is_sharded).into()], &[channel, payload])
+            Self::Message(Message { is_sharded, channel, payload }, number) => {
+                // The number comes last, where older routers ignore it.
+                let number = number.map(|number| Bytes::from(number.to_string()));
+                let texts = Vec::from_iter([channel, payload].into_iter().chain(&number));
+                frame("MESSAGE", &[(*is_sharded).into()], &texts)
             }
-            Self::Synced { number, owns_ranges } => {
-                frame("SYNCED", &[*number, (*owns_ranges).into()], &[])
+            Self::Synced { number, owns_ranges, position } => {
+                let numbers = [*number, (*owns_ranges).into()].into_iter().chain(*position);
+                frame("SYNCED", &Vec::from_iter(numbers), &[])
             }
             Self::Wake(waiter) => frame("WAKE", &[*waiter], &[]),
             Self::Ended(predecessor) => frame("ENDED", &[predecessor.number()], &[]),
@@ -214,12 +230,19 @@ impl Event {
         };
         Some(match arg(0)?.as_ref() {
             b"STARTED" => Self::Started { is_continuous: number(1)? == 1 },
-            b"MESSAGE" => Self::Message(Message {
-                is_sharded: number(1)? == 1,
-                channel: arg(2)?.clone(),
-                payload: arg(3)?.clone(),
-            }),
-            b"SYNCED" => Self::Synced { number: number(1)?, owns_ranges: number(2)? == 1 },
+            b"MESSAGE" => Self::Message(
+                Message {
+                    is_sharded: number(1)? == 1,
+                    channel: arg(2)?.clone(),
+                    payload: arg(3)?.clone(),
+                },
+                number(4),
+            ),
+            b"SYNCED" => Self::Synced {
+                number: number(1)?,
+                owns_ranges: number(2)? == 1,
+                position: number(3),
+            },
             b"WAKE" => Self::Wake(number(1)?),
             b"ENDED" => Self::Ended(Predecessor::from_number(number(1)?)),
             b"ROUTERS" => {

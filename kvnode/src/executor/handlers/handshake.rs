@@ -52,7 +52,7 @@ impl Executor {
         let welcome = Welcome {
             version: hello.version,
             replies_after_fsync: self.data.writer.store().durability() == Durability::Always,
-            commits_messages: false,
+            commits_messages: self.is_replicated(),
         };
         Ok(welcome.reply())
     }

@@ -236,7 +236,7 @@ impl Executor {
     /// Returns the encoded reply to a pub/sub command, without publishing anything.
     fn answer(&mut self, query: &Command) -> Result<Bytes, NotRun> {
         let result = self.stage_message(query);
-        self.data.broker.discard();
+        self.data.broker.take_staged();
         let reply = match result {
             Err(NotRun::Failed(error)) => error.into_reply(),
             result => result?,

@@ -61,6 +61,7 @@ impl Succession {
 struct Feed {
     events: mpsc::UnboundedSender<(BatchNo, Bytes)>,
     is_started: bool,
+    has_subscribed: bool,
 }
 
 /// Every message that the process has published.
@@ -117,7 +118,7 @@ impl Broker {
             return None;
         }
         let (events, receiver) = mpsc::unbounded_channel();
-        self.feeds.insert(id, Feed { events, is_started: false });
+        self.feeds.insert(id, Feed { events, is_started: false, has_subscribed: false });
         Some(receiver)
     }
 
@@ -133,6 +134,7 @@ impl Broker {
     }
 
     pub(crate) fn set_count(&mut self, id: u64, topic: &Topic, count: u64) {
+        self.feeds.entry(id).and_modify(|feed| feed.has_subscribed = true);
         self.index.set(topic, id, (count > 0).then_some(count));
     }
 
@@ -141,23 +143,39 @@ impl Broker {
         self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
         let follows = predecessor.is_some_and(|it| self.succession.follows(it));
         let backlog = self.backlog.as_ref().filter(|it| follows && !it.former_feeds.contains(&id));
-        let missed = backlog.and_then(|backlog| self.missed_by(id, backlog));
+        let missed = backlog.and_then(|backlog| self.wanted_by(id, &backlog.messages));
         self.send(id, 0, &Event::Started { is_continuous: missed.is_some() });
         for (batch, message) in missed.into_iter().flatten() {
-            self.send(id, *batch, &Event::Message(message.clone()));
+            self.send(id, *batch, &Event::Message(message.clone(), None));
         }
     }
 
-    /// The messages in `backlog` that a feed has subscribers for, or `None` if finding them takes
-    /// too long. PUBLISH has not checked them against the patterns of a feed that came later.
-    fn missed_by<'a>(&self, id: u64, backlog: &'a Backlog) -> Option<Vec<&'a (BatchNo, Message)>> {
+    /// Starts a feed's messages with these from the journal, once `batch` is released. Returns
+    /// false, and does nothing, if matching them takes too long.
+    pub(crate) fn resume(&mut self, id: u64, batch: BatchNo, messages: &[(u64, Message)]) -> bool {
+        let Some(missed) = self.wanted_by(id, messages) else { return false };
+        self.feeds.entry(id).and_modify(|feed| feed.is_started = true);
+        self.send(id, 0, &Event::Started { is_continuous: true });
+        for (number, message) in missed {
+            self.send(id, batch, &Event::Message(message.clone(), Some(*number)));
+        }
+        true
+    }
+
+    /// Those of the messages that a feed has subscribers for, or `None` if finding them takes too
+    /// long. PUBLISH has not checked them against the patterns of a feed that came later.
+    fn wanted_by<'a>(
+        &self,
+        id: u64,
+        messages: &'a [(u64, Message)],
+    ) -> Option<Vec<&'a (u64, Message)>> {
         // Restricting the index visits the subscriptions of all feeds.
-        if backlog.messages.is_empty() {
+        if messages.is_empty() {
             return Some(Vec::new());
         }
         let topics = self.index.restricted_to(id);
         let (budget, mut missed) = (MatchBudget::default(), Vec::new());
-        for published @ (_, message) in &backlog.messages {
+        for published @ (_, message) in messages {
             // Try every pattern even after a match, because the router will do so without a limit.
             let matches: Result<Vec<_>, _> = topics.matching_within(message, &budget).collect();
             if !matches.ok()?.is_empty() {
@@ -195,7 +213,7 @@ impl Broker {
     }
 
     /// Executes PUBLISH or SPUBLISH. Messages are staged, up to `max_bytes` in total, until
-    /// [`Self::commit`] or [`Self::discard`].
+    /// [`Self::take_staged`].
     pub(crate) fn execute(
         &mut self,
         id: Id,
@@ -224,26 +242,14 @@ impl Broker {
         !self.staged.0.is_empty()
     }
 
-    pub(crate) fn discard(&mut self) {
-        self.staged = Default::default();
-    }
-
-    /// Sends the staged messages once `batch` is released, and returns their number.
-    pub(crate) fn commit(&mut self, batch: BatchNo, now: impl Fn() -> Duration) -> usize {
-        let (messages, _) = std::mem::take(&mut self.staged);
-        messages.iter().for_each(|message| self.publish(batch, message, &now));
-        messages.len()
+    /// Removes the staged messages, which the caller publishes or drops.
+    pub(crate) fn take_staged(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.staged).0
     }
 
     /// Stages the messages of a keyspace event, like those of [`Self::execute`].
     pub(crate) fn stage_event(&mut self, event: &KeyEvent) {
         self.staged.0.extend(event.messages(self.notified_classes));
-    }
-
-    /// Sends the messages of a keyspace event once `batch` is released.
-    pub(crate) fn notify(&mut self, batch: BatchNo, event: &KeyEvent, now: impl Fn() -> Duration) {
-        let messages = event.messages(self.notified_classes);
-        messages.for_each(|message| self.publish(batch, &message, &now));
     }
 
     /// Records that the backlog lacks messages, so that no late router can have a complete replay.
@@ -255,7 +261,24 @@ impl Broker {
         self.feeds.get(&id).is_some_and(|feed| feed.is_started)
     }
 
-    fn publish(&mut self, batch: BatchNo, message: &Message, now: impl Fn() -> Duration) {
+    /// Whether any feed has a subscriber.
+    pub(crate) fn has_subscribers(&self) -> bool {
+        !self.index.is_empty()
+    }
+
+    /// Whether a feed has had a subscriber.
+    pub(crate) fn has_subscribed(&self, id: u64) -> bool {
+        self.feeds.get(&id).is_some_and(|feed| feed.has_subscribed)
+    }
+
+    /// Sends a message once `batch` is released. `number` is its place in the journal.
+    pub(crate) fn publish(
+        &mut self,
+        batch: BatchNo,
+        message: &Message,
+        number: Option<u64>,
+        now: impl Fn() -> Duration,
+    ) {
         let matches = self.index.matching_within(message, MatchBudget::default());
         let Ok(matches) = matches.collect::<Result<Vec<_>, _>>() else {
             // PUBLISH is refused in this case. An event cannot be, so the routers learn of a gap.
@@ -265,7 +288,7 @@ impl Broker {
         };
         let feeds: BTreeSet<u64> = matches.iter().flat_map(|it| it.1.keys().copied()).collect();
         if !feeds.is_empty() {
-            let frame = Event::Message(message.clone()).encode();
+            let frame = Event::Message(message.clone(), number).encode();
             feeds.into_iter().for_each(|id| self.send_frame(id, batch, frame.clone()));
         }
         if let Some(backlog) = &mut self.backlog {

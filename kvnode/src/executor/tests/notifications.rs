@@ -53,7 +53,9 @@ fn a_write_that_drops_expired_fields_announces_them_once_and_first() {
         shard.call(line);
         let mut names = Vec::new();
         while let Ok((_, frame)) = events.try_recv() {
-            let Some(Event::Message(message)) = Event::parse(&frame) else { panic!("{frame:?}") };
+            let Some(Event::Message(message, _)) = Event::parse(&frame) else {
+                panic!("{frame:?}")
+            };
             names.push(message.payload.escape_ascii().to_string());
         }
         assert_eq!(names.join(" "), expected, "{line}");

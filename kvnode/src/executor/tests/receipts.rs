@@ -29,7 +29,7 @@ impl Fixture {
     }
 
     /// Starts a new leader, which has only the sealed batches.
-    fn fail_over(self) -> Self {
+    pub(super) fn fail_over(self) -> Self {
         self.store.sync().expect("synced");
         Self::on(Arc::clone(&self.engine), START_MS)
     }

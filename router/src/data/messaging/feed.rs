@@ -20,6 +20,7 @@ use super::Messaging;
 use super::coverage::Coverage;
 use crate::data::output::Output;
 use crate::data::thread::Thread;
+use crate::data::upstream::MOVED_TIMEOUT;
 use crate::memory::{Account, Denied, Need, Usage};
 use crate::routing::table::ShardInfo;
 use crate::shard_connection::{Dialer, ShardConnection, reallocate, unexpected_reply};
@@ -135,6 +136,15 @@ impl Feed {
                 self.send(&Request::Sync(messaging.last_sync.get()).encode());
             }
         };
+        // A leader that hangs would otherwise delay its successor's messages by the whole timeout.
+        let replaced = async {
+            let _ = self.shard.subscribe().wait_for(|current| *current != shard).await;
+            while !self.coverage.borrow().can_resume()
+                || thread.now() < heard_at.get() + MOVED_TIMEOUT
+            {
+                sleep(MOVED_TIMEOUT / 2).await;
+            }
+        };
         let mut room = Room {
             account: thread.router.budget.account(),
             is_sized: false,
@@ -155,6 +165,7 @@ impl Feed {
             biased;
             error = events => error,
             () = heartbeats => io::ErrorKind::TimedOut.into(),
+            () = replaced => io::Error::other("the shard has moved"),
         }
     }
 

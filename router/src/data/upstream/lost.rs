@@ -23,6 +23,8 @@ pub(super) struct LostConnection {
     pub(super) thread: Rc<Thread>,
     pub(super) shard: ShardInfo,
     pub(super) cluster_id: Arc<str>,
+    /// See [`router_protocol::Welcome::commits_messages`].
+    pub(super) commits_messages: bool,
     /// If the shard may have crashed, when the connection was opened.
     pub(super) crashed_after: Option<Instant>,
     pub(super) lost_at: Instant,
@@ -43,6 +45,9 @@ impl LostConnection {
             if !planted::is(Bug::CommandsPassSettlement) {
                 to.client.state.borrow_mut().retry.stall();
             }
+        }
+        if session.is_none() && others.iter().any(|request| request.writes) {
+            tracing::warn!(shard = %self.shard, "lost writes on a connection without receipts");
         }
         let mut outcomes = self.outcomes(others, &Settlement::UNKNOWN);
         outcomes.extend(unsent.into_iter().filter_map(|request| {
@@ -72,7 +77,7 @@ impl LostConnection {
         let mut outcomes = Vec::with_capacity(sent.len());
         for request in sent.into_iter().rev() {
             let Some(client) = client_of(&request) else { continue };
-            let outcome = match fate(&request, settlement) {
+            let outcome = match self.fate(&request, settlement) {
                 Fate::Answered(refusal) if RangeRefusal::parse(&refusal).is_some() => {
                     unless_abandoned(&request, retry())
                 }
@@ -99,24 +104,28 @@ impl LostConnection {
         outcomes
     }
 
+    /// Without a journal, a plain PUBLISH commits nothing, so it may have run without a receipt.
+    fn fate(&self, request: &PendingRequest, settlement: &Settlement) -> Fate {
+        let is_uncommitted = |to: &Destination| {
+            let state = to.client.state.borrow();
+            !self.commits_messages
+                && state.pipeline.find(to.sequence).is_some_and(PipelineEntry::is_message)
+        };
+        if !request.writes {
+            return Fate::NoEffect;
+        }
+        match settlement.fate(request.number) {
+            Fate::NoEffect if request.destination.as_ref().is_some_and(is_uncommitted) => {
+                Fate::Unknown
+            }
+            fate => fate,
+        }
+    }
+
     fn retry_after_loss(&self) -> RequestOutcome {
         let Some(connected_at) = self.crashed_after else { return retry() };
         let shard = Arc::clone(&self.shard.name);
         RequestOutcome::Crashed { shard, connected_at, lost_at: self.lost_at }
-    }
-}
-
-/// A plain PUBLISH commits nothing, so it may have run without leaving a receipt.
-fn fate(request: &PendingRequest, settlement: &Settlement) -> Fate {
-    let is_message = |to: &Destination| {
-        to.client.state.borrow().pipeline.find(to.sequence).is_some_and(PipelineEntry::is_message)
-    };
-    if !request.writes {
-        return Fate::NoEffect;
-    }
-    match settlement.fate(request.number) {
-        Fate::NoEffect if request.destination.as_ref().is_some_and(is_message) => Fate::Unknown,
-        fate => fate,
     }
 }
 

@@ -20,15 +20,20 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::task::spawn_local;
 
-use super::{DEBIAN, NODE};
+use super::{DEBIAN, NODE, PYTHON};
 use crate::directory_or_skip;
 
 const N_FAULTS: usize = 50;
 /// The time between two jobs of each queue.
 const JOB_INTERVAL: Duration = Duration::from_millis(50);
 /// Each library's environment variable, interpreter and script.
-const LIBRARIES: [(&str, &str, &str); 2] =
-    [(NODE, "node/bin/node", "failover.mjs"), (DEBIAN, "/usr/bin/ruby", "failover.rb")];
+const LIBRARIES: [(&str, &str, &str); 3] = [
+    (PYTHON, "venv/bin/python", "failover.py"),
+    (NODE, "node/bin/node", "failover.mjs"),
+    (DEBIAN, "/usr/bin/ruby", "failover.rb"),
+];
+/// Celery's warning about running as root, which is no error.
+const HARMLESS: &str = "security_error";
 
 /// A library's worker, and a producer that adds a job for each number on its standard input.
 struct Queue {
@@ -67,7 +72,9 @@ impl Queue {
         let produced = self.producer.wait().await?;
         let done = require_once(n_jobs, || self.done()).await;
         let log = fs::read_to_string(&self.log)?;
-        let errors = Vec::from_iter(log.lines().filter(|it| it.to_lowercase().contains("error")));
+        let mut errors =
+            Vec::from_iter(log.lines().filter(|it| it.to_lowercase().contains("error")));
+        errors.retain(|line| !line.contains(HARMLESS));
         ensure!(produced.success() && errors.is_empty(), "{:?}: {errors:#?}", self.log);
         ensure!(self.worker.try_wait()?.is_none(), "the worker has exited: {log}");
         done.with_context(|| self.jobs.display().to_string())?;
@@ -137,7 +144,7 @@ async fn produce(
             queue.add(n_jobs).await?;
         }
         let reply = client.words(&format!("LPUSH jobs {n_jobs}")).await?;
-        ensure!(!reply.starts_with('-'), "{reply}");
+        ensure!(!reply.starts_with('-'), "{reply}\n{}", warnings(cluster));
         n_jobs += 1;
     }
     Ok(n_jobs)
@@ -200,4 +207,15 @@ async fn require_once(
     numbers.sort_unstable();
     ensure!(numbers.into_iter().eq(0..n_jobs), "a job has run twice");
     Ok(())
+}
+
+/// The last warnings of each process.
+fn warnings(cluster: &LocalCluster) -> String {
+    let files = fs::read_dir(cluster.data.join("logs")).into_iter().flatten().flatten();
+    let logs = files.filter_map(|file| fs::read_to_string(file.path()).ok());
+    let last_warnings = |log: String| {
+        let lines = Vec::from_iter(log.lines().filter(|line| line.contains("WARN")));
+        lines[lines.len().saturating_sub(8)..].join("\n")
+    };
+    Vec::from_iter(logs.chain([cluster.output()]).map(last_warnings)).join("\n")
 }

@@ -3,8 +3,12 @@ use super::*;
 fn publish(broker: &mut Broker, payload: &[u8], now: Duration) -> Reply {
     let command = Command::new(&[b"PUBLISH", &b"news"[..], payload]);
     let reply = broker.execute(Id::Publish, &command, usize::MAX).unwrap();
-    broker.commit(0, || now);
+    commit(broker, now);
     reply
+}
+
+fn commit(broker: &mut Broker, now: Duration) {
+    broker.take_staged().iter().for_each(|message| broker.publish(0, message, None, || now));
 }
 
 /// Opens and starts a feed that has two subscribers of the channel and one of a pattern.
@@ -21,7 +25,10 @@ fn received(events: &mut FeedEvents) -> Vec<Event> {
 }
 
 fn message(payload: &'static str) -> Event {
-    Event::Message(Message { is_sharded: false, channel: "news".into(), payload: payload.into() })
+    Event::Message(
+        Message { is_sharded: false, channel: "news".into(), payload: payload.into() },
+        None,
+    )
 }
 
 fn leader(term: u64) -> Broker {
@@ -93,7 +100,7 @@ fn a_backlog_that_takes_too_long_to_match_is_reported_as_a_gap() {
         let mut broker = leader(8);
         for _ in 0..n_messages {
             broker.execute(Id::Publish, &command, usize::MAX).unwrap();
-            broker.commit(0, || Duration::ZERO);
+            commit(&mut broker, Duration::ZERO);
         }
         broker.set_count(subscriber, &pattern, 1);
         let mut events = attach(&mut broker, 1, Some(Predecessor::Leader(7)));
@@ -107,8 +114,8 @@ fn staged_messages_are_limited_and_can_be_discarded() {
     let limit = size_of::<Message>() + 5;
     assert!(broker.execute(Id::Publish, &command, limit).is_ok());
     assert!(matches!(broker.execute(Id::Publish, &command, limit), Err(CommandError::Limit(_))));
-    broker.discard();
-    assert_eq!(broker.commit(0, || Duration::ZERO), 0);
+    assert_eq!(broker.take_staged().len(), 1);
+    assert!(broker.execute(Id::Publish, &command, limit).is_ok());
 }
 
 #[test]

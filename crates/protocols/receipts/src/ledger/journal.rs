@@ -1,0 +1,122 @@
+//! Pure. The *journal* holds a shard's recently published messages, so that its next leader can
+//! replay them to subscribers (ADR 63).
+//!
+//! It is stored as a closed session whose entries are numbered messages. It therefore shares the
+//! batches and the memory limit of receipts, and expires unless the shard keeps renewing it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use resp::redis::Message;
+
+use super::{Ledger, Session, State};
+use crate::format::entries;
+use crate::messages::SessionId;
+
+pub(super) const JOURNAL: SessionId = SessionId(u64::MAX);
+/// How long a message is kept. A connected router learns the journal's position every second.
+const MESSAGE_RETENTION: Duration = Duration::from_secs(4);
+/// How long a new leader keeps all messages, because routers may take that long to find it.
+const FIRST_RETENTION: Duration = Duration::from_secs(16);
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    /// The number of the next message.
+    position: u64,
+    /// Earlier positions, each with the time at which the messages before it are dropped.
+    checkpoints: VecDeque<(Duration, u64)>,
+}
+
+impl Journal {
+    /// Continues after the messages of a loaded session.
+    pub(super) fn of(session: Option<&Session>) -> Self {
+        let end = |it: &Session| it.complete_from.max(it.stored.back().map_or(0, |last| last.end));
+        Self { position: session.map_or(0, end), ..Self::default() }
+    }
+}
+
+impl Ledger {
+    /// The number of the next message, if there is a journal. A router may rely on it once all
+    /// changes of the journal so far are committed.
+    pub fn journal_position(&self) -> Option<u64> {
+        self.sessions.contains_key(&JOURNAL).then_some(self.journal.position)
+    }
+
+    /// Starts an empty journal, which [needs a commit](Self::needs_commit). Its first position is
+    /// derived from `random`, so that a position in an earlier journal is not valid in this one.
+    pub fn open_journal(&mut self, random: u64) {
+        self.close_journal();
+        let position = random >> 1;
+        self.journal = Journal { position, ..Journal::default() };
+        self.sessions.insert(JOURNAL, Session::new(State::closed(self.next_rank), position));
+        self.has_changed_sessions = true;
+        self.needs_commit = true;
+    }
+
+    /// Restarts the time after which the journal expires.
+    pub fn renew_journal(&mut self) {
+        if let Some(session) = self.sessions.get_mut(&JOURNAL) {
+            session.state = State::closed(self.next_rank);
+        }
+    }
+
+    /// Drops the journal with the next batch.
+    pub fn close_journal(&mut self) {
+        self.forget(JOURNAL);
+    }
+
+    /// Adds a message to the next batch, and returns its number. Returns `None` without a journal.
+    pub fn append_message(&mut self, message: &Message) -> Option<u64> {
+        let number = self.journal_position()?;
+        self.journal.position += 1;
+        // Dropping rewrites the list of sessions, so it must not happen in every batch.
+        if self.n_bytes() > self.max_bytes / 4 * 3 {
+            while self.n_bytes() > self.max_bytes / 2 && self.drop_oldest_of(JOURNAL) {}
+        }
+        let n_bytes = message.channel.len() + message.payload.len();
+        self.put(JOURNAL, number, n_bytes, |out| encode(message, out));
+        Some(number)
+    }
+
+    /// Returns the messages from `position` on, with their numbers, or `None` if any is missing.
+    pub fn messages_from(&self, position: u64) -> Option<Vec<(u64, Message)>> {
+        let kept = self.sessions.get(&JOURNAL)?.complete_from..=self.journal.position;
+        if !kept.contains(&position) {
+            return None;
+        }
+        let mut list = BytesMut::new();
+        self.put_entries_from(&mut list, JOURNAL, position);
+        let list = list.freeze();
+        let decode = |(number, entry)| Some((number, decode(&list.slice_ref(entry))?));
+        entries(&list)?.into_iter().map(decode).collect()
+    }
+
+    pub(super) fn trim_journal(&mut self, now: Duration) {
+        let Journal { position, checkpoints } = &mut self.journal;
+        let retention = if checkpoints.is_empty() { FIRST_RETENTION } else { MESSAGE_RETENTION };
+        checkpoints.push_back((now + retention, *position));
+        let due = std::iter::from_fn(|| checkpoints.pop_front_if(|(at, _)| *at <= now));
+        let Some((_, end)) = due.last() else { return };
+        let is_due = |session: &Session| session.stored.front().is_some_and(|it| it.end <= end);
+        while self.sessions.get(&JOURNAL).is_some_and(is_due) {
+            self.drop_oldest_of(JOURNAL);
+        }
+    }
+}
+
+/// Writes one byte for the kind, four for the length of the channel, the channel, and the payload.
+fn encode(Message { is_sharded, channel, payload }: &Message, out: &mut BytesMut) {
+    out.put_u8((*is_sharded).into());
+    out.put_u32(u32::try_from(channel.len()).unwrap_or(u32::MAX));
+    out.put_slice(channel);
+    out.put_slice(payload);
+}
+
+/// Returns `None` for a message that was too large to store.
+fn decode(entry: &Bytes) -> Option<Message> {
+    let (&[kind, ref len @ ..], rest) = entry.split_first_chunk::<5>()?;
+    let (channel, payload) = rest.split_at_checked(u32::from_be_bytes(*len).try_into().ok()?)?;
+    let [channel, payload] = [channel, payload].map(|part| entry.slice_ref(part));
+    Some(Message { is_sharded: kind == 1, channel, payload })
+}
