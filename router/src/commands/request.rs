@@ -94,6 +94,11 @@ impl ClientRequest {
 /// pattern of SORT, or by crossing into or out of a colocated database.
 #[inline]
 pub(crate) fn uses_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool {
+    matches!(id, Id::Sort | Id::SortRo | Id::Move | Id::Copy)
+        && names_other_slots(id, command, hash)
+}
+
+fn names_other_slots(id: Id, command: &Command, hash: KeyHash) -> bool {
     match id {
         Id::Sort | Id::SortRo => {
             let is_pattern = |position: usize| {

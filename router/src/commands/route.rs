@@ -1,7 +1,7 @@
 //! Pure. Decides how a client's command is routed.
 
 use resp::Command;
-use resp::commands::{self, CommandSpec, Id, Kind, Rights, Spread};
+use resp::commands::{self, CommandSpec, Id, Keys, Kind, Rights, Spread};
 use ring::{KeyHash, Point};
 
 use crate::commands::request::uses_other_slots;
@@ -62,6 +62,18 @@ pub(crate) fn route(
 /// Routes a valid command that reads or writes keys.
 #[inline]
 pub(crate) fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route {
+    // Most commands have one key, and need none of the checks for several.
+    if let Keys { first: 1, last: 1, .. } = spec.keys
+        && spec.spread == Spread::One
+        && !uses_other_slots(spec.id, command, hash)
+        && let Some(key) = command.arg(1)
+    {
+        return Route::One { point: hash.point(key), writes: spec.kind == Kind::Write, spec };
+    }
+    with_any_keys(command, spec, hash)
+}
+
+fn with_any_keys(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route {
     let mut keys = spec.key_positions(command).filter_map(|position| command.arg(position));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {

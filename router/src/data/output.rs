@@ -71,6 +71,7 @@ impl Output {
     }
 
     /// Lets `writer` append directly to the coalescing buffer.
+    #[inline]
     pub(crate) fn write(&mut self, writer: impl FnOnce(&mut BytesMut)) {
         if self.tail.len() > MAX_TAIL_BYTES {
             self.seal_tail();
@@ -81,8 +82,14 @@ impl Output {
     }
 
     /// Removes `n` bytes from the front.
-    pub(crate) fn advance(&mut self, mut n: usize) {
+    #[inline]
+    pub(crate) fn advance(&mut self, n: usize) {
         self.len -= n;
+        // Unlike advancing, clearing keeps all of the buffer's capacity.
+        if self.len == 0 && self.sealed.is_empty() { self.tail.clear() } else { self.skip(n) }
+    }
+
+    fn skip(&mut self, mut n: usize) {
         while n > 0 {
             let Some(front) = self.sealed.front_mut() else {
                 self.tail.advance(n);

@@ -164,6 +164,12 @@ impl Transactions {
     /// Whether batches are writing this key, so that a plain command does best to join the next.
     #[inline]
     pub(crate) fn is_queued(&self, point: Point) -> bool {
+        (self.n_batches.get() > 0 || !self.directory.borrow().is_empty())
+            && self.is_contended(point)
+    }
+
+    #[inline(never)]
+    fn is_contended(&self, point: Point) -> bool {
         self.n_batches.get() > 0 && self.scheduler.borrow().attracts(point)
             || self.directory.borrow().is_foreign(point)
     }

@@ -248,7 +248,10 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     let mut bucket = first_bucket(name);
     loop {
         let spec = COMMANDS.get(usize::from(*BY_NAME.get(bucket)?))?;
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+        // The table's names are in lower case already.
+        if spec.name.len() == name.len()
+            && spec.name.bytes().zip(name).all(|(own, given)| own == given.to_ascii_lowercase())
+        {
             return Some(spec);
         }
         bucket = (bucket + 1) % BUCKETS;

@@ -177,6 +177,7 @@ impl Queue {
         self.queued_bytes += prefix.len() as u64;
     }
 
+    #[inline]
     pub(crate) fn push(
         &mut self,
         frame: &Bytes,
@@ -252,6 +253,7 @@ impl Queue {
     }
 
     /// Removes the request that the next reply belongs to.
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<PendingRequest> {
         match std::mem::take(&mut self.n_overtaken) {
             0 => self.pending.pop_front(),

@@ -34,7 +34,7 @@ impl Directory {
         Self { own, nominees: BTreeMap::new(), contacts: BTreeMap::new() }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.nominees.is_empty()
     }
 
