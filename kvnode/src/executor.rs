@@ -239,9 +239,10 @@ impl Executor {
 
     /// After a GET, prepares for those that follow in the connection's undecoded `input`.
     #[inline]
-    pub(crate) fn preload(&mut self, database: u8, input: &[u8]) {
+    pub(crate) fn preload(&mut self, database: u8, input: &[u8], has_headers: bool) {
         if self.upcoming.needs_refill() && !input.is_empty() {
-            let keys = self.upcoming.refill(self.range_table.key_hash(database), input);
+            let keys =
+                self.upcoming.refill(self.range_table.key_hash(database), input, has_headers);
             self.data.writer.store().preload(keys);
         }
     }

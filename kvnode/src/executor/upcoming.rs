@@ -39,17 +39,19 @@ impl UpcomingGets {
     }
 
     /// Replaces the keys with those at the start of `input`, and returns them. `selected` is for
-    /// the connection's database.
+    /// the connection's database. All connections share these keys, so only a router's input may be
+    /// said to have headers: a wrong point would lead to another record.
     pub(super) fn refill(
         &mut self,
         selected: KeyHash,
         mut input: &[u8],
+        has_headers: bool,
     ) -> impl Iterator<Item = &RecordKey> {
         self.needs_refill = false;
         self.keys.clear();
         let mut args = [&[][..]; MAX_ARGS];
         for _ in 0..MAX_FRAMES {
-            let header = Header::decode(&mut input);
+            let header = if has_headers { Header::decode(&mut input) } else { None };
             let Some(args) = peek_command(&mut input, &mut args) else { break };
             let &[name, key] = args else { continue };
             if !is_keyword(name, "GET") {
@@ -84,7 +86,7 @@ mod tests {
         let frame = |line: &&str| Command::new(&Vec::from_iter(line.split_whitespace())).into_raw();
         let input: Vec<u8> = commands.iter().flat_map(frame).collect();
         let mut upcoming = UpcomingGets::default();
-        upcoming.refill(KeyHash::default(), &input).for_each(drop);
+        upcoming.refill(KeyHash::default(), &input, true).for_each(drop);
         upcoming
     }
 
@@ -97,9 +99,16 @@ mod tests {
         let plain = Header::new(3, Caller::default());
         let header = Header { point: hash.point(b"c"), is_key_point: true, ..plain };
         let input = [&header.encode()[..], Command::new(&["GET", "c"]).raw()].concat();
-        upcoming.refill(KeyHash::default(), &input).for_each(drop);
+        upcoming.refill(KeyHash::default(), &input, true).for_each(drop);
         assert_eq!(upcoming.take(hash, b"c"), Some(RecordKey::of(hash, b"c")));
         assert!(upcoming.needs_refill());
+    }
+
+    #[test]
+    fn a_header_from_a_client_is_not_read() {
+        let forged = Header { is_key_point: true, ..Header::new(0, Caller::default()) };
+        let input = [&forged.encode()[..], Command::new(&["GET", "k"]).raw()].concat();
+        assert_eq!(UpcomingGets::default().refill(KeyHash::default(), &input, false).count(), 0);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use resp::Command;
+use router_protocol::Header;
 use shell::task::spawn_local;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,34 +23,35 @@ pub(super) type PrefetchTask = AbortOnDropHandle<()>;
 /// Starts to read the records that a command needs, unless they are in memory.
 pub(super) fn start(
     thread: &Rc<DataThread>,
-    database: u8,
+    header: Header,
     command: &Command,
 ) -> Option<PrefetchTask> {
-    let plan = thread.executor.borrow_mut().rehearse(database, command);
+    let plan = thread.executor.borrow_mut().rehearse(&header, command);
     (!plan.cold_reads.is_empty())
-        .then(|| spawn(thread, database, command, plan, ReadBudget::default()))
+        .then(|| spawn(thread, header, command, plan, ReadBudget::default()))
 }
 
 /// Like [`start`], for a command that has just been abandoned at a cold record.
 pub(super) fn start_after_miss(
     thread: &Rc<DataThread>,
-    database: u8,
+    header: Header,
     command: &Command,
     budget: ReadBudget,
 ) -> PrefetchTask {
-    let job = thread.executor.borrow_mut().plan_listing(database, command);
+    let job = thread.executor.borrow_mut().plan_listing(header.database, command);
     if let Some(job) = job {
         let thread = Rc::clone(thread);
         return PrefetchTask::new(spawn_local(async move { scan(&thread, job).await }));
     }
     let mut cold_reads = Vec::new();
-    let is_listed = thread.executor.borrow().list_records(database, command, &mut cold_reads);
+    let is_listed =
+        thread.executor.borrow().list_records(header.database, command, &mut cold_reads);
     let plan = if is_listed && cold_reads.len() == 1 {
         ReadPlan { cold_reads, may_need_more: false }
     } else {
-        thread.executor.borrow_mut().rehearse(database, command)
+        thread.executor.borrow_mut().rehearse(&header, command)
     };
-    spawn(thread, database, command, plan, budget)
+    spawn(thread, header, command, plan, budget)
 }
 
 /// Runs chunks on another thread, and leaves their results with the executor.
@@ -60,7 +62,7 @@ pub(super) async fn scan(thread: &DataThread, job: ScanJob) {
 
 fn spawn(
     thread: &Rc<DataThread>,
-    database: u8,
+    header: Header,
     command: &Command,
     first: ReadPlan,
     budget: ReadBudget,
@@ -80,7 +82,7 @@ fn spawn(
             if !plan.may_need_more || round == MAX_ROUNDS || budget.is_spent() {
                 return;
             }
-            plan = thread.executor.borrow_mut().rehearse(database, &command);
+            plan = thread.executor.borrow_mut().rehearse(&header, &command);
         }
     }))
 }

@@ -8,7 +8,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
-use router_protocol::{attempt, parse_exec};
+use router_protocol::{Header, attempt, parse_exec};
 use runner::{Call, Limits, Scripts, collect_keys};
 use store::{BatchNo, RecordKey, Store};
 
@@ -81,8 +81,8 @@ impl Executor {
         Some(finished)
     }
 
-    /// Rehearses any command in `database`. This changes nothing.
-    pub(crate) fn rehearse(&mut self, database: u8, command: &Command) -> ReadPlan {
+    /// Rehearses any command. This changes nothing.
+    pub(crate) fn rehearse(&mut self, header: &Header, command: &Command) -> ReadPlan {
         let commands = match lookup(command.name()).map(|spec| spec.id) {
             Some(Id::RingkvExec) => parse_exec(command).map_or_else(Vec::new, |transaction| {
                 let watch = |key: &[u8]| Command::new(&[b"EXISTS", key]);
@@ -95,11 +95,11 @@ impl Executor {
             Some(Id::RingkvAttempt) => Vec::from_iter(attempt::parse(command).map(|it| it.2)),
             _ => vec![command.clone()],
         };
-        let limits = self.limits.per_request(None);
+        let limits = self.limits.per_request(header.caller.databases);
         let mut may_need_more = false;
         let outcome = self.transact(
             Effects::Discarded,
-            Invocation::new(database, Prefetch::NotStarted),
+            Invocation::new(header.database, Prefetch::NotStarted),
             &RangeSet::default(),
             None,
             |transaction, guards, scripts| {

@@ -19,7 +19,7 @@ impl Fixture {
         let command = command(line);
         loop {
             let cold_reads =
-                self.executor.rehearse(self.client.client.database(), &command).cold_reads;
+                self.executor.rehearse(&self.client.header_or_default(None), &command).cold_reads;
             match self.executor.execute(
                 &mut self.client,
                 &command,
@@ -99,7 +99,8 @@ fn a_range_of_a_collection_takes_one_rehearsal_for_each_level() {
     shard.evict();
     let line = "LRANGE q 100 499";
     let n_reads = [(); 4].map(|()| {
-        let reads = shard.executor.rehearse(0, &command(line)).cold_reads;
+        let reads =
+            shard.executor.rehearse(&Header::new(0, Caller::default()), &command(line)).cold_reads;
         reads.iter().for_each(|read| drop(shard.store.read(&read.key, ReadMode::Prefetch)));
         reads.len()
     });

@@ -36,10 +36,13 @@ impl Connection {
             let is_independent = has_mark || header.is_some_and(|header| header.is_independent);
             let mut prefetch_task = None;
             if let Ok(Decoded::Command(command)) = &input {
-                let database = self.session.database_of(header.as_ref());
+                let context = self.session.header_or_default(header);
                 let n_hints = hints.len();
-                let is_listed =
-                    self.thread.executor.borrow().list_records(database, command, &mut hints);
+                let is_listed = self.thread.executor.borrow().list_records(
+                    context.database,
+                    command,
+                    &mut hints,
+                );
                 let keys = hints[n_hints..].iter().map(|read| &read.key);
                 if is_independent
                     && self.thread.recent_keys.borrow_mut().touch(keys)
@@ -49,7 +52,7 @@ impl Connection {
                     continue;
                 }
                 if !is_listed {
-                    prefetch_task = prefetch::start(&self.thread, database, command);
+                    prefetch_task = prefetch::start(&self.thread, context, command);
                 }
             }
             let deadline = now + self.thread.config.hold_wait;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use resp::commands::Id;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
-use router_protocol::exec;
+use router_protocol::{Version, exec};
 use shard_api::delta::Tag;
 use store::BatchNo;
 use tokio::time::Instant;
@@ -142,7 +142,9 @@ impl Connection {
         }
         // A held or queued command would run before those in the input.
         if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {
-            executor.preload(self.session.client.database(), &self.input);
+            let has_headers =
+                self.session.version >= Version::Headers && self.decoder.is_at_start();
+            executor.preload(self.session.client.database(), &self.input, has_headers);
         }
         if !was_router && self.session.is_router && thread.config.adapts_value_limit {
             self.decoder.admit_stored_values(shard_api::value_limit::MAX_BYTES);
@@ -182,10 +184,10 @@ impl Connection {
             CommandOutcome::Hold(hold @ Hold::Read) => {
                 let wait = self.thread.config.hold_wait;
                 let deadline = deadline.unwrap_or_else(|| Instant::now() + wait);
-                let database = self.session.database_of(self.session.header.as_ref());
+                let context = self.session.header_or_default(self.session.header);
                 let budget = self.lookahead.observe_miss();
                 let prefetch_task =
-                    Some(prefetch::start_after_miss(&self.thread, database, &command, budget));
+                    Some(prefetch::start_after_miss(&self.thread, context, &command, budget));
                 let prefetch = Prefetch::AfterMiss;
                 self.held = Some(Held { command, hold, deadline, prefetch_task, prefetch });
             }

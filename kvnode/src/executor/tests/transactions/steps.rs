@@ -64,7 +64,11 @@ fn a_lock_has_other_threads_read_its_cold_records() {
     shard.evict();
     let request = Request::Lock(lock_of(["a", "b"].map(key)));
     assert!(matches!(shard.run_step(1, &request), CommandOutcome::Hold(Hold::Read)));
-    for read in shard.executor.rehearse(0, &command_of(1, &request)).cold_reads {
+    for read in shard
+        .executor
+        .rehearse(&Header::new(0, Caller::default()), &command_of(1, &request))
+        .cold_reads
+    {
         shard.store.read(&read.key, ReadMode::Prefetch).unwrap();
     }
     let grant = shard.grant(1, lock_of(["a", "b"].map(key)));
