@@ -60,8 +60,21 @@ impl Executor {
         }
         let limits = self.limits.per_request(databases);
         let reply = stage(spec.id, command, &mut self.data.broker, &self.range_table, limits);
-        let batch = self.send_messages(reply.is_ok().then_some(0));
+        let mut batch = 0;
+        if self.data.broker.has_staged() && self.would_be_repeated(session) {
+            self.data.writer.note_effect();
+            batch = self.data.writer.last_batch();
+        }
+        batch = batch.max(self.send_messages(reply.is_ok().then_some(batch)));
         Ok(CommandOutcome::Reply(reply?, batch))
+    }
+
+    /// Whether a router would repeat a message that subscribers have received, unless it is
+    /// committed first. That needs a check of its own while a full disk rules out a journal.
+    fn would_be_repeated(&mut self, session: &Session) -> bool {
+        self.is_replicated()
+            && self.data.broker.has_subscribers()
+            && session.receipts.is_some_and(|id| self.data.writer.receipts().is_recording(id))
     }
 
     /// Sends the messages of a script or transaction, or drops them if it was aborted. They wait
@@ -144,9 +157,9 @@ impl Executor {
 
     pub(crate) fn handle_feed_request(&mut self, feed: u64, request: Request) {
         let owns_ranges = self.may_own_ranges();
-        let may_open_journal = self.is_replicated()
-            && !self.data.broker.has_ended()
-            && self.range_table.version.allows(Feature::Receipts);
+        let is_replicated = self.is_replicated();
+        let may_open_journal =
+            !self.data.broker.has_ended() && self.range_table.version.allows(Feature::Receipts);
         let (broker, waiters) = (&mut self.data.broker, &mut self.data.waiters);
         match request {
             Request::Count(topic, count) => broker.set_count(feed, &topic, count),
@@ -159,7 +172,7 @@ impl Executor {
             }
             Request::Sync(number) => {
                 let (journal, writer) = (&mut self.data.journal, &mut self.data.writer);
-                if broker.has_subscribers() {
+                if is_replicated && broker.has_subscribers() {
                     journal.renew(writer, may_open_journal);
                 }
                 // The feeds without subscribers need not wait for a commit.

@@ -137,11 +137,11 @@ impl Ledger {
         ledger.has_changed_sessions = decoded.is_none();
         let (sessions, n_users) = decoded.unwrap_or_default();
         ledger.next_rank = sessions.len();
-        ledger.journal = Journal::of(sessions.get(&JOURNAL));
         ledger.sessions = sessions;
         for (index, value) in batches.iter().enumerate() {
             ledger.slots.load(value.clone(), n_users.get(index).copied().unwrap_or(0));
         }
+        ledger.load_journal();
         ledger
     }
 
@@ -191,6 +191,11 @@ impl Ledger {
     /// Whether any router has opened a session.
     pub fn has_sessions(&self) -> bool {
         !self.sessions.is_empty()
+    }
+
+    /// Whether a session gets receipts, so that a request without one counts as not applied.
+    pub fn is_recording(&self, id: SessionId) -> bool {
+        self.sessions.get(&id).is_some_and(|session| session.complete_from != SUSPENDED)
     }
 
     /// Whether a session may still write.

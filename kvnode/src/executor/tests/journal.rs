@@ -83,3 +83,13 @@ fn a_message_costs_no_commit_without_replicas_before_finalization_or_without_sub
         assert!(!shard.executor.has_open_writes());
     }
 }
+
+#[test]
+fn a_message_that_its_router_could_repeat_waits_for_its_receipt_even_without_a_journal() {
+    let mut shard = Fixture::with_session();
+    shard.lead(Some(1), ClusterVersion::V0_4);
+    let mut events = shard.subscribe_with(Request::Start(None));
+    let batch = shard.executor.data.writer.open_batch();
+    assert_eq!(reply_of(shard.request("PUBLISH news a")), (Reply::Integer(1), batch));
+    assert_eq!(received(&mut events).last(), Some(&(batch, message("a", None))));
+}

@@ -4,7 +4,7 @@ use super::*;
 
 impl Fixture {
     /// Creates a shard whose router has opened session 7 with request 0.
-    fn with_session() -> Self {
+    pub(super) fn with_session() -> Self {
         let mut shard = Self::new();
         assert_eq!(reply_of(shard.request("RINGKV.SESSION 7 0 0 WAIT")), (Reply::Ok, 1));
         shard.sync();
@@ -12,7 +12,7 @@ impl Fixture {
     }
 
     /// Runs the router's next request.
-    fn request(&mut self, line: &str) -> CommandOutcome {
+    pub(super) fn request(&mut self, line: &str) -> CommandOutcome {
         self.router.request_number = self.router.n_requests;
         self.router.n_requests += 1;
         self.run_as_router(line)

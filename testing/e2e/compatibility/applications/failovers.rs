@@ -215,7 +215,7 @@ fn warnings(cluster: &LocalCluster) -> String {
     let logs = files.filter_map(|file| fs::read_to_string(file.path()).ok());
     let last_warnings = |log: String| {
         let lines = Vec::from_iter(log.lines().filter(|line| line.contains("WARN")));
-        lines[lines.len().saturating_sub(8)..].join("\n")
+        lines[lines.len().saturating_sub(30)..].join("\n")
     };
     Vec::from_iter(logs.chain([cluster.output()]).map(last_warnings)).join("\n")
 }

@@ -19,6 +19,8 @@ pub(super) const JOURNAL: SessionId = SessionId(u64::MAX);
 const MESSAGE_RETENTION: Duration = Duration::from_secs(4);
 /// How long a new leader keeps all messages, because routers may take that long to find it.
 const FIRST_RETENTION: Duration = Duration::from_secs(16);
+/// Far more messages than the memory limit lets a journal hold.
+const MAX_MESSAGES: u64 = 1 << 24;
 
 #[derive(Debug, Default)]
 pub(super) struct Journal {
@@ -28,15 +30,19 @@ pub(super) struct Journal {
     checkpoints: VecDeque<(Duration, u64)>,
 }
 
-impl Journal {
-    /// Continues after the messages of a loaded session.
-    pub(super) fn of(session: Option<&Session>) -> Self {
-        let end = |it: &Session| it.complete_from.max(it.stored.back().map_or(0, |last| last.end));
-        Self { position: session.map_or(0, end), ..Self::default() }
-    }
-}
-
 impl Ledger {
+    /// Continues after the journal's loaded messages. The slots may still hold those of an earlier
+    /// journal, whose numbers are far from its own.
+    pub(super) fn load_journal(&mut self) {
+        let Some(session) = self.sessions.get_mut(&JOURNAL) else { return };
+        let limit = session.complete_from.saturating_add(MAX_MESSAGES);
+        while let Some(earlier) = session.stored.pop_back_if(|stored| stored.end > limit) {
+            self.slots.release(earlier.slot);
+        }
+        let end = session.stored.back().map_or(0, |stored| stored.end);
+        self.journal.position = end.max(session.complete_from);
+    }
+
     /// The number of the next message, if there is a journal. A router may rely on it once all
     /// changes of the journal so far are committed.
     pub fn journal_position(&self) -> Option<u64> {

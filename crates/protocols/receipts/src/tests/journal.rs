@@ -46,6 +46,20 @@ fn a_new_leader_replays_the_committed_messages_and_continues_their_numbers() {
 }
 
 #[test]
+fn a_reopened_journal_has_no_messages_of_its_predecessor() {
+    for (first, second) in [(1 << 40, 1 << 50), (1 << 50, 1 << 40)] {
+        let mut shard = Shard::with_journal();
+        shard.ledger.open_journal(2 * first);
+        assert_eq!([shard.publish("a"), shard.publish("b")], [first, first + 1]);
+        shard.ledger.open_journal(2 * second);
+        shard.publish("c");
+        shard.fail_over();
+        assert_eq!(shard.ledger.messages_from(second).unwrap(), [(second, message("c"))]);
+        assert_eq!(shard.n_messages_from(first + 1), None);
+    }
+}
+
+#[test]
 fn the_stored_format_is_stable() {
     let mut shard = Shard::with_journal();
     shard.publish("a");
