@@ -24,11 +24,12 @@ use commands::{Change, CommandError, Growth, Keyspace, ResolveKey, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use resp::commands::{Id, Kind};
-use resp::redis::{KeyEvent, Reply};
+use resp::redis::{KeyEvent, Message, Reply};
 use ring::{ClusterVersion, Point, RangeSet};
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
 use runner::{Call, Limits, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
+use shell::clock::since_boot;
 use shell::rng::SplitMix64;
 use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
@@ -87,6 +88,12 @@ pub(super) struct ShardData {
 }
 
 impl ShardData {
+    /// Sends a message once `batch` is released, and with it the message's entry in the journal.
+    pub(super) fn publish(&mut self, batch: BatchNo, message: &Message) {
+        let number = self.journal.append(&mut self.writer, message);
+        self.broker.publish(batch.max(self.journal.batch()), message, number, since_boot);
+    }
+
     #[inline]
     pub(super) fn has_space_for(&self, growth: Growth) -> bool {
         match growth {

@@ -35,6 +35,7 @@ mod local;
 mod order;
 mod plan;
 mod pubsub;
+mod refusal;
 mod scripts;
 mod send;
 mod spanning;

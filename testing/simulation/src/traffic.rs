@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use bytes::BytesMut;
 use resp::{Command, CommandDecoder, Decoded, Limits};
 use ring::Point;
-use router_protocol::{feed, read_header};
+use router_protocol::feed;
 use transactions::forwarding::{Answer, Message, Status};
 use transactions::{Lock, LockMode, Request, TransactionId};
 use turmoil::{Protocol, Segment, Sim};
@@ -37,7 +37,7 @@ impl Traffic {
                 *last = *number;
                 let mut input = BytesMut::from(&data[..]);
                 let mut decoder = CommandDecoder::new(Limits::default());
-                while read_header(&mut input, &decoder, &mut None) && let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut input) {
+                while let Ok(Some(Decoded::Command(command))) = decoder.decode(&mut input) {
                     self.count_command(&command, coverage);
                 }
             }

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use resp::redis::{ScriptCache, ScriptSource, Sha, mentions_publish};
 use resp::{Command, Limits};
 
-use super::legacy::WRAPPER_ARGUMENTS;
-use super::parse_number;
+use super::{WRAPPER_ARGUMENTS, parse_number};
 
 /// The sizes of the scripts that are replaced. Shorter ones are cheaper to send than to replace,
 /// and longer ones cannot run.

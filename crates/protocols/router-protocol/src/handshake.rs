@@ -33,9 +33,10 @@ impl Version {
     }
 }
 
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3 [TXN [bytes [MICROS [version]]]]]]`:
-/// the handshake, in which a router authenticates and identifies the shard that it expects. An
-/// empty token means no token. The words stand for the versions before [`Version::Headers`].
+/// The handshake, in which a router authenticates and identifies the shard that it expects:
+/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3 [TXN [bytes [MICROS [version]]]]]]`
+///
+/// An empty token means no token. The words stand for the versions before [`Version::Headers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster ID from the ring document.

@@ -16,12 +16,10 @@ use resp::commands::{Id, Kind, lookup};
 use resp::redis::parse_integer;
 use ring::{DatabaseSet, Point};
 
-use crate::{Caller, Header, digests, exec, parse_exec, parse_number};
+use crate::{Caller, Header, WRAPPER_ARGUMENTS, digests, exec, parse_exec, parse_number};
 
 /// An empty array, which shards that predate overtaking skip.
 pub const INDEPENDENT: &[u8] = b"*0\r\n";
-/// How many arguments a wrapper adds.
-pub(crate) const WRAPPER_ARGUMENTS: usize = 2;
 
 /// A request that has been translated.
 #[derive(Debug)]

@@ -5,12 +5,11 @@
 //!
 //! If the shard cannot currently serve a key's range, it replies with a [`RangeRefusal`] instead of
 //! holding the command, and keeps refusing that range on this connection until the router sends
-//! [`resume`]. Commands that
-//! span the keyspace traverse the ring in chunks ([`chunk`]). On a dedicated connection, the router
-//! long-polls for the ranges that the shard claims, which `shard_api::view` defines. Published
-//! messages arrive on a [`feed`], as do the wake-ups after an [`attempt`] at a blocking command.
-//! Replies come in the order of the requests, apart from [`overtaking`]. A request that has met a
-//! transaction's lock is followed by a [`wakeup`].
+//! [`resume`]. Commands that span the keyspace traverse the ring in chunks ([`chunk`]). On a
+//! dedicated connection, the router long-polls for the ranges that the shard claims, which
+//! `shard_api::view` defines. Published messages arrive on a [`feed`], as do the wake-ups after an
+//! [`attempt`] at a blocking command. Replies come in the order of the requests, apart from
+//! [`overtaking`]. A request that has met a transaction's lock is followed by a [`wakeup`].
 //!
 //! To add a message, add an internal command to the table in `resp::commands`, define its arguments
 //! and reply here, and implement it in `kvnode::executor`.
@@ -39,6 +38,9 @@ use ring::{Point, RangeSet, RingRange};
 
 pub use handshake::{Hello, Version, Welcome};
 pub use header::{Caller, HEADER_BYTES, Header, read_header};
+
+/// How many arguments a wrapper of the [`legacy`] encoding adds.
+const WRAPPER_ARGUMENTS: usize = 2;
 
 /// A push message announcing that the shard is shutting down. The router must send nothing more on
 /// this connection, and closes it after receiving the outstanding replies.

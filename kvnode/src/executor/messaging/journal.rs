@@ -3,11 +3,8 @@
 
 use planted::Bug;
 use resp::redis::Message;
-use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};
 use store::{BatchNo, Writer};
-
-use crate::executor::transaction::ShardData;
 
 /// What messages and positions must wait for.
 pub(crate) struct Journal {
@@ -29,7 +26,7 @@ impl Journal {
     }
 
     /// The batch that must be released before a router gets a message or a position.
-    pub(super) fn batch(&self) -> BatchNo {
+    pub(crate) fn batch(&self) -> BatchNo {
         if planted::is(Bug::MessageBeforeJournal) { 0 } else { self.batch }
     }
 
@@ -43,7 +40,8 @@ impl Journal {
         }
     }
 
-    fn append(&mut self, writer: &mut Writer, message: &Message) -> Option<u64> {
+    /// Adds a message to the open batch, and returns its number, if there is a journal.
+    pub(crate) fn append(&mut self, writer: &mut Writer, message: &Message) -> Option<u64> {
         if !self.may_be_stored {
             return None;
         }
@@ -55,13 +53,5 @@ impl Journal {
         writer.note_effect();
         *self = Self { may_be_stored: number.is_some(), batch: writer.open_batch() };
         number
-    }
-}
-
-impl ShardData {
-    /// Sends a message once `batch` is released, and with it the message's entry in the journal.
-    pub(in crate::executor) fn publish(&mut self, batch: BatchNo, message: &Message) {
-        let number = self.journal.append(&mut self.writer, message);
-        self.broker.publish(batch.max(self.journal.batch()), message, number, since_boot);
     }
 }

@@ -8,20 +8,16 @@ use bytes::Bytes;
 use planted::Bug;
 use resp::redis::{RESTORING, Reply};
 use ring::Feature;
-use router_protocol::MARKER_DATABASE;
 use tokio::task::spawn_local;
-use tokio::time::Instant;
 
 use super::DispatchContext;
 use super::pubsub::check_messaging;
+use super::refusal::refusal;
 use super::send::{Sender, complete_later};
 use super::spanning::request_of;
 use super::transaction::split;
 use crate::commands::blocking::Step;
-use crate::data::client::{
-    ABANDONED, Action, ClientState, Connection, PipelineEntry, Scope, Waiter, Work,
-};
-use crate::data::thread::Thread;
+use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
 use crate::data::worker::Worker;
 use crate::error_replies::crossslot;
 use crate::memory::RETRY_DELAY;
@@ -459,33 +455,6 @@ impl ClientState {
         waiter.shards().iter().for_each(|shard| worker.messaging.cancel(waiter.id(), shard));
         self.thread.router.blocked_clients.remove(self.session.id());
     }
-}
-
-/// The error for a command that must not be sent any more.
-#[inline]
-fn refusal(
-    entry: &PipelineEntry,
-    connection: &mut Connection,
-    thread: &Thread,
-    now: Instant,
-) -> Option<String> {
-    // Checking here also covers a command that arrived before the first routing table. The restore
-    // itself writes through `POST /pipeline`, and its libraries go beside the markers.
-    if thread.is_restoring.get()
-        && !connection.is_pipeline()
-        && entry.database != MARKER_DATABASE
-        && !matches!(entry.work.pending_action(), Some(Action::Deferred(_)))
-    {
-        return Some(RESTORING.to_owned());
-    }
-    if connection.patience.has_given_up() {
-        return Some(ABANDONED.to_owned());
-    }
-    let wait = entry.wait.as_ref()?;
-    let waited = now - wait.since;
-    let is_over =
-        waited >= entry.timeout(thread.retry_timeout()) || connection.gives_up_after(waited);
-    is_over.then(|| wait.reason.error(waited))
 }
 
 /// Turns an atomic command into a transaction if its keys no longer have one owner.

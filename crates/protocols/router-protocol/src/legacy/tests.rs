@@ -39,7 +39,7 @@ fn each_field_has_the_encoding_of_release_0_4() {
 
 #[test]
 fn the_positions_of_scripts_count_the_inner_wrapper() {
-    let line = format!("EVAL {} 0", "a".repeat(40));
+    let line = format!("EVAL {} 0", "a".repeat(size_of::<resp::redis::Sha>()));
     for (database, position) in [(0, 1_u32), (3, 3)] {
         let plain = Header::new(database, Caller { databases: OWN, ..Caller::default() });
         let header = Header { point: Point(9), has_digests: true, ..plain };
