@@ -76,7 +76,7 @@ async fn log_in(address: &str, user: &str) -> anyhow::Result<Client> {
         client.require(&format!("AUTH {user} secret"), "OK").await?;
         client.require("SELECT 1", "OK").await?;
         client.require("EXISTS a1 a2 a3 a4 a5 a6 a7 a8", "0").await?;
-        Ok(client)
+        anyhow::Ok(client)
     })
     .await
 }
