@@ -175,11 +175,9 @@ async fn inject_faults(cluster: &LocalCluster) -> anyhow::Result<()> {
         let leader = shard.replication.as_ref().and_then(|it| it.leader.clone());
         let leader = leader.context("a settled shard has no leader")?;
         let process = cluster.process_of(&Party::Shard(replica_name(&shard.name, &leader)))?;
-        freeze(process)?;
+        // strace, which delays the fsyncs, can exit if a process is killed right after it stops.
         let is_killed = fault.is_multiple_of(2);
-        if is_killed {
-            send(process, Signal::KILL)?;
-        }
+        if is_killed { send(process, Signal::KILL) } else { freeze(process) }?;
         cluster
             .wait_status("another replica leads", SETTLE_TIMEOUT, |status| {
                 let replication = status.shards[index].replication.as_ref();
@@ -214,7 +212,9 @@ fn warnings(cluster: &LocalCluster) -> String {
     let files = fs::read_dir(cluster.data.join("logs")).into_iter().flatten().flatten();
     let logs = files.filter_map(|file| fs::read_to_string(file.path()).ok());
     let last_warnings = |log: String| {
-        let lines = Vec::from_iter(log.lines().filter(|line| line.contains("WARN")));
+        let lines = Vec::from_iter(
+            log.lines().filter(|line| line.contains("WARN") || line.starts_with("strace")),
+        );
         lines[lines.len().saturating_sub(30)..].join("\n")
     };
     Vec::from_iter(logs.chain([cluster.output()]).map(last_warnings)).join("\n")
