@@ -1,9 +1,11 @@
 //! Tests of the requests that span slots: their routes, their order, and their fallbacks.
 
+use std::time::Duration;
+
 use resp::commands::Id;
 use testkit::{Client, until};
 
-use crate::proxy::Proxy;
+use crate::proxy::{Cut, Proxy};
 use crate::world::{World, key_in, keys_in, part};
 
 /// Appends to its key, and to the undeclared key in its argument if it has one.
@@ -151,6 +153,27 @@ fn plain_commands_wait_for_a_lock_but_not_for_the_shard_that_delays_its_holder()
     joining.expect(["1"]);
     world.shards[1].hold(false);
     holder.expect(["OK", "QUEUED", "QUEUED", "[2 1]"]);
+}
+
+#[test]
+fn a_delayed_transaction_tries_again_if_its_locks_lapse_while_a_shard_stalls() {
+    let world = World::start_with(2, |config| config.retry_timeout = Duration::from_secs(2));
+    let [near, far] = two_keys();
+    world.shards[0].cut_at("RINGKV.TXN LOCK", Cut::Unexecuted);
+    for (proxy, key) in world.shards.iter().zip(two_keys()) {
+        let stalled = proxy.clone();
+        proxy.hook("RINGKV.TXN COMMIT", move || {
+            stalled.hold_only(|spec| spec.id == Id::RingkvTxn);
+            // The shard holds this write until the lock has lapsed.
+            let mut direct = Client::connect(stalled.shard.addresses.resp.port());
+            assert_eq!(direct.call(&format!("SET {key} other")), "OK");
+            stalled.hold(false);
+        });
+    }
+    let mut client = world.client();
+    assert_eq!(client.call(&format!("MSET {near} 1 {far} 2")), "OK");
+    assert_eq!(client.call(&format!("MGET {near} {far}")), "[1 2]");
+    assert!(count(&world, "RINGKV.TXN COMMIT") > 1, "the first commit was revoked");
 }
 
 #[test]

@@ -224,7 +224,8 @@ fn after_abort(
         let cause = adapt(service, entry, index, reason)?;
         entry.job.n_failures += 1;
         let waited = now - *entry.delayed_since.get_or_insert(now);
-        (waited >= service.timeout(cause)).then(|| Completion::Failed(cause.error(waited)))
+        let gives_up = waited >= service.timeout(cause) && !entry.job.take_late_attempt(cause);
+        gives_up.then(|| Completion::Failed(cause.error(waited)))
     };
     entries.iter_mut().enumerate().map(completion).collect()
 }

@@ -9,12 +9,16 @@ use runner::Request;
 use transactions::forwarding::RunId;
 use transactions::{LockMode, Priority};
 
+use super::cause::Cause;
 use super::scheduler::{Entry, PATIENCE, Sharing};
 use super::{Track, Transactions};
 use crate::data::upstream::Destination;
 
 /// After this many conflicts, a request takes only exclusive locks, which expiry cannot revoke.
 const MAX_SHARED_CONFLICTS: u32 = 6;
+/// How many more attempts a request gets if it loses its locks after its time is up. Tickets lapse
+/// while a shard stalls, and the loss shows only once that shard answers again.
+const MAX_LATE_ATTEMPTS: u32 = 2;
 
 /// Who waits for a request.
 pub(super) enum Origin {
@@ -33,6 +37,8 @@ pub(super) struct Job {
     pub(super) n_failures: u32,
     /// How many of the failures were lost locks.
     n_conflicts: u32,
+    /// How many attempts it has been given after its time was up.
+    n_late_attempts: u32,
     /// How long a round of locking may take.
     pub(super) patience: Duration,
     /// The memory to reserve before any key is locked.
@@ -58,6 +64,7 @@ impl Job {
             priority: None,
             n_failures: 0,
             n_conflicts: 0,
+            n_late_attempts: 0,
             patience: PATIENCE,
             reserved_bytes: 0,
             undeclared: Vec::new(),
@@ -66,6 +73,13 @@ impl Job {
             is_idle: false,
             may_be_forwarded: false,
         }
+    }
+
+    /// Whether a request that is out of time tries again after failing for this reason.
+    pub(super) fn take_late_attempt(&mut self, cause: &Cause) -> bool {
+        let is_granted = *cause == Cause::Conflicts && self.n_late_attempts < MAX_LATE_ATTEMPTS;
+        self.n_late_attempts += u32::from(is_granted);
+        is_granted
     }
 
     /// All the keys that it is known to use.
