@@ -33,6 +33,8 @@ pub enum Feature {
     CompressedTables,
     /// The stored replies to writes, which earlier releases would never delete.
     Receipts,
+    /// Limits on users' connections and databases' sizes, and private channels.
+    Isolation,
 }
 
 impl Feature {
@@ -46,7 +48,9 @@ impl Feature {
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
             Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
-            Self::StoredCounts | Self::CompressedTables | Self::Receipts => ClusterVersion::V0_5,
+            Self::StoredCounts | Self::CompressedTables | Self::Receipts | Self::Isolation => {
+                ClusterVersion::V0_5
+            }
         }
     }
 }
