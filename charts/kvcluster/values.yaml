@@ -181,6 +181,9 @@ router:
   pipelineOrder: null
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
   discovery: null
+  # Lets users who are confined to databases share pub/sub channels only with those who have the
+  # same databases. Needs cluster version 0.5. Defaults to false.
+  privateChannels: null
   service:
     type: ClusterIP
     labels: {}

@@ -113,6 +113,9 @@ pub struct Config {
     pub split_multi_key: bool,
     /// The order of pipelined commands.
     pub pipeline_order: PipelineOrder,
+    /// Whether confined users share channels only with the users that have the same databases. It
+    /// has no effect before cluster version 0.5.
+    pub private_channels: bool,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
@@ -159,6 +162,7 @@ impl Config {
             script_time_max: scripting::DEFAULT_TIME_LIMIT,
             split_multi_key: false,
             pipeline_order: PipelineOrder::default(),
+            private_channels: false,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

@@ -97,6 +97,7 @@ router:
   pipelineOrder: strict
   threads: 4
   discovery: "off"
+  privateChannels: true
   service:
     type: LoadBalancer
     publishHttp: true

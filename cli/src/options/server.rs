@@ -50,6 +50,13 @@ pub(crate) struct RouterOptions {
     #[arg(long, value_name = "ORDER", value_enum, hide_possible_values = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pipeline_order: Option<PipelineOrder>,
+    /// Let users who are confined to databases share pub/sub channels only with those who have the
+    /// same databases; needs cluster version 0.5 [default: false]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    private_channels: Option<bool>,
 }
 
 /// The options of shards and their hosts.
@@ -86,10 +93,11 @@ impl OptionGroup for HostOptions {}
 impl RouterOptions {
     /// Overrides `defaults` with the options that are set.
     pub(crate) fn apply(self, defaults: router::Config) -> router::Config {
-        let Self { split_multi_key, pipeline_order } = self;
+        let Self { split_multi_key, pipeline_order, private_channels } = self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
             pipeline_order: pipeline_order.unwrap_or(defaults.pipeline_order),
+            private_channels: private_channels.unwrap_or(defaults.private_channels),
             ..defaults
         }
     }

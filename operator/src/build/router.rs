@@ -60,6 +60,7 @@ fn variables(cluster: &ValidCluster) -> Vec<Value> {
         ("RINGKV_PIPELINE_ORDER", json!(spec.router.pipeline_order)),
         ("RINGKV_THREADS", json!(spec.router.threads)),
         ("RINGKV_DISCOVERY", json!(spec.router.discovery)),
+        ("RINGKV_PRIVATE_CHANNELS", json!(spec.router.private_channels)),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
     ];
     pod::variables(&spec.router.pod, &options)

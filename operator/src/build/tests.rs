@@ -375,11 +375,17 @@ fn autoscaled_routers_keep_their_number_except_around_hibernation() {
 
 #[test]
 fn options_that_older_images_lack_become_variables() {
-    let router = json!({ "pipelineOrder": "per-key", "discovery": "off", "threads": 4 });
+    let router = json!({
+        "pipelineOrder": "per-key",
+        "discovery": "off",
+        "privateChannels": true,
+        "threads": 4,
+    });
     let spec = json!({ "maxValueBytes": 2_000_000, "router": router });
     for (kind, object, name, value) in [
         ("Deployment", "demo-router", "RINGKV_PIPELINE_ORDER", "per-key"),
         ("Deployment", "demo-router", "RINGKV_DISCOVERY", "off"),
+        ("Deployment", "demo-router", "RINGKV_PRIVATE_CHANNELS", "true"),
         ("Deployment", "demo-router", "RINGKV_THREADS", "4"),
         ("Deployment", "demo-router", "RINGKV_MAX_VALUE_BYTES", "2000000"),
         ("StatefulSet", "demo", "RINGKV_MAX_VALUE_BYTES", "2000000"),

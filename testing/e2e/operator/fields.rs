@@ -87,6 +87,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("router.autoscaled", json!(true), null()),
         ("router.pipelineOrder", json!("strict"), null()),
         ("router.discovery", json!("off"), null()),
+        ("router.privateChannels", json!(true), null()),
         ("router.service", service, null()),
         ("networkPolicy", json!({ "clients": [{ "podSelector": {} }], "monitoring": [] }), null()),
         ("maxValueBytes", json!(32 << 20), null()),

@@ -45,6 +45,8 @@ use crate::{rules, schemas};
     validation = rules::at(".spec.clusterVersion", rules::RESTRICTIONS_NEED_FINALIZATION),
     validation = rules::at(".spec.backup.schedule", rules::PINNED_NEEDS_SCHEDULE),
     validation = rules::at(".spec.backup.schedule", rules::UNFINALIZED_NEEDS_SCHEDULE),
+    validation = rules::at(".spec.clusterVersion", rules::PINNED_FORBIDS_ISOLATION),
+    validation = rules::at(".spec.clusterVersion", rules::UNFINALIZED_FORBIDS_ISOLATION),
     validation = rules::at(".spec.storage.class", rules::CLASS_NEEDS_REPLICATION),
     validation = rules::at(".spec.rebalance.auto", rules::BALANCING_NEEDS_PLACEMENT),
     validation = rules::at(".spec.replicas", rules::REPLICATION_NEEDS_PODS),

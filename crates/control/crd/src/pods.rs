@@ -87,6 +87,10 @@ pub struct RouterSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::without_descriptions::<Discovery>")]
     pub discovery: Option<Discovery>,
+    /// Lets users who are confined to databases share pub/sub channels only with those who have the
+    /// same databases. Needs cluster version 0.5. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub private_channels: Option<bool>,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ServiceSettings,
@@ -106,6 +110,7 @@ impl Default for RouterSettings {
             split_multi_key: None,
             pipeline_order: None,
             discovery: None,
+            private_channels: None,
             service: ServiceSettings::default(),
             pod: PodSettings::default(),
         }

@@ -89,12 +89,16 @@ fn a_schedule_is_refused_only_for_a_value_that_cron_does_not_have() {
 }
 
 #[test]
-fn a_backup_without_a_schedule_waits_for_finalization() {
+fn what_the_previous_release_lacks_waits_for_finalization() {
     let schema = schema();
-    let spec = json!({ "backup": { "location": "/", "volumeClaim": "a", "continuous": true } });
-    for (version, n_errors) in [(ClusterVersion::V0_4, 1), (ClusterVersion::V0_5, 0)] {
-        let status = json!({ "ring": { "format": Mode::Serving.format(version) } });
-        assert_eq!(update_rejections(&schema, &spec, &status).len(), n_errors);
+    for spec in [
+        json!({ "backup": { "location": "/", "volumeClaim": "a", "continuous": true } }),
+        json!({ "router": { "privateChannels": true } }),
+    ] {
+        for (version, n_errors) in [(ClusterVersion::V0_4, 1), (ClusterVersion::V0_5, 0)] {
+            let status = json!({ "ring": { "format": Mode::Serving.format(version) } });
+            assert_eq!(update_rejections(&schema, &spec, &status).len(), n_errors, "{spec}");
+        }
     }
 }
 

@@ -30,5 +30,6 @@ spec:
     discovery: "off"
     pipelineOrder: strict
     threads: 4
+    privateChannels: true
     labels:
       app.kubernetes.io/part-of: shop
