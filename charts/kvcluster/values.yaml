@@ -184,6 +184,9 @@ router:
   # Lets users who are confined to databases share pub/sub channels only with those who have the
   # same databases. Needs cluster version 0.5. Defaults to false.
   privateChannels: null
+  # Execution time from which a command enters the slow log, in microseconds. 0 logs every command,
+  # and -1 none. Defaults to 10000.
+  slowlogLogSlowerThan: null
   service:
     type: ClusterIP
     labels: {}

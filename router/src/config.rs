@@ -116,6 +116,9 @@ pub struct Config {
     /// Whether confined users share channels only with the users that have the same databases. It
     /// has no effect before cluster version 0.5.
     pub private_channels: bool,
+    /// The execution time from which a command enters the slow log, in microseconds. A negative
+    /// value turns the log off.
+    pub slow_threshold_micros: i64,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
@@ -163,6 +166,7 @@ impl Config {
             split_multi_key: false,
             pipeline_order: PipelineOrder::default(),
             private_channels: false,
+            slow_threshold_micros: 10_000,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

@@ -57,6 +57,11 @@ pub(crate) struct RouterOptions {
     #[arg(value_parser = BoolishValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     private_channels: Option<bool>,
+    /// Execution time from which a command enters the slow log; 0 logs every command, and a
+    /// negative number none [default: 10000]
+    #[arg(long, value_name = "MICROSECONDS", allow_negative_numbers = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slowlog_log_slower_than: Option<i64>,
 }
 
 /// The options of shards and their hosts.
@@ -93,11 +98,14 @@ impl OptionGroup for HostOptions {}
 impl RouterOptions {
     /// Overrides `defaults` with the options that are set.
     pub(crate) fn apply(self, defaults: router::Config) -> router::Config {
-        let Self { split_multi_key, pipeline_order, private_channels } = self;
+        let Self { split_multi_key, pipeline_order, private_channels, slowlog_log_slower_than } =
+            self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
             pipeline_order: pipeline_order.unwrap_or(defaults.pipeline_order),
             private_channels: private_channels.unwrap_or(defaults.private_channels),
+            slow_threshold_micros: slowlog_log_slower_than
+                .unwrap_or(defaults.slow_threshold_micros),
             ..defaults
         }
     }
@@ -124,6 +132,12 @@ mod tests {
         router: RouterOptions,
         #[command(flatten)]
         host: HostOptions,
+    }
+
+    #[test]
+    fn a_negative_threshold_is_not_mistaken_for_a_flag() {
+        let line = Line::try_parse_from(["x", "--slowlog-log-slower-than", "-1"]).unwrap();
+        assert_eq!(line.router.arguments(), ["--slowlog-log-slower-than=-1"]);
     }
 
     #[test]

@@ -91,6 +91,11 @@ pub struct RouterSettings {
     /// same databases. Needs cluster version 0.5. Defaults to false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private_channels: Option<bool>,
+    /// Execution time from which a command enters the slow log, in microseconds. 0 logs every
+    /// command, and -1 none. Defaults to 10000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = -1))]
+    pub slowlog_log_slower_than: Option<i64>,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ServiceSettings,
@@ -111,6 +116,7 @@ impl Default for RouterSettings {
             pipeline_order: None,
             discovery: None,
             private_channels: None,
+            slowlog_log_slower_than: None,
             service: ServiceSettings::default(),
             pod: PodSettings::default(),
         }

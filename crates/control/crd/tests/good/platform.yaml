@@ -30,6 +30,7 @@ spec:
     discovery: "off"
     pipelineOrder: strict
     threads: 4
+    slowlogLogSlowerThan: 0
     privateChannels: true
     labels:
       app.kubernetes.io/part-of: shop
