@@ -187,6 +187,9 @@ router:
   # Execution time from which a command enters the slow log, in microseconds. 0 logs every command,
   # and -1 none. Defaults to 10000.
   slowlogLogSlowerThan: null
+  # Exports figures for each user on /metrics, which shows their names without a login. Defaults to
+  # false.
+  metricsUserNames: null
   service:
     type: ClusterIP
     labels: {}

@@ -119,6 +119,8 @@ pub struct Config {
     /// The execution time from which a command enters the slow log, in microseconds. A negative
     /// value turns the log off.
     pub slow_threshold_micros: i64,
+    /// Whether `/metrics`, which needs no login, has figures for each user.
+    pub exports_user_names: bool,
     /// Tells the cluster from a copy of its data. On Kubernetes, the KvCluster's UID does that.
     pub instance: Option<String>,
     /// Maximum total size of the keys in a KEYS reply, in bytes.
@@ -167,6 +169,7 @@ impl Config {
             pipeline_order: PipelineOrder::default(),
             private_channels: false,
             slow_threshold_micros: 10_000,
+            exports_user_names: false,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,
             shard_timeout: Duration::from_secs(5),

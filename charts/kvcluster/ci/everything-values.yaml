@@ -97,6 +97,7 @@ router:
   pipelineOrder: strict
   threads: 4
   discovery: "off"
+  metricsUserNames: true
   slowlogLogSlowerThan: 0
   privateChannels: true
   service:

@@ -62,6 +62,13 @@ pub(crate) struct RouterOptions {
     #[arg(long, value_name = "MICROSECONDS", allow_negative_numbers = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     slowlog_log_slower_than: Option<i64>,
+    /// Export figures for each user on /metrics, which shows their names without a login
+    /// [default: false]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metrics_user_names: Option<bool>,
 }
 
 /// The options of shards and their hosts.
@@ -98,14 +105,20 @@ impl OptionGroup for HostOptions {}
 impl RouterOptions {
     /// Overrides `defaults` with the options that are set.
     pub(crate) fn apply(self, defaults: router::Config) -> router::Config {
-        let Self { split_multi_key, pipeline_order, private_channels, slowlog_log_slower_than } =
-            self;
+        let Self {
+            split_multi_key,
+            pipeline_order,
+            private_channels,
+            slowlog_log_slower_than,
+            metrics_user_names,
+        } = self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
             pipeline_order: pipeline_order.unwrap_or(defaults.pipeline_order),
             private_channels: private_channels.unwrap_or(defaults.private_channels),
             slow_threshold_micros: slowlog_log_slower_than
                 .unwrap_or(defaults.slow_threshold_micros),
+            exports_user_names: metrics_user_names.unwrap_or(defaults.exports_user_names),
             ..defaults
         }
     }

@@ -62,6 +62,7 @@ fn variables(cluster: &ValidCluster) -> Vec<Value> {
         ("RINGKV_DISCOVERY", json!(spec.router.discovery)),
         ("RINGKV_PRIVATE_CHANNELS", json!(spec.router.private_channels)),
         ("RINGKV_SLOWLOG_LOG_SLOWER_THAN", json!(spec.router.slowlog_log_slower_than)),
+        ("RINGKV_METRICS_USER_NAMES", json!(spec.router.metrics_user_names)),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
     ];
     pod::variables(&spec.router.pod, &options)

@@ -380,6 +380,7 @@ fn options_that_older_images_lack_become_variables() {
         "discovery": "off",
         "privateChannels": true,
         "slowlogLogSlowerThan": 0,
+        "metricsUserNames": true,
         "threads": 4,
     });
     let spec = json!({ "maxValueBytes": 2_000_000, "router": router });
@@ -388,6 +389,7 @@ fn options_that_older_images_lack_become_variables() {
         ("Deployment", "demo-router", "RINGKV_DISCOVERY", "off"),
         ("Deployment", "demo-router", "RINGKV_PRIVATE_CHANNELS", "true"),
         ("Deployment", "demo-router", "RINGKV_SLOWLOG_LOG_SLOWER_THAN", "0"),
+        ("Deployment", "demo-router", "RINGKV_METRICS_USER_NAMES", "true"),
         ("Deployment", "demo-router", "RINGKV_THREADS", "4"),
         ("Deployment", "demo-router", "RINGKV_MAX_VALUE_BYTES", "2000000"),
         ("StatefulSet", "demo", "RINGKV_MAX_VALUE_BYTES", "2000000"),

@@ -89,6 +89,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("router.discovery", json!("off"), null()),
         ("router.privateChannels", json!(true), null()),
         ("router.slowlogLogSlowerThan", json!(0), null()),
+        ("router.metricsUserNames", json!(true), null()),
         ("router.service", service, null()),
         ("networkPolicy", json!({ "clients": [{ "podSelector": {} }], "monitoring": [] }), null()),
         ("maxValueBytes", json!(32 << 20), null()),

@@ -96,6 +96,10 @@ pub struct RouterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = -1))]
     pub slowlog_log_slower_than: Option<i64>,
+    /// Exports figures for each user on /metrics, which shows their names without a login. Defaults
+    /// to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metrics_user_names: Option<bool>,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ServiceSettings,
@@ -117,6 +121,7 @@ impl Default for RouterSettings {
             discovery: None,
             private_channels: None,
             slowlog_log_slower_than: None,
+            metrics_user_names: None,
             service: ServiceSettings::default(),
             pod: PodSettings::default(),
         }

@@ -30,6 +30,7 @@ spec:
     discovery: "off"
     pipelineOrder: strict
     threads: 4
+    metricsUserNames: true
     slowlogLogSlowerThan: 0
     privateChannels: true
     labels:
