@@ -82,6 +82,8 @@ pub(crate) struct StatusResponse {
     pub(crate) router: Option<RouterStatus>,
     /// `None` from a coordinator, or from a router of an older release.
     pub(crate) problems: Option<Vec<Problem>>,
+    /// The load of the users that the caller may see.
+    pub(crate) users: Vec<router::UserStatus>,
 }
 
 impl TryFrom<Value> for StatusResponse {
@@ -91,7 +93,8 @@ impl TryFrom<Value> for StatusResponse {
         let status = Status::deserialize(&json)?;
         let router = json.get("router").map(RouterStatus::deserialize).transpose()?;
         let problems = json.get("problems").map(Vec::deserialize).transpose()?;
-        Ok(Self { json, status, router, problems })
+        let users = json.get("users").map(Vec::deserialize).transpose()?.unwrap_or_default();
+        Ok(Self { json, status, router, problems, users })
     }
 }
 

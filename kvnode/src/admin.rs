@@ -21,6 +21,8 @@ use handoff::OwnershipError;
 use net::TcpListener;
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
+use router_protocol::workload::{Cancellation, Workload};
+use runner::Supervisor;
 use shard_api::{
     Accepted, Access, Change, CountRequest, CountResponse, DeltaQuery, TagRequest, TagResponse,
     Token,
@@ -55,6 +57,7 @@ pub(crate) struct Api {
     pub(crate) clock: HybridClock,
     /// Sends requests to the data thread.
     pub(crate) control: ControlSender,
+    pub(crate) supervisor: Arc<Supervisor>,
     pub(crate) registry: Arc<Registry>,
 }
 
@@ -88,6 +91,8 @@ fn routes(api: Api, extra_routes: Router, token: Option<Token>) -> Router {
     let administration = Router::new()
         .route("/admin/v1/state", get(state))
         .route("/admin/v1/busy", get(async || Json(shell::busy::is_busy())))
+        .route("/admin/v1/workload", get(workload))
+        .route("/admin/v1/cancel", post(cancel))
         .route("/admin/v1/ring", get(ring_document))
         .route("/admin/v1/count", post(count))
         .route("/admin/v1/change", change)
@@ -127,6 +132,14 @@ async fn ready(State(api): State<Api>) -> Response {
         Ok(()) => "ready\n".into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
+}
+
+async fn workload(State(api): State<Api>) -> Json<Workload> {
+    Json(api.supervisor.workload())
+}
+
+async fn cancel(State(api): State<Api>, Body(cancellation): Body<Cancellation>) -> Json<usize> {
+    Json(api.supervisor.cancel(&cancellation))
 }
 
 async fn metrics(State(api): State<Api>) -> Response {

@@ -137,6 +137,7 @@ pub(crate) async fn run(
         tasks: TaskTracker::new(),
         drivers: Mutex::new(BTreeMap::new()),
     });
+    let supervisor = Arc::clone(&client_metrics.supervisor);
     let environment = Environment {
         ownership: ownership.clone(),
         store: store.clone(),
@@ -160,7 +161,8 @@ pub(crate) async fn run(
     tasks.spawn(shell::task::inherit(listen(context, peer)));
     let admission = ownership::run_admission(ownership.clone(), ring, read_ring, drain.clone());
     tasks.spawn(shell::task::inherit(admission));
-    let api = Api { ownership: ownership.clone(), store, clock, control: requests, registry };
+    let api =
+        Api { ownership: ownership.clone(), store, clock, control: requests, supervisor, registry };
     let serving = shell::task::spawn(admin::serve(http, api, routes, access, drain.clone()));
 
     drain.signaled().await;

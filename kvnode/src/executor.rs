@@ -67,6 +67,7 @@ use context::TaskContext;
 use control::barrier::Barrier;
 use eviction::EvictionDriver;
 use handlers::scanned::ScannedChunk;
+use handlers::timing::Stopwatch;
 use locks::Locks;
 use messaging::broker::Broker;
 use messaging::journal::Journal;
@@ -120,6 +121,7 @@ pub(crate) struct Executor {
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
     scripts: Scripts,
+    stopwatch: Stopwatch,
     /// Scripts cached for directly connected clients.
     script_cache: ScriptCache,
     /// Scripts that routers refer to by their digests.
@@ -185,11 +187,12 @@ impl Executor {
             renames: Renames::default(),
             view,
             owned: watch::Sender::default(),
+            scripts: Scripts::new(Arc::clone(&metrics.supervisor)),
+            stopwatch: Stopwatch::default(),
             metrics,
             traffic: Traffic::new(),
             eviction: EvictionDriver::default(),
             sampled_batch: 0,
-            scripts: Scripts::default(),
             script_cache: ScriptCache::default(),
             router_scripts: ScriptCache::with_limit(handlers::digests::MAX_CACHED_BYTES),
             may_have_been_slow: false,

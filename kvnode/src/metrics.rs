@@ -2,6 +2,7 @@
 
 mod databases;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
+use runner::Supervisor;
 use shard_api::EvictionUsage;
 use shard_api::view::Lookups;
 
@@ -44,6 +46,8 @@ pub(crate) struct Metrics {
     pub(crate) expiry_backlog_seconds: Gauge<f64, AtomicU64>,
     pub(crate) transactions: TransactionGauges,
     pub(crate) databases: DatabaseMetrics,
+    /// Watches the long requests of the data thread, for the admin API.
+    pub(crate) supervisor: Arc<Supervisor>,
     hits: Counter,
     misses: Counter,
     expired: Counter,
@@ -159,6 +163,7 @@ impl Metrics {
             expiry_backlog_seconds: register(registry, "expiry_backlog_seconds", BACKLOG_HELP),
             transactions: TransactionGauges::register(registry),
             databases: DatabaseMetrics::register(registry),
+            supervisor: Arc::default(),
             hits: register(registry, "keyspace_hits", "Keys that read commands found"),
             misses: register(registry, "keyspace_misses", "Keys that read commands did not find"),
             expired: register(registry, "expired_keys", "Keys removed because their TTL elapsed"),

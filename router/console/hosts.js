@@ -1,10 +1,10 @@
-// The disk and memory usage of the hosts, the shards' storage, and this router's slow commands.
+// The disk and memory usage of the hosts, and the shards' storage.
 
 /** @import { Child } from "./dom.js" */
 /** @import { Memory, Overview, Status } from "./types.js" */
 
 import { byId, h, note, render, scrollable, showPanel, table } from "./dom.js";
-import { byName, bytes, clock, count, latency, optional, percent, UNKNOWN } from "./format.js";
+import { byName, bytes, count, optional, percent, UNKNOWN } from "./format.js";
 import { shardLabel } from "./ring.js";
 
 /** @typedef {{ name: string, replicas: string, disk: Child, memory?: Memory | null }} Host */
@@ -80,17 +80,4 @@ export function showStorage({ status }) {
   const figures = table(["Shard", ...STORAGE_COLUMNS.map(([label]) => label)], rows);
   const isKnown = shards.some(({ usage }) => usage?.storage);
   showPanel("storage", isKnown && scrollable("Storage by shard", figures), "Unknown.");
-}
-
-/** @param {Overview} overview */
-export function showSlowCommands({ slow_commands: commands }) {
-  const rows = (commands ?? []).map(({ at_ms, command, duration_ms }) => [
-    h("div", { class: "key" }, h("bdi", {}, command)),
-    clock(at_ms),
-    latency(duration_ms),
-  ]);
-  const empty = commands
-    ? "No command has taken 10 ms or more at this router."
-    : "The slow log needs the role admin.";
-  showPanel("slow", rows.length > 0 && table(["Command", "Time", "Took"], rows), empty);
 }

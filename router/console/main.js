@@ -8,11 +8,12 @@ import { showDatabases } from "./databases.js";
 import { byId, copyCommand, field, onSubmit, render, setAttribute, show } from "./dom.js";
 import { duration, sentence } from "./format.js";
 import { connectForms, updateForms } from "./forms.js";
-import { showHosts, showSlowCommands, showStorage } from "./hosts.js";
+import { showHosts, showStorage } from "./hosts.js";
 import { connectKeyBrowser, showAddress, updateKeyBrowser } from "./keys.js";
 import { showPanels, showStale } from "./panels.js";
 import { showRing } from "./ring.js";
 import { connectShards, showShards } from "./shards.js";
+import { showSlowCommands, showUsers } from "./users.js";
 
 const POLL_MS = 2000;
 const POLL_WHILE_MOVING_MS = 1000;
@@ -59,6 +60,7 @@ function showOverview(overview) {
   showDatabases(overview);
   showHosts(overview);
   showStorage(overview);
+  showUsers(overview);
   showSlowCommands(overview);
   showCharts(overview);
   if (overview.ring) showRing(overview.ring);

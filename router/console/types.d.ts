@@ -29,7 +29,25 @@ export interface Overview {
   backup: { finished_ms: number; bytes: number | null } | null;
   certificates: Certificate[];
   /** Null unless the role is admin. */
-  slow_commands: { at_ms: number; duration_ms: number; command: string }[] | null;
+  slow_commands: SlowCommand[] | null;
+  /** Missing if an older router answers during an upgrade. */
+  users?: User[];
+}
+
+/** The user and the database are missing if an older router answers. */
+export interface SlowCommand {
+  at_ms: number;
+  duration_ms: number;
+  command: string;
+  user?: string;
+  database?: number;
+}
+
+export interface User {
+  name: string;
+  connections: number;
+  commands_per_second: number;
+  execution_seconds_per_second: number;
 }
 
 export interface Status {

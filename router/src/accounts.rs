@@ -1,5 +1,6 @@
 //! Shell. Authenticates clients against the single password and the users file.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use resp::commands::{Rights, Role};
@@ -29,6 +30,13 @@ impl Accounts {
     /// The current contents of the users file, if there is one.
     pub(crate) fn users(&self) -> Option<Arc<Users>> {
         self.file.as_ref().map(UsersFile::users)
+    }
+
+    /// The names of the default user and of all listed ones, by their IDs.
+    pub(crate) fn names(&self) -> BTreeMap<u32, String> {
+        let users = self.users().unwrap_or_default();
+        let names = users.logins().map(|(name, _)| name).chain([DEFAULT_USER.to_owned()]);
+        names.map(|name| (User::id_of(name.as_bytes()), name)).collect()
     }
 
     /// Whether the users file is unusable, so that the previous users are still in use.

@@ -168,7 +168,7 @@ impl Config {
             split_multi_key: false,
             pipeline_order: PipelineOrder::default(),
             private_channels: false,
-            slow_threshold_micros: 10_000,
+            slow_threshold_micros: resp::redis::DEFAULT_SLOW_THRESHOLD_MICROS,
             exports_user_names: false,
             instance: None,
             keys_reply_bytes_max: 64 * MIB,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planted::Bug;
+use router_protocol::workload::Workload;
 use shard_api::{RingMembership, ShardView};
 use shell::backoff::Backoff;
 use shell::clock::{Clock as _, SystemClock};
@@ -41,6 +42,11 @@ pub(crate) enum Update {
     Busy {
         address: Arc<str>,
         at: Instant,
+    },
+    /// What such a shard is working on.
+    Workload {
+        name: Arc<str>,
+        workload: Workload,
     },
     Unreachable {
         name: Arc<str>,
@@ -186,6 +192,10 @@ impl Inputs {
             Update::Busy { address, at } => {
                 self.busy_at.insert(address, at);
                 true
+            }
+            Update::Workload { name, workload } => {
+                self.reports.set_workload(&name, workload);
+                false
             }
             Update::Unreachable { name, has_exited } => {
                 self.reports.lapse(&name);

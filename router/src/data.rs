@@ -26,6 +26,7 @@ use crate::routing::table::Table;
 
 mod admission;
 mod busy_poll;
+mod cancellation;
 pub(crate) mod client;
 mod client_task;
 mod dispatch;

@@ -17,9 +17,11 @@ mod keys;
 mod security;
 mod service;
 mod shards;
+mod workload;
 
 pub(crate) use self::security::{Certificate, Credentials};
 pub(crate) use self::service::{Marker, Service};
+pub(crate) use self::workload::Workloads;
 
 /// How long a problem must last if it may be a normal part of a startup or a change.
 const TRANSITION_GRACE: Duration = Duration::from_secs(5);
@@ -90,6 +92,7 @@ fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     problems.extend(capacity::problems(facts));
     problems.extend(facts.kubernetes.iter().flat_map(|cluster| cluster.problems.clone()));
     problems.extend(service::problems(facts, &problems));
+    problems.extend(workload::problems(facts));
     problems.extend(gray_failures::problems(facts));
     problems.extend(security::problems(facts));
     problems.extend(facts.status.into_iter().flat_map(keys::problems));

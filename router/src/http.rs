@@ -1,5 +1,6 @@
 //! Shell. The HTTP server: the key-value API, the console, health checks, metrics and admin routes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -47,6 +48,7 @@ mod routes;
 mod snapshots;
 mod status;
 pub(crate) mod transactions;
+pub(crate) mod users;
 
 /// Timeout for a request to a shard's admin API. It exceeds the longest pause of a barrier.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,6 +81,7 @@ struct Inner {
     readiness: Readiness,
     access: Access,
     accounts: Accounts,
+    exports_user_names: bool,
     value_limit: ValueLimit,
     request_bytes_max: usize,
     security: Security,
@@ -125,6 +128,7 @@ impl Api {
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
+            exports_user_names: config.exports_user_names,
             memory: status::Memory::new(config),
             value_limit: ValueLimit::of(config),
             request_bytes_max: config.request_bytes_max(),
@@ -249,7 +253,9 @@ async fn metrics(State(api): State<Api>) -> Result<Response, HttpError> {
     let table = Arc::clone(&api.0.tables.borrow());
     let Inner { router, security, accounts, .. } = &*api.0;
     let clients = router.client_gauges();
-    let text = router.metrics.encode(&table, clients, security, accounts.has_reload_failed());
+    let users = if api.0.exports_user_names { accounts.names() } else { BTreeMap::new() };
+    let has_reload_failed = accounts.has_reload_failed();
+    let text = router.metrics.encode(&table, clients, security, has_reload_failed, &users);
     let text = text.map_err(|error| {
         HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "metrics failed", error.to_string())
     })?;

@@ -1,5 +1,6 @@
 //! Shell. The router's metrics and their Prometheus exposition.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use self::info::Baseline;
 use self::latency::{ByCommand, CommandLatencies, Distribution};
 use self::logins::FailedLogins;
 use self::transactions::{TransactionActivity, TransactionCounters};
+use self::users::UserTotals;
 use crate::console::history::History;
 use crate::console::statistics::Statistics;
 use crate::routing::table::Table;
@@ -35,6 +37,7 @@ pub(crate) mod info;
 mod latency;
 mod logins;
 pub(crate) mod transactions;
+pub(crate) mod users;
 
 /// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
@@ -69,6 +72,7 @@ impl LocalCounter {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commands: LocalCounter,
+    pub(crate) users: UserTotals,
     pub(crate) errors: ErrorCounters,
     /// Writes that may or may not have been applied.
     pub(crate) outcomes_unknown: LocalCounter,
@@ -284,6 +288,30 @@ impl Metrics {
             problems.get_or_create(&labels).set(current.contains(&kind).into());
         }
         registry.register("problems", "1 while the router lists a problem of this kind", problems);
+        let blocked = Family::<[(&str, String); 1], Gauge>::default();
+        for (name, shard) in &*self.statistics() {
+            let is_blocked = shard.activity.workload.blocked_by.is_some();
+            blocked.get_or_create(&[("server", name.clone())]).set(is_blocked.into());
+        }
+        registry.register("shard_blocked", "1 while long requests block the shard", blocked);
+    }
+
+    fn register_users(&self, registry: &mut Registry, names: &BTreeMap<u32, String>) {
+        let commands = Family::<[(&str, String); 1], Counter>::default();
+        let seconds = Family::<[(&str, String); 1], Counter<f64, AtomicU64>>::default();
+        for (id, name) in names {
+            // The encoder does not escape labels.
+            let labels = [("user", name.replace('\\', "\\\\").replace('"', "\\\""))];
+            for thread in &self.threads {
+                let totals = thread.users.0.lock().get(id).copied().unwrap_or_default();
+                commands.get_or_create(&labels).inc_by(totals.commands);
+                seconds.get_or_create(&labels).inc_by(totals.execution_time.as_secs_f64());
+            }
+        }
+        let help = "Commands of each user that go to shards, with --metrics-user-names";
+        registry.register("user_commands", help, commands);
+        let help = "Execution time of each user's commands, with --metrics-user-names";
+        registry.register_with_unit("user_execution", help, Unit::Seconds, seconds);
     }
 
     fn register_transactions(&self, registry: &mut Registry, table: &Table) {
@@ -311,12 +339,14 @@ impl Metrics {
         clients: ClientGauges,
         security: &Security,
         has_users_reload_failed: bool,
+        exported_users: &BTreeMap<u32, String>,
     ) -> Result<String, std::fmt::Error> {
         let mut root = Registry::with_prefix("ringkv");
         security.register_metrics(&mut root);
         root.register_collector(Box::new(ProcessMetrics));
         let registry = root.sub_registry_with_prefix("router");
         self.register_health(registry);
+        self.register_users(registry, exported_users);
         self.register_transactions(registry, table);
         for (name, help, of) in COUNTERS {
             registry.register(name, help, ConstCounter::new(self.sum(of)));

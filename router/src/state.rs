@@ -1,9 +1,12 @@
 //! Shell. The state that all threads of a router share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use router_protocol::notifications::NotificationSetting;
+use runner::Supervisor;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;
@@ -27,6 +30,10 @@ pub(crate) struct RouterState {
     /// The greatest setting `notify-keyspace-events` that any worker knows.
     pub(crate) notifications: Mutex<NotificationSetting>,
     pub(crate) metrics: Arc<Metrics>,
+    /// Watches the scripts of transactions across shards.
+    pub(crate) supervisor: Arc<Supervisor>,
+    /// The setting `slowlog-log-slower-than`, in microseconds.
+    pub(crate) slow_threshold_micros: AtomicI64,
 }
 
 impl RouterState {
@@ -41,7 +48,16 @@ impl RouterState {
             blocked_clients: BlockedClients::default(),
             notifications: Mutex::default(),
             metrics: Arc::new(Metrics::new(config.threads)?),
+            supervisor: Arc::default(),
+            slow_threshold_micros: config.slow_threshold_micros.into(),
         })
+    }
+
+    /// Whether a command with this execution time belongs in the slow log.
+    #[inline]
+    pub(crate) fn is_slow(&self, time: Duration) -> bool {
+        let threshold = u128::try_from(self.slow_threshold_micros.load(Relaxed));
+        threshold.is_ok_and(|micros| time.as_micros() >= micros)
     }
 
     pub(crate) fn client_gauges(&self) -> ClientGauges {

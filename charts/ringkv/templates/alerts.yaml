@@ -155,6 +155,16 @@ spec:
             summary: {{ $pod }} cannot reach a shard that other routers reach
             description: >-
               Its clients' commands fail, and leadership will not move. Check its node's network.
+        - alert: RingkvShardBlocked
+          expr: max {{ $byShard }} (ringkv_router_shard_blocked{{ $watched }}) == 1
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            runbook_url: {{ $runbook }}#ringkvshardblocked
+            summary: Long scripts or commands are blocking shard {{ $shard }}
+            description: >-
+              Other commands on that shard wait. "kubectl ringkv status" names the user and the script.
         # A single failover causes a few, and does not last long enough to fire this.
         - alert: RingkvUnknownOutcomes
           expr: >-

@@ -30,7 +30,7 @@ pub(crate) struct StatusArgs {
     cluster: ClusterOptions,
     /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost,
     /// databases, colocated_databases, standalone_databases, eviction_policies, balance, version,
-    /// hot_keys, large_keys, problems and router
+    /// hot_keys, large_keys, problems, router and users
     #[arg(long)]
     json: bool,
 }
@@ -109,6 +109,7 @@ pub(crate) fn report(response: &StatusResponse) -> String {
     let sections = [
         Some(text(&response.status)),
         usage::database_table(&response.status),
+        usage::user_table(&response.users),
         restore_point(&response.status, now_ms),
         transactions,
         changes,

@@ -181,6 +181,7 @@ impl Executor {
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);
+        activity.workload = self.metrics.supervisor.workload();
         (*replication, activity.leader) = (replicas.replication, replicas.leader);
         replication.syncs_writes = self.data.writer.store().durability() == Durability::Always;
         if let Some(load) = self.traffic.end_interval(now) {

@@ -16,6 +16,7 @@ pub(super) mod rehearsal;
 pub(super) mod rename;
 pub(super) mod scanned;
 mod steps;
+pub(super) mod timing;
 pub(super) mod transact;
 
 use std::borrow::Cow;
@@ -27,7 +28,7 @@ use resp::commands::{CommandSpec, Id, Keys, Kind, Spread, check_key_length, look
 use resp::redis::{Reply, SCRIPT_DATABASE, ServerInfo, SlowLog, Unlisted, execute_server_command};
 use ring::{Feature, KeyHash, Point};
 use router_protocol::{Caller, Header, RangeRefusal, alone, legacy, routing_key};
-use runner::Call;
+use runner::{Call, Requester};
 use store::RecordKey;
 
 use super::eviction::check_room;
@@ -83,7 +84,9 @@ impl Executor {
             Ok(recording) => recording,
             Err(outcome) => return outcome,
         };
-        let outcome = self.run(session, invocation, command, spec, server_info);
+        let outcome = self.timed(invocation.requester, spec, command, |this| {
+            this.run(session, invocation, command, spec, server_info)
+        });
         let outcome =
             outcome.unwrap_or_else(|reason| self.hand_back(session, invocation, command, reason));
         if let Some((recording, reply)) = recording.zip(outcome.reply()) {
@@ -153,12 +156,14 @@ impl Executor {
         } else {
             Reach::Slot
         };
-        let Some(&Header { database, caller, origin, .. }) = header else {
+        let Some(header @ &Header { database, caller, client, .. }) = header else {
             let plain = Invocation::new(session.client.database(), prefetch);
             return Invocation { reach, is_no_touch: session.client.is_no_touch(id), ..plain };
         };
-        let Caller { databases, is_no_touch, .. } = caller;
-        Invocation { database, prefetch, reach, origin, is_no_touch, databases }
+        let Caller { user, databases, is_no_touch } = caller;
+        let requester = Requester { user, client };
+        let origin = header.origin();
+        Invocation { database, prefetch, reach, origin, requester, is_no_touch, databases }
     }
 
     /// Like [`Self::resolve_not_run`], for a request that its router may rerun as a transaction.

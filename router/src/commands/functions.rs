@@ -100,7 +100,6 @@ impl FunctionCommand {
             (b"list", _) => Self::Query(parse_list(command)?),
             (b"stats", 2) => Self::Query(Query::Stats),
             (b"dump", 2) => Self::Query(Query::Dump),
-            (b"kill", 2) => return Err("NOTBUSY No scripts in execution right now.".to_owned()),
             (b"help", 2) => Self::Local(Reply::Array(HELP.lines().map(Reply::Simple).collect())),
             (b"flush" | b"restore", 4..) => {
                 return Err(format!(

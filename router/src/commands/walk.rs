@@ -126,6 +126,15 @@ impl Walk {
         walk
     }
 
+    /// The argument of KEYS.
+    pub(crate) fn pattern(&self) -> Option<&[u8]> {
+        if let WalkKind::Keys { options: [_, pattern], .. } = &self.kind {
+            Some(pattern)
+        } else {
+            None
+        }
+    }
+
     /// The name of the client's command.
     pub(crate) const fn name(&self) -> &'static str {
         match self.kind {

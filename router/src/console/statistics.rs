@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use handoff::Incarnation;
+use router_protocol::workload::Workload;
 use serde::{Deserialize, Serialize};
 use shard_api::view::{EvictionSettings, Lookups, Stored};
 use shard_api::{Activity, DatabaseActivity, KeyName, LargeKey, ShardView};
@@ -100,6 +101,13 @@ impl Reports {
         } else {
             // A shard that is starting has not counted its keys yet.
             self.lapse(&view.shard.name);
+        }
+    }
+
+    /// Updates the workload of a shard that is too busy to send a view.
+    pub(crate) fn set_workload(&mut self, name: &str, workload: Workload) {
+        if let Some((_, statistics)) = self.0.get_mut(name) {
+            statistics.activity.workload = workload;
         }
     }
 

@@ -1,5 +1,6 @@
 //! Shell. Long-polls one shard over a dedicated connection for changes to the ranges it serves.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,8 @@ struct ShardTimeout<'a> {
     admin_address: &'a str,
     updates: &'a mpsc::Sender<Update>,
     config: &'a Config,
+    /// Whether the shard's workload has been reported since its last view.
+    has_reported_workload: Cell<bool>,
 }
 
 impl ShardTimeout<'_> {
@@ -45,20 +48,28 @@ impl ShardTimeout<'_> {
         {
             let address = Arc::clone(&self.shard.address);
             let _ = self.updates.send(Update::Busy { address, at: Instant::now() }).await;
+            if let Ok(workload) = self.client(PROBE_INTERVAL / 4).workload(self.admin_address).await
+            {
+                self.has_reported_workload.set(true);
+                let name = Arc::clone(&self.shard.name);
+                let _ = self.updates.send(Update::Workload { name, workload }).await;
+            }
         }
     }
 
     async fn until_busy(&self) {
-        let Config { access, shard_timeout, .. } = self.config;
         loop {
             sleep(PROBE_INTERVAL).await;
-            let client = ShardClient::new(*shard_timeout)
-                .with_token(access.token.as_ref())
-                .with_tls(access.tls.clone());
+            let client = self.client(self.config.shard_timeout);
             if client.is_busy(self.admin_address).await.unwrap_or(false) {
                 return;
             }
         }
+    }
+
+    fn client(&self, timeout: Duration) -> ShardClient {
+        let access = &self.config.access;
+        ShardClient::new(timeout).with_token(access.token.as_ref()).with_tls(access.tls.clone())
     }
 }
 
@@ -102,7 +113,9 @@ async fn follow(
     config: &Config,
     has_view: &mut bool,
 ) -> io::Result<()> {
-    let shard_timeout = ShardTimeout { shard, admin_address, updates, config };
+    let has_reported_workload = Cell::new(false);
+    let shard_timeout =
+        ShardTimeout { shard, admin_address, updates, config, has_reported_workload };
     let connecting = dialer.dial_without_timeout(shard, cluster);
     let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
     let mut known = Revision::default();
@@ -118,7 +131,9 @@ async fn follow(
         }
         let value = Value::parse(&reply).map_err(io::Error::other)?;
         let Value::Bulk(Some(json)) = &value else { return Err(unexpected_reply(&reply)) };
-        if !known.update::<ShardView>(json).map_err(io::Error::other)? {
+        let has_changed = known.update::<ShardView>(json).map_err(io::Error::other)?;
+        // Even an unchanged view supersedes a workload that was reported during a silence.
+        if !shard_timeout.has_reported_workload.take() && !has_changed {
             continue;
         }
         let new: ShardView = serde_json::from_slice(known.json()).map_err(io::Error::other)?;

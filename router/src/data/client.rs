@@ -10,14 +10,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use planted::Bug;
 use resp::Rope;
-use resp::redis::{
-    ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session, SlowCommand,
-};
+use resp::redis::{ConnectionStatus, DATABASES, Discovery, Reply, SCRIPT_DATABASE, Session};
 use router_protocol::MARKER_DATABASE;
 use shard_api::Users;
 use tokio::time::Instant;
@@ -269,43 +266,27 @@ impl Client {
         state.connection.set_limits(state.thread.limits_for(&state.session));
     }
 
-    /// Applies a changed users file. If the user can no longer log in, the connection closes after
-    /// the replies to the commands that have started.
-    pub(crate) fn apply_users(&self, users: &Users) {
+    /// Applies a changed users file. Returns false if the user can no longer log in. The connection
+    /// then closes after the replies to the commands that it has accepted.
+    pub(crate) fn apply_users(&self, users: &Users) -> bool {
         let state = &mut *self.state.borrow_mut();
-        let Some(user) = state.session.user() else { return };
+        let Some(user) = state.session.user() else { return true };
         let version = state.thread.version.get();
         if let Some(rights) = state.thread.accounts.rights_under(users, user, version) {
-            return state.session.set_rights(rights);
+            state.session.set_rights(rights);
+            return true;
         }
         let client = state.session.client_address();
         tracing::info!(client, user = &*user.name, "disconnecting a user who can no longer log in");
         state.connection.discard_input();
         self.wake();
+        false
     }
 
-    /// Adds the command with this sequence number to the slow log.
-    #[cold]
-    pub(crate) fn record_slow(&self, sequence: u64, duration: Duration) {
+    /// The client's ID, if it has commands without a reply.
+    pub(crate) fn id_if_busy(&self) -> Option<u64> {
         let state = self.state.borrow();
-        // Commands in the reserved databases are the cluster's own, not its clients'.
-        if state.session.database() >= DATABASES {
-            return;
-        }
-        let Some(entry) = state.pipeline.find(sequence) else { return };
-        let Some(command) = slow_command::reconstruct(entry.timing.command, &entry.work) else {
-            return;
-        };
-        let finished_at = Duration::from_millis(state.thread.clock.unix_ms());
-        state.thread.router.metrics.latency_monitor.lock().record(finished_at, duration);
-        state.thread.router.metrics.slow_log.lock().record(SlowCommand {
-            id: (state.session.id(), sequence),
-            finished_at,
-            duration,
-            command,
-            client: state.session.client_address().to_owned(),
-            client_name: state.session.name().clone(),
-        });
+        (!state.pipeline.is_empty()).then(|| state.session.id())
     }
 
     /// Writes the replies that are ready. If more requests are in flight, leaves that to the
@@ -364,7 +345,8 @@ impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
-        let PipelineEntry { timing: Timing { command, read_at_micros }, drops_reply, .. } = *entry;
+        let PipelineEntry { timing: Timing { command, read_at_micros, .. }, drops_reply, .. } =
+            *entry;
         let counters = &self.thread.counters;
         if let Some(command) = command {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);

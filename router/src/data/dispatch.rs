@@ -158,7 +158,9 @@ impl ClientState {
             Route::Local(spec) if spec.kind == Kind::PubSub => {
                 return self.accept_pubsub(spec, command, ctx);
             }
-            Route::Local(spec) if !matches!(spec.id, Id::Script | Id::Function) => {
+            Route::Local(spec)
+                if !matches!(spec.id, Id::Script | Id::Function) || is_kill(&command) =>
+            {
                 return self.execute_locally(spec, &command, ctx);
             }
             Route::Refuse(error) => return self.reject(&command, &error),
@@ -344,8 +346,13 @@ impl ClientState {
             is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
         };
         // Commands in the reserved databases are the cluster's own, not its clients'.
-        let command = command.filter(|_| self.session.database() < DATABASES);
-        let timing = Timing { command, read_at_micros: self.thread.stall_clock.elapsed_micros() };
+        let is_clients = self.session.database() < DATABASES;
+        if is_clients {
+            self.thread.user_meter.count_command(caller.user, &self.thread.counters.users);
+        }
+        let command = command.filter(|_| is_clients);
+        let read_at_micros = self.thread.stall_clock.elapsed_micros();
+        let timing = Timing { command, read_at_micros, execution_micros: 0 };
         self.pipeline.push(self.session.protocol(), (database, caller), len, work, timing);
         self.activity.record_command(command);
         if self.thread.config.pipeline_order == PipelineOrder::Strict
@@ -391,6 +398,11 @@ impl ClientState {
             self.connection.discard_input();
         }
     }
+}
+
+/// Whether a SCRIPT or FUNCTION command is KILL, which must not wait for a shard's data thread.
+fn is_kill(command: &Command) -> bool {
+    command.len() == 2 && command.arg_is(1, "KILL")
 }
 
 #[inline]

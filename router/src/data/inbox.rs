@@ -1,12 +1,16 @@
 //! Shell. Executes the requests that a worker gets from the workers of this and other routers.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use resp::Protocol;
 use resp::commands::Role;
+use router_protocol::workload::Cancellation;
+use tokio::time::Instant;
 
 use crate::commands::tracking::invalidation;
+use crate::data::cancellation::cancel_clients;
 use crate::data::client::Client;
 use crate::data::worker::Worker;
 use crate::peers::Inbox;
@@ -22,6 +26,7 @@ pub(super) async fn serve(mut inbox: Inbox, worker: Rc<Worker>) {
 }
 
 fn execute(request: &Request, worker: &Worker) -> Response {
+    let thread = &worker.thread;
     match request {
         Request::Deliver { client, message } => {
             let client = worker.connection(*client);
@@ -36,10 +41,29 @@ fn execute(request: &Request, worker: &Worker) -> Response {
         }
         Request::Kill { filter, caller } => {
             let clients = matching(filter, worker);
+            let busy = clients.iter().filter_map(|client| client.id_if_busy());
+            cancel_clients(busy.filter(|id| id != caller).collect(), &worker.table(), thread);
             clients.iter().for_each(|client| kill(client, *caller));
             Response::count(clients.len())
         }
         Request::Monitor { client } => Response::count((!worker.monitors.renew(*client)).into()),
+        Request::KillScripts { user } => {
+            Response::count(thread.router.supervisor.cancel(&Cancellation::Scripts { user: *user }))
+        }
+        Request::SetSlowThreshold(micros) => {
+            thread.router.slow_threshold_micros.store(*micros, Relaxed);
+            Response::default()
+        }
+        Request::Users => {
+            let mut users = thread.user_meter.rates(Instant::now(), &thread.counters.users);
+            for client in worker.connections() {
+                let session = &client.state.borrow().session;
+                if !session.is_locked() {
+                    users.entry(session.user_id()).or_default().connections += 1;
+                }
+            }
+            Response { users, ..Response::default() }
+        }
     }
 }
 

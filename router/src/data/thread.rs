@@ -21,6 +21,7 @@ use crate::commands::scripts::SharedScripts;
 use crate::data::busy_poll::BusyPoll;
 use crate::data::stall_clock::StallClock;
 use crate::metrics::Counters;
+use crate::metrics::users::UserMeter;
 use crate::peers::Inbox;
 use crate::peers::message::{ClientMessage, Receipt, Request, Response};
 use crate::routing::table::ShardInfo;
@@ -39,6 +40,7 @@ pub(crate) struct Thread {
     pub(crate) router: Arc<RouterState>,
     /// Counters of this thread.
     pub(crate) counters: Arc<Counters>,
+    pub(crate) user_meter: UserMeter,
     pub(crate) clock: Arc<dyn Clock>,
     /// Shared by all threads, because a client may load a script on one and run it on another.
     pub(crate) scripts: SharedScripts,
@@ -87,6 +89,7 @@ impl Thread {
             clock,
             scripts,
             script_history: RefCell::default(),
+            user_meter: UserMeter::new(Instant::now()),
             busy_poll: BusyPoll::default(),
             stall_clock: StallClock::start_at(Instant::now()),
             routing_generation: Cell::new(0),

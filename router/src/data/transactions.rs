@@ -108,7 +108,7 @@ impl Transactions {
             tasks: TaskTracker::new(),
             routes: RefCell::default(),
             retired: RefCell::default(),
-            scripts: RefCell::default(),
+            scripts: RefCell::new(Scripts::new(Arc::clone(&thread.router.supervisor))),
             hints: RefCell::default(),
             backlogs: RefCell::default(),
             random: RefCell::new(SplitMix64::new(OsRng.next_u64())),

@@ -14,8 +14,10 @@ use ring::{ClusterVersion, Feature, Point, RangeSet, RingRange};
 use router_protocol::Caller;
 use shard_api::Users;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::console::statistics;
+use crate::data::cancellation::cancel_clients;
 use crate::data::client::Client;
 use crate::data::messaging::Messaging;
 use crate::data::monitors::Monitors;
@@ -229,8 +231,12 @@ impl Worker {
         if let Some(users) = self.thread.accounts.users()
             && !Arc::ptr_eq(&self.users.replace(Arc::clone(&users)), &users)
         {
-            self.clients.borrow().values().for_each(|client| client.apply_users(&users));
+            let mut removed = Vec::from_iter(self.clients.borrow().values().cloned());
+            removed.retain(|client| !client.apply_users(&users));
+            let busy = removed.iter().filter_map(|client| client.id_if_busy());
+            cancel_clients(busy.collect(), &self.table(), &self.thread);
         }
+        self.thread.user_meter.tick(Instant::now(), &self.thread.counters.users);
         if invariant::is_enabled() {
             self.clients.borrow().values().for_each(|client| client.check_invariants());
         }
@@ -307,6 +313,7 @@ impl Worker {
         let eviction = statistics::eviction(&metrics.statistics());
         ServerInfo {
             unix_micros: clock.unix_micros(),
+            slow_threshold_micros: Some(router.slow_threshold_micros.load(Relaxed)),
             process_id: std::process::id(),
             port: config.resp_address.port(),
             uptime_seconds: clock.monotonic().as_secs(),

@@ -6,7 +6,7 @@ use rebalance::ClusterState;
 use serde::Deserialize;
 use shard_api::MemoryUsage;
 
-use super::{Facts, Kind, Problem, TRANSITION_GRACE, named, sentence};
+use super::{Facts, Kind, Problem, TRANSITION_GRACE, Workloads, named, sentence};
 use crate::console::statistics::ContendedKey;
 
 /// How long a failed command counts. A command may wait for ten seconds before it fails, so a
@@ -29,6 +29,7 @@ pub(crate) struct Service {
     /// The key that its transactions wait for most often.
     pub(crate) most_contended: Option<ContendedKey>,
     pub(crate) memory: Option<MemoryUsage>,
+    pub(crate) workloads: Workloads,
 }
 
 /// The part of the marker of an import or a restore that the router needs.

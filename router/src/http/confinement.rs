@@ -1,7 +1,7 @@
 //! Pure. Removes the names of other databases' keys from what a confined user sees.
 
 use rebalance::Status;
-use resp::commands::Rights;
+use resp::commands::{Rights, Role};
 use shard_api::health::{Health, Problem};
 
 const HIDDEN_ERROR: &str = "the details need a role for all databases";
@@ -27,17 +27,19 @@ pub(super) fn filter_status(status: &mut Status, rights: Rights) {
     }
 }
 
-/// A confined user sees the problems as `GET /health` words them.
+/// A confined user sees the problems as `GET /health` words them. Only an admin sees the names of
+/// other users.
 pub(super) fn filter_problems(problems: &mut Vec<Problem>, rights: Rights) {
     if rights.is_confined() {
         *problems = Health::of(problems).problems;
+    } else if rights.role < Role::Admin {
+        problems.iter_mut().filter(|it| it.kind.names_user()).for_each(|it| it.remedy.clear());
     }
 }
 
 #[cfg(test)]
 mod tests {
     use rebalance::{ListedKey, ShardStatus};
-    use resp::commands::Role;
     use ring::DatabaseSet;
     use shard_api::health::Kind;
     use shard_api::{HotKey, KeyName, LargeKey};

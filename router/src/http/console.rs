@@ -32,6 +32,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/panels.js", JAVASCRIPT, include_str!("../../console/panels.js")),
     ("/console/ring.js", JAVASCRIPT, include_str!("../../console/ring.js")),
     ("/console/shards.js", JAVASCRIPT, include_str!("../../console/shards.js")),
+    ("/console/users.js", JAVASCRIPT, include_str!("../../console/users.js")),
     ("/console/value.js", JAVASCRIPT, include_str!("../../console/value.js")),
 ];
 

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use rebalance::Status;
-use resp::commands::Rights;
+use resp::commands::{Rights, Role};
 use serde::Serialize;
 use shard_api::health::{Health, Problem};
 use shell::drain::DrainToken;
@@ -34,7 +34,7 @@ pub(super) struct Check {
 impl Check {
     /// The part of the check that a user may see.
     pub(super) fn visible_to(mut self: Arc<Self>, rights: Rights) -> Arc<Self> {
-        if rights.is_confined() {
+        if rights.role < Role::Admin {
             let Self { status, problems } = Arc::make_mut(&mut self);
             if let Some(status) = status {
                 filter_status(status, rights);

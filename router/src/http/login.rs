@@ -8,20 +8,20 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use net::http::PeerAddress;
-use resp::commands::{Rights, Role};
-use resp::redis::{DEFAULT_USER, PasswordCheck};
+use resp::redis::{DEFAULT_USER, PasswordCheck, User};
 use shard_api::{MAX_SECRET_BYTES, credentials};
 
 use super::routes::forbidden;
+use super::users::UserId;
 use super::{Api, HttpError};
 
 /// Maximum length of the Authorization header, which holds the encoded user and password.
 const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
 
-/// Middleware that authenticates the client if necessary, and adds its [`Rights`] to the request.
+/// Middleware that authenticates the client if necessary, and adds its rights and ID to the request.
 pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let accounts = &api.0.accounts;
-    let rights = if accounts.are_required() {
+    let user = if accounts.are_required() {
         let Some((name, password)) = login(request.headers()) else {
             return refuse("password required");
         };
@@ -32,7 +32,7 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
             outcome = accounts.check(DEFAULT_USER.as_bytes(), &password, version);
         }
         match outcome {
-            PasswordCheck::Correct(user) => user.rights,
+            PasswordCheck::Correct(user) => user,
             PasswordCheck::Refused(reason) => return forbidden(reason).into_response(),
             PasswordCheck::Incorrect => {
                 let peer = request.extensions().get::<PeerAddress>().and_then(|peer| peer.0);
@@ -47,9 +47,10 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
             PasswordCheck::Unavailable => return unavailable(),
         }
     } else {
-        Rights::of(Role::Admin)
+        User::DEFAULT
     };
-    request.extensions_mut().insert(rights);
+    request.extensions_mut().insert(user.rights);
+    request.extensions_mut().insert(UserId(user.id));
     next.run(request).await
 }
 

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use super::kv::percent_decode;
 use super::routes::{Routes, check_database};
+use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError, health, status};
 use crate::console::history::{Event, Sample};
 use crate::console::ring_layout::{RingLayout, position};
@@ -75,6 +76,7 @@ struct Overview<'a> {
     #[serde(flatten)]
     check: &'a health::Check,
     backup: Option<LastBackup>,
+    users: Vec<UserStatus>,
     /// `None` unless the user may run SLOWLOG.
     slow_commands: Option<Vec<Value>>,
     ring: Option<&'a RingLayout>,
@@ -96,13 +98,18 @@ struct Known {
 async fn overview(
     State(api): State<Api>,
     Extension(rights): Extension<Rights>,
+    Extension(user): Extension<UserId>,
     known: Result<Query<Known>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let Query(known) = known.map_err(|error| {
         invalid_query(format!("{error}; use /overview?ring=VERSION&since=UNIX_MILLISECONDS"))
     })?;
     let inner = &*api.0;
-    let (check, backup) = tokio::join!(health::check(&api), status::last_backup(&api));
+    let (check, backup, users) = tokio::join!(
+        health::check(&api),
+        status::last_backup(&api),
+        users::list(&api, user, rights)
+    );
     let check = check.visible_to(rights);
     let ring = inner.overview.ring(Arc::clone(&inner.tables.borrow()));
     let kubernetes = match &inner.administration {
@@ -131,6 +138,7 @@ async fn overview(
         }),
         check: &check,
         backup,
+        users,
         slow_commands: (rights.role == Role::Admin)
             .then(|| inner.router.metrics.slow_log.lock().latest().map(describe_slow).collect()),
         ring: (known.ring.as_ref() != Some(&ring.version)).then_some(&*ring),
@@ -148,6 +156,8 @@ fn describe_slow(slow: &SlowCommand) -> Value {
         "at_ms": slow.finished_at.as_secs().saturating_mul(1_000),
         "duration_ms": slow.duration.as_secs_f64() * 1_000.0,
         "command": words.join(" "),
+        "user": slow.user,
+        "database": slow.database,
     })
 }
 

@@ -25,11 +25,14 @@ use super::confinement::{filter_problems, filter_status};
 use super::forward::{call_coordinator, relay};
 use super::routes::Routes;
 use super::transactions::TransactionStatus;
+use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError};
 use crate::Config;
 use crate::console::databases;
 use crate::console::statistics::unreachable;
-use crate::health::{Certificate, Credentials, Facts, Marker, Problem, Service, Tracker};
+use crate::health::{
+    Certificate, Credentials, Facts, Marker, Problem, Service, Tracker, Workloads,
+};
 
 mod figures;
 mod record;
@@ -96,12 +99,14 @@ struct StatusResponse {
     status: Status,
     problems: Vec<Problem>,
     router: serde_json::Value,
+    users: Vec<UserStatus>,
 }
 
 /// Returns the cluster status, with this router's own measurements added.
 async fn status(
     State(api): State<Api>,
     Extension(rights): Extension<Rights>,
+    Extension(user): Extension<UserId>,
     query: Result<Query<StatusQuery>, QueryRejection>,
 ) -> Result<Json<StatusResponse>, HttpError> {
     let Query(StatusQuery { count }) =
@@ -122,7 +127,8 @@ async fn status(
     let mut problems = problems(&api, Some(&status)).await;
     filter_status(&mut status, rights);
     filter_problems(&mut problems, rights);
-    Ok(Json(StatusResponse { status, problems, router }))
+    let users = users::list(&api, user, rights).await;
+    Ok(Json(StatusResponse { status, problems, router, users }))
 }
 
 /// Returns the cluster status. With `recount`, small shards count their keys exactly. All other
@@ -282,12 +288,32 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
                 .first()
                 .cloned(),
             memory: shard_api::memory_usage(),
+            workloads: workloads(api),
         },
         url: &memory.url,
         uptime: memory.started_at.elapsed(),
         now_ms: SystemClock::new().unix_ms(),
     };
     let problems = memory.problems.lock().update(&facts);
-    *api.0.router.metrics.problems.lock() = problems.iter().map(|problem| problem.kind).collect();
+    let kinds = problems.iter().map(|problem| problem.kind).collect();
+    let earlier = std::mem::replace(&mut *api.0.router.metrics.problems.lock(), kinds);
+    // Shards know no names, so the cause of these is in no other log.
+    for problem in problems.iter().filter(|it| it.kind.names_user() && !earlier.contains(&it.kind))
+    {
+        tracing::warn!("{} {}", problem.summary, problem.remedy);
+    }
     problems
+}
+
+fn workloads(api: &Api) -> Workloads {
+    let mut workloads =
+        Workloads { router: api.0.router.supervisor.workload(), ..Workloads::default() };
+    for (name, shard) in api.statistics().iter().filter(|(_, it)| !it.activity.workload.is_empty())
+    {
+        workloads.shards.insert(name.clone(), shard.activity.workload.clone());
+    }
+    if !workloads.shards.is_empty() || !workloads.router.is_empty() {
+        workloads.user_names = api.0.accounts.names();
+    }
+    workloads
 }

@@ -1,8 +1,11 @@
 //! Pure. The requests and responses that workers exchange. Between routers, they travel as JSON.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::filter::ClientFilter;
+use crate::metrics::users::UserLoad;
 
 /// Maximum size of the reply to CLIENT LIST, in bytes. JSON at most doubles it, which stays within
 /// the size of a relayed message.
@@ -22,6 +25,12 @@ pub(crate) enum Request {
     /// Starts or continues to send all commands to a monitor. The response counts the workers that
     /// have failed to do so.
     Monitor { client: u64 },
+    /// Aborts and counts the long scripts of transactions, or only those of one user.
+    KillScripts { user: Option<u32> },
+    /// Sets `slowlog-log-slower-than`, in microseconds.
+    SetSlowThreshold(i64),
+    /// Asks for the load of each user.
+    Users,
 }
 
 /// A message for the worker of one client.
@@ -48,7 +57,7 @@ impl Request {
         let content_bytes = match self {
             Self::Deliver { message, .. } => message.n_bytes(),
             Self::List(filter) | Self::Kill { filter, .. } => filter.n_bytes(),
-            Self::Monitor { .. } => 0,
+            _ => 0,
         };
         REQUEST_OVERHEAD_BYTES + content_bytes
     }
@@ -67,7 +76,7 @@ impl ClientMessage {
 }
 
 /// The merged responses of any number of workers.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Response {
     /// What is counted depends on the request.
     pub(crate) count: usize,
@@ -75,6 +84,9 @@ pub(crate) struct Response {
     pub(crate) lines: Option<String>,
     /// Whether some worker has not responded. It may still have executed the request.
     pub(crate) is_partial: bool,
+    /// The answer to [`Request::Users`], by the ID of the user.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) users: BTreeMap<u32, UserLoad>,
 }
 
 impl Default for Response {
@@ -85,7 +97,7 @@ impl Default for Response {
 
 impl Response {
     pub(crate) const fn count(count: usize) -> Self {
-        Self { count, lines: Some(String::new()), is_partial: false }
+        Self { count, lines: Some(String::new()), is_partial: false, users: BTreeMap::new() }
     }
 
     /// Stands in for a response that has not arrived.
@@ -101,9 +113,10 @@ impl Response {
         }
     }
 
-    pub(super) fn merge(mut self, other: &Self) -> Self {
+    pub(crate) fn merge(mut self, other: &Self) -> Self {
         self.count = self.count.saturating_add(other.count);
         self.is_partial |= other.is_partial;
+        other.users.iter().for_each(|(user, load)| self.users.entry(*user).or_default().add(load));
         match &other.lines {
             Some(lines) => self.push_lines(lines),
             None => self.lines = None,

@@ -25,6 +25,7 @@ mod http;
 mod keys;
 mod kubernetes;
 mod local;
+mod long_requests;
 mod loss;
 mod memory;
 mod pipeline;

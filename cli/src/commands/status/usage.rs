@@ -1,8 +1,9 @@
-//! Pure. The parts of `ringkv status` that show what the databases and the hosts use.
+//! Pure. The parts of `ringkv status` that show what the databases, users and hosts use.
 
 use std::collections::BTreeMap;
 
 use rebalance::Status;
+use router::UserStatus;
 
 use crate::output::humanize;
 
@@ -21,6 +22,20 @@ pub(super) fn database_table(status: &Status) -> Option<String> {
     });
     let rows: Vec<_> = rows.collect();
     let header = ["database", "keys", "bytes", "commands/s", "eviction", "evicted", "colocated"];
+    (!rows.is_empty()).then(|| humanize::table(&header, &rows))
+}
+
+/// Renders the users, if the router lists any.
+pub(super) fn user_table(users: &[UserStatus]) -> Option<String> {
+    let rows = Vec::from_iter(users.iter().map(|UserStatus { name, load }| {
+        vec![
+            name.clone(),
+            humanize::count(load.connections),
+            humanize::count(load.commands_per_second.ceil() as u64),
+            format!("{:.1}", load.execution_seconds_per_second * 1_000.0),
+        ]
+    }));
+    let header = ["user", "connections", "commands/s", "execution ms/s"];
     (!rows.is_empty()).then(|| humanize::table(&header, &rows))
 }
 

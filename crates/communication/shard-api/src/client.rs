@@ -11,6 +11,7 @@ use bytes::Bytes;
 use net::Tls;
 use net::http::{HttpClient, HttpError, url_of};
 use ring::{RangeSet, RingDocument};
+use router_protocol::workload::{Cancellation, Workload};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
@@ -109,6 +110,16 @@ impl ShardClient {
     /// Asks whether a shard is working on a long command, such as a script (`GET /busy`).
     pub async fn is_busy(&self, address: &str) -> Result<bool, ClientError> {
         self.send(address, Method::GET, "admin/v1/busy", Bytes::new()).await
+    }
+
+    /// Asks which requests delay the others (`GET /workload`). Release 0.4.0 lacks this.
+    pub async fn workload(&self, address: &str) -> Result<Workload, ClientError> {
+        self.send(address, Method::GET, "admin/v1/workload", Bytes::new()).await
+    }
+
+    /// Stops work on a shard, and returns the number of aborted scripts (`POST /cancel`).
+    pub async fn cancel(&self, address: &str, work: &Cancellation) -> Result<usize, ClientError> {
+        self.send(address, Method::POST, "admin/v1/cancel", encode(address, work)?).await
     }
 
     /// Fetches the ring document that a shard has recorded (`GET /ring`).

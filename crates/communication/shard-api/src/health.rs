@@ -66,6 +66,10 @@ pub enum Kind {
     Restoring,
     /// Commands keep failing, and no other problem explains it.
     CommandsFailing,
+    /// Long scripts or commands keep a shard from serving others.
+    ShardBlocked,
+    /// A user's scripts keep reaching the time limit, and have a shorter one for now.
+    ScriptsLimited,
     /// A shard cannot read some of its files.
     DataUnreadable,
     /// A replica's data differs from its leader's.
@@ -117,7 +121,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 31] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -125,6 +129,8 @@ impl Kind {
         Self::DiskFull,
         Self::Restoring,
         Self::CommandsFailing,
+        Self::ShardBlocked,
+        Self::ScriptsLimited,
         Self::DataUnreadable,
         Self::ReplicaDiverged,
         Self::CertificateExpired,
@@ -163,10 +169,16 @@ impl Kind {
         )
     }
 
+    /// Whether the remedy names a user and their script, which only an admin may see.
+    pub const fn names_user(self) -> bool {
+        matches!(self, Self::ShardBlocked | Self::ScriptsLimited)
+    }
+
     /// How serious a problem of this kind is.
     pub const fn severity(self) -> Severity {
         match self {
-            Self::DataUnreadable
+            Self::ShardBlocked
+            | Self::DataUnreadable
             | Self::ReplicaDiverged
             | Self::CertificateExpired
             | Self::ClusterDeleted => Severity::Critical,

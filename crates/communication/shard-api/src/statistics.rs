@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use capacity::MemoryUsage;
+use router_protocol::workload::Workload;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a list of hot keys or large keys.
@@ -27,6 +28,9 @@ pub struct Activity {
     /// An upper bound on each reachable follower's lag in milliseconds, by host. It is 0 for a
     /// follower that is in sync while there are no writes.
     pub lag_ms: BTreeMap<String, u64>,
+    /// The requests that delay the others.
+    #[serde(skip_serializing_if = "Workload::is_empty")]
+    pub workload: Workload,
 }
 
 /// A shard's recent load and its evictions in one database.

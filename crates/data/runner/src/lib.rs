@@ -14,6 +14,7 @@ mod local_interpreter;
 mod rehearsal;
 mod request;
 mod script;
+mod supervisor;
 mod time_limit;
 
 pub use attempt::{Found, attempt};
@@ -28,4 +29,5 @@ pub use rehearsal::{
 };
 pub use request::{Body, Request};
 pub use script::Scripts;
+pub use supervisor::{Requester, Supervisor};
 pub use time_limit::TimeLimit;

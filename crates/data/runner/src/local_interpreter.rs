@@ -5,9 +5,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use scripting::Interpreter;
+use scripting::{Interpreter, Progress};
 
 thread_local! {
     static IDLE: RefCell<BTreeMap<u64, Box<Interpreter>>> = const { RefCell::new(BTreeMap::new()) };
@@ -18,12 +19,13 @@ thread_local! {
 #[derive(Debug)]
 pub(crate) struct LocalInterpreter {
     id: u64,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl Default for LocalInterpreter {
     fn default() -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-        Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed) }
+        Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), progress: Arc::default() }
     }
 }
 
@@ -35,7 +37,7 @@ impl LocalInterpreter {
     ) -> Result<T, String> {
         let mut interpreter = match self.take() {
             Some(interpreter) => interpreter,
-            None => Box::new(Interpreter::new()?),
+            None => Box::new(Interpreter::with_progress(Arc::clone(&self.progress))?),
         };
         let result = body(&mut interpreter);
         IDLE.with_borrow_mut(|idle| idle.insert(self.id, interpreter));

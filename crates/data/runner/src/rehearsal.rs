@@ -29,7 +29,7 @@ use planted::Bug;
 use resp::Command;
 use resp::redis::Reply;
 use ring::Point;
-use shell::clock::thread_time;
+use shell::clock::{since_boot, thread_time};
 use shell::rng::SplitMix64;
 use store::RecordKey;
 use transactions::{Extent, Write};
@@ -341,7 +341,10 @@ impl Rehearsal {
         if let Some(fetch) = fetch {
             view.wait_with(fetch);
         }
+        scripts.requester = request.requester;
+        let started = since_boot();
         let result = view.execute(scripts);
+        request.add_execution_time(since_boot().saturating_sub(started));
         let View { misses, time, tracked, .. } = view;
         let time = result.is_ok().then_some(time);
         if result.is_err() {

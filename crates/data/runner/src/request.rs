@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use commands::CommandError;
 use resp::Command;
@@ -17,6 +19,7 @@ use store::RecordKey;
 use crate::call::{Call, INVALID, collect_keys};
 use crate::libraries::LibrarySource;
 use crate::limits::Limits;
+use crate::supervisor::Requester;
 
 const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later command of the \
     pipeline has already used; it was not applied; send it again, list all its keys in KEYS, or \
@@ -49,7 +52,7 @@ impl Body {
 }
 
 /// A request that has been parsed and hashed, once for all its attempts.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Request {
     hash: KeyHash,
     body: Body,
@@ -66,6 +69,10 @@ pub struct Request {
     pub cluster_version: ClusterVersion,
     /// Whether to report the keys that its scripts read, because the client caches the result.
     pub is_tracked: bool,
+    /// Who has sent it.
+    pub requester: Requester,
+    /// The nanoseconds that its rehearsals have taken so far.
+    execution_nanos: AtomicU64,
 }
 
 impl Request {
@@ -83,6 +90,8 @@ impl Request {
             catalog: None,
             cluster_version: ClusterVersion::NEWEST,
             is_tracked: false,
+            requester: Requester::default(),
+            execution_nanos: AtomicU64::new(0),
         };
         if let Err(error) = request.parse_commands() {
             request.keys.clear();
@@ -122,6 +131,15 @@ impl Request {
 
     pub(crate) fn library_source(&self) -> LibrarySource<'_> {
         self.catalog.as_deref().map_or(LibrarySource::Unavailable, LibrarySource::Catalog)
+    }
+
+    /// The time that all its rehearsals have taken so far.
+    pub fn execution_time(&self) -> Duration {
+        Duration::from_nanos(self.execution_nanos.load(Relaxed))
+    }
+
+    pub(crate) fn add_execution_time(&self, time: Duration) {
+        self.execution_nanos.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
     }
 
     /// The hash function of the request's database.

@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, check_key_length, lookup, missing_feature};
@@ -19,6 +21,7 @@ use crate::call::{Call, collect_keys};
 use crate::libraries::LibraryCache;
 use crate::limits::Limits;
 use crate::local_interpreter::LocalInterpreter;
+use crate::supervisor::{Requester, Source, Supervisor};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -31,6 +34,9 @@ const MAX_SEARCHED_KEYS: usize = 16;
 pub struct Scripts {
     interpreter: LocalInterpreter,
     libraries: LibraryCache,
+    supervisor: Arc<Supervisor>,
+    /// Who has sent the next script.
+    pub requester: Requester,
 }
 
 /// The state of one script invocation.
@@ -39,11 +45,23 @@ struct Run<'a, B> {
     declared_keys: &'a [RecordKey],
     limits: Limits,
     read_only: bool,
+    /// The limit of a script that has recently run out of time.
+    short_limit: Option<Duration>,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
 }
 
 impl Scripts {
+    /// Creates a runner whose scripts are subject to `supervisor`.
+    pub fn new(supervisor: Arc<Supervisor>) -> Self {
+        Self {
+            interpreter: LocalInterpreter::default(),
+            libraries: LibraryCache::default(),
+            supervisor,
+            requester: Requester::default(),
+        }
+    }
+
     /// Runs an EVAL or an FCALL. If an error [aborts](CommandError::aborts), staged writes must be
     /// dropped.
     pub fn run(
@@ -61,8 +79,9 @@ impl Scripts {
                 let [keys, arguments] = split_words(command, "ERR Bad number of keys provided")?;
                 let read_only = is_read_only(spec, Some(function.is_read_only()))?;
                 let function = FunctionCall { library: &library, function, keys, arguments };
-                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
-                    interpreter.call_function(&function, max_bytes, host)
+                let source = Source::Function(Bytes::copy_from_slice(name));
+                self.interpret(call, source, read_only, backend, limits, |lua, max_bytes, host| {
+                    lua.call_function(&function, max_bytes, host)
                 })
             }
             _ => {
@@ -71,8 +90,9 @@ impl Scripts {
                 let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(&text));
                 let read_only = is_read_only(spec, no_writes)?;
                 let script = Script { text: &text, keys, arguments };
-                self.interpret(call, read_only, backend, limits, |interpreter, max_bytes, host| {
-                    interpreter.run(&script, max_bytes, host)
+                let source = Source::Script(text.clone());
+                self.interpret(call, source, read_only, backend, limits, |lua, max_bytes, host| {
+                    lua.run(&script, max_bytes, host)
                 })
             }
         }
@@ -82,11 +102,17 @@ impl Scripts {
     fn interpret(
         &mut self,
         Call { keys, .. }: Call<'_>,
+        source: Source,
         read_only: bool,
         backend: &mut impl Backend,
         limits: Limits,
         body: impl FnOnce(&mut Interpreter, usize, &mut dyn Host) -> Result<Reply, String>,
     ) -> Result<Reply, CommandError> {
+        let max_time = limits.max_transaction_time;
+        let script =
+            self.supervisor.start_script(self.requester, source, &self.interpreter.progress)?;
+        let short_limit = script.short_limit.filter(|limit| *limit < max_time);
+        let max_time = short_limit.unwrap_or(max_time);
         let heap_bytes = limits.max_script_bytes();
         // A reply exists beside the heap, whether it is converted to Lua values or from them.
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
@@ -96,10 +122,11 @@ impl Scripts {
             declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only,
+            short_limit,
             aborted: None,
         };
         let outcome = self.interpreter.with(|interpreter| {
-            interpreter.set_time_limit(limits.max_transaction_time);
+            interpreter.set_time_limit(max_time);
             interpreter.set_memory_limit(heap_bytes);
             if let Some(seed) = run.backend.script_seed() {
                 interpreter.seed(seed);
@@ -112,7 +139,10 @@ impl Scripts {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }
             Ok(reply) => Ok(reply),
-            Err(text) => Err(run.aborted.unwrap_or_else(|| CommandError::limit(text))),
+            Err(text) => match run.aborted.unwrap_or_else(|| CommandError::limit(text)) {
+                error @ CommandError::Limit(_) => Err(script.abort(max_time, short_limit, error)),
+                error => Err(error),
+            },
         }
     }
 }
@@ -143,7 +173,8 @@ fn is_read_only(spec: &CommandSpec, no_writes: Option<bool>) -> Result<bool, &'s
 
 impl<B: Backend> Host for Run<'_, B> {
     fn time_limit(&self) -> Option<Duration> {
-        Some(self.backend.max_time())
+        let max_time = self.backend.max_time();
+        Some(self.short_limit.map_or(max_time, |limit| limit.min(max_time)))
     }
 
     fn call(&mut self, command: Command) -> Result<Reply, String> {

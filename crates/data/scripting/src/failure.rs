@@ -9,6 +9,8 @@ use crate::limits::{
 pub(crate) enum Abort {
     #[error("the script ran for too long")]
     Time,
+    #[error("Script killed by user request")]
+    Killed,
     #[error(
         "not enough memory for the script ({} MiB, and {} MiB for one string or command)",
         MAX_MEMORY_BYTES >> 20,

@@ -4,6 +4,7 @@ mod functions;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use crate::failure::Abort;
 use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
 use crate::meter::{DEFAULT_TIME_LIMIT, Meter};
+use crate::progress::Progress;
 use crate::source::{compile, tail_call_line};
 use functions::LoadedLibraries;
 
@@ -81,15 +83,23 @@ impl Interpreter {
     /// # Errors
     /// Returns the text of the error reply if the interpreter cannot allocate its initial memory.
     pub fn new() -> Result<Self, String> {
-        Self::start().map_err(|error| format!("ERR scripts cannot run: {error}"))
+        Self::with_progress(Arc::default())
     }
 
-    fn start() -> mlua::Result<Self> {
+    /// Like [`Self::new`], for scripts that report to `progress`, which the caller resets.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn with_progress(progress: Arc<Progress>) -> Result<Self, String> {
+        Self::start(progress).map_err(|error| format!("ERR scripts cannot run: {error}"))
+    }
+
+    fn start(progress: Arc<Progress>) -> mlua::Result<Self> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         // Use full collections, because incremental ones cannot keep up with long strings.
         lua.gc_set_step_multiplier(0);
-        let meter = Rc::new(Meter::new());
+        let meter = Rc::new(Meter::new(progress));
         let sandbox = library::install(&lua, &meter)?;
         // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.
         let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
@@ -163,7 +173,8 @@ impl Interpreter {
             matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
         let memory_limit = self.meter.max_memory_bytes();
         if may_have_leaked || !self.release_memory() {
-            *self = Self { time_limit: self.time_limit, ..Self::new()? };
+            let progress = Arc::clone(self.meter.progress());
+            *self = Self { time_limit: self.time_limit, ..Self::with_progress(progress)? };
             self.set_memory_limit(memory_limit);
         }
         match outcome {

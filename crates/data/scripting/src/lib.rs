@@ -13,6 +13,7 @@ mod limits;
 mod meter;
 mod number;
 mod pattern;
+mod progress;
 mod source;
 
 #[cfg(test)]
@@ -26,6 +27,7 @@ use resp::redis::Reply;
 pub use interpreter::{FunctionCall, Interpreter, Script, load_libraries};
 pub use limits::MAX_MEMORY_BYTES;
 pub use meter::DEFAULT_TIME_LIMIT;
+pub use progress::Progress;
 pub use source::{check, is_read_only};
 
 /// Executes the commands that a script issues.

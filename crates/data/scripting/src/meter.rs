@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
@@ -12,6 +13,7 @@ use shell::clock::thread_time;
 
 use crate::failure::Abort;
 use crate::limits::MAX_MEMORY_BYTES;
+use crate::progress::Progress;
 
 /// The default limit on CPU time, which does not advance while a process is paused or descheduled.
 pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -48,6 +50,8 @@ pub(crate) struct Timer {
     elapsed: Duration,
     /// The thread's CPU time at the first sample.
     first_cpu_time: Option<Duration>,
+    /// The CPU time at the latest sample, or the equivalent of the elapsed time if that is more.
+    used: Duration,
 }
 
 impl Timer {
@@ -58,6 +62,7 @@ impl Timer {
             last_sample: now,
             elapsed: Duration::ZERO,
             first_cpu_time: None,
+            used: Duration::ZERO,
         }
     }
 
@@ -71,6 +76,7 @@ impl Timer {
         let cpu_time = cpu_time();
         let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
         shell::busy::report(used);
+        self.used = used.max(self.elapsed / ELAPSED_TIME_FACTOR);
         let max_elapsed = self.max_cpu_time.max(self.initial_limit) * ELAPSED_TIME_FACTOR;
         used > self.max_cpu_time || self.elapsed > max_elapsed
     }
@@ -83,16 +89,22 @@ pub(crate) struct Meter {
     n_unchecked_steps: Cell<usize>,
     hook_interval: Cell<usize>,
     max_memory_bytes: Cell<usize>,
+    progress: Arc<Progress>,
 }
 
 impl Meter {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(progress: Arc<Progress>) -> Self {
         Self {
             timer: RefCell::new(Timer::new(DEFAULT_TIME_LIMIT, Instant::now())),
             n_unchecked_steps: Cell::new(0),
             hook_interval: Cell::new(0),
             max_memory_bytes: Cell::new(MAX_MEMORY_BYTES),
+            progress,
         }
+    }
+
+    pub(crate) const fn progress(&self) -> &Arc<Progress> {
+        &self.progress
     }
 
     /// Resets the timer for the next script.
@@ -113,7 +125,15 @@ impl Meter {
     }
 
     pub(crate) fn check_time(&self) -> Result<(), Abort> {
-        let is_expired = self.timer.borrow_mut().is_expired(Instant::now(), thread_time);
+        let now = Instant::now();
+        let mut timer = self.timer.borrow_mut();
+        let is_expired = timer.is_expired(now, thread_time);
+        if timer.last_sample == now {
+            self.progress.record(timer.used);
+        }
+        if self.progress.is_killed() {
+            return Err(Abort::Killed);
+        }
         if is_expired { Err(Abort::Time) } else { Ok(()) }
     }
 

@@ -73,7 +73,9 @@ pub use server::{execute_acl, execute_server_command, time_reply};
 pub use server_info::{
     CommandLatency, CommandStats, InfoFields, ProcessUsage, Sampler, ServerInfo,
 };
-pub use slow_log::{MAX_SLOW_COMMANDS, SLOW_THRESHOLD, SlowCommand, SlowLog};
+pub use slow_log::{
+    DEFAULT_SLOW_THRESHOLD_MICROS, MAX_SLOW_COMMANDS, SLOW_THRESHOLD_SETTING, SlowCommand, SlowLog,
+};
 pub use subcommands::subcommand_help;
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, may_be_queued};

@@ -20,6 +20,7 @@ const ALONE: u8 = 1 << 2;
 const DIGESTS: u8 = 1 << 3;
 const NO_TOUCH: u8 = 1 << 4;
 const CONFINED: u8 = 1 << 5;
+const NO_LOOP: u8 = 1 << 7;
 
 /// The client's user and settings at the time when the router accepted its command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,8 +42,10 @@ pub struct Header {
     pub database: u8,
     /// Who has sent the request.
     pub caller: Caller,
-    /// The ID of a client that wants no invalidations for its own writes, or 0.
-    pub origin: u64,
+    /// The ID of the client, or 0.
+    pub client: u64,
+    /// Whether the client wants no invalidations for its own writes.
+    pub is_no_loop: bool,
     /// The point by which the request was routed. Only the two flags below refer to it.
     pub point: Point,
     /// Whether the point is that of the command's only key, which then need not be hashed again.
@@ -63,13 +66,20 @@ impl Header {
         Self {
             database,
             caller,
-            origin: 0,
+            client: 0,
+            is_no_loop: false,
             point: Point::MIN,
             is_key_point: false,
             has_digests: false,
             is_independent: false,
             is_alone: false,
         }
+    }
+
+    /// The ID of the client if it wants no invalidations for its own writes, and otherwise 0.
+    #[inline]
+    pub const fn origin(&self) -> u64 {
+        if self.is_no_loop { self.client } else { 0 }
     }
 
     /// Encodes the header. All numbers are little-endian.
@@ -80,6 +90,7 @@ impl Header {
             | flag(self.is_independent, INDEPENDENT)
             | flag(self.is_alone, ALONE)
             | flag(self.has_digests, DIGESTS)
+            | flag(self.is_no_loop, NO_LOOP)
             | flag(self.caller.is_no_touch, NO_TOUCH)
             | flag(self.caller.databases.is_some(), CONFINED);
         let databases = self.caller.databases.map_or(0, DatabaseSet::bits);
@@ -87,7 +98,7 @@ impl Header {
         bytes[..3].copy_from_slice(&[MARKER, flags, self.database]);
         bytes[3..5].copy_from_slice(&databases.to_le_bytes());
         bytes[5..9].copy_from_slice(&self.caller.user.to_le_bytes());
-        bytes[9..17].copy_from_slice(&self.origin.to_le_bytes());
+        bytes[9..17].copy_from_slice(&self.client.to_le_bytes());
         bytes[17..].copy_from_slice(&self.point.0.to_le_bytes());
         bytes
     }
@@ -103,7 +114,7 @@ impl Header {
         };
         let (databases, fields) = fields.split_first_chunk()?;
         let (user, fields) = fields.split_first_chunk()?;
-        let (origin, point) = fields.split_first_chunk()?;
+        let (client, point) = fields.split_first_chunk()?;
         let has = |flag: u8| flags & flag != 0;
         let databases = DatabaseSet::from_bits(u16::from_le_bytes(*databases));
         *input = rest;
@@ -114,7 +125,8 @@ impl Header {
                 databases: has(CONFINED).then_some(databases),
                 is_no_touch: has(NO_TOUCH),
             },
-            origin: u64::from_le_bytes(*origin),
+            client: u64::from_le_bytes(*client),
+            is_no_loop: has(NO_LOOP),
             point: Point(u128::from_le_bytes(*point.first_chunk()?)),
             is_key_point: has(KEY_POINT),
             has_digests: has(DIGESTS),
@@ -151,7 +163,8 @@ mod tests {
     fn full() -> Header {
         let databases = Some(DatabaseSet::from_bits(0x0102));
         Header {
-            origin: 7,
+            client: 7,
+            is_no_loop: true,
             point: Point(9),
             is_key_point: true,
             is_alone: true,
@@ -162,7 +175,7 @@ mod tests {
     #[test]
     fn the_wire_format_is_stable() {
         let expected =
-            [&b"\xff\x35\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15]].concat();
+            [&b"\xff\xb5\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15]].concat();
         assert_eq!(full().encode()[..], expected);
         let without_databases = Caller { databases: Some(DatabaseSet::EMPTY), ..Caller::default() };
         let other = Header::new(0, without_databases);

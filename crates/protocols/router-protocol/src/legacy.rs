@@ -6,7 +6,7 @@
 //! |---|---|
 //! | A preceding [`INDEPENDENT`] | `is_independent` |
 //! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
-//! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin` and `is_no_touch` |
+//! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
 //! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
 //! | A [`mark`] in each script and PUBSUB | `databases` |
 
@@ -34,7 +34,8 @@ pub struct Translated {
 
 /// Encodes everything in a header, apart from `is_independent`, into the request's frame.
 pub fn encode(header: &Header, frame: &Bytes) -> Bytes {
-    let Header { database, origin, caller, .. } = *header;
+    let Header { database, caller, .. } = *header;
+    let origin = header.origin();
     let request = if header.is_key_point { None } else { Command::from_frame(frame) };
     let marked = request.as_ref().and_then(|request| mark_request(request, caller.databases));
     let mut frame = marked.map_or_else(|| frame.clone(), Command::into_raw);
@@ -98,13 +99,15 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     let context = wrapper.arg(1).filter(|_| is_alone || wrapper.name_is("RINGKV.IN"))?;
     let mut parts = context.split(|byte| *byte == b'@');
     let database = u8::try_from(parse_integer(parts.next()?)?).ok()?;
-    let origin = parts.next().and_then(parse_number).unwrap_or(0);
+    let client = parts.next().and_then(parse_number).unwrap_or(0);
     let caller = Caller { is_no_touch: parts.next() == Some(b"T"), ..Caller::default() };
     let command = wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?;
     let spec = lookup(command.name())?;
     let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal)
         && !matches!(spec.id, Id::RingkvIn | Id::RingkvAlone);
-    is_allowed.then_some((Header { origin, is_alone, ..Header::new(database, caller) }, command))
+    let header =
+        Header { client, is_no_loop: client != 0, is_alone, ..Header::new(database, caller) };
+    is_allowed.then_some((header, command))
 }
 
 fn mark_request(request: &Command, databases: Option<DatabaseSet>) -> Option<Command> {

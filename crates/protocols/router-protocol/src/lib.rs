@@ -17,6 +17,7 @@
 pub mod alone;
 pub mod attempt;
 pub mod digests;
+pub mod execution;
 pub mod feed;
 mod handshake;
 mod header;
@@ -25,6 +26,7 @@ pub mod listing;
 pub mod notifications;
 pub mod overtaking;
 pub mod wakeup;
+pub mod workload;
 
 use std::borrow::Cow;
 

@@ -9,7 +9,7 @@ use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use ring::RangeSet;
 use router_protocol::{Header, attempt, parse_exec};
-use runner::{Call, Limits, Scripts, collect_keys};
+use runner::{Call, Limits, Requester, Scripts, collect_keys};
 use store::{BatchNo, RecordKey, Store};
 
 use super::backend::ShardBackend;
@@ -64,11 +64,17 @@ impl Executor {
         let spec = valid_spec(command).filter(|_| header.is_none_or(|it| !it.has_digests))?;
         let invocation = self.invocation(session, header, spec.id, Prefetch::NotStarted);
         let recording = self.start_recording(session, spec).ok()?;
-        let outcome = match spec.kind {
-            Kind::Read | Kind::Write => self.run_keyed(session, invocation, command, spec),
-            _ if spec.id == Id::RingkvExec => self.exec(session, invocation, command),
-            _ => return None,
-        };
+        let is_exec = spec.id == Id::RingkvExec;
+        if !is_exec && !matches!(spec.kind, Kind::Read | Kind::Write) {
+            return None;
+        }
+        let outcome = self.timed(invocation.requester, spec, command, |this| {
+            if is_exec {
+                this.exec(session, invocation, command)
+            } else {
+                this.run_keyed(session, invocation, command, spec)
+            }
+        });
         let finished = match outcome {
             Ok(CommandOutcome::Reply(reply, batch)) => (reply, batch),
             Err(NotRun::Failed(error)) => (error.into_reply(), 0),
@@ -97,9 +103,10 @@ impl Executor {
         };
         let limits = self.limits.per_request(header.caller.databases);
         let mut may_need_more = false;
+        let requester = Requester { user: header.caller.user, client: header.client };
         let outcome = self.transact(
             Effects::Discarded,
-            Invocation::new(header.database, Prefetch::NotStarted),
+            Invocation { requester, ..Invocation::new(header.database, Prefetch::NotStarted) },
             &RangeSet::default(),
             None,
             |transaction, guards, scripts| {

@@ -3,7 +3,7 @@
 
 use commands::CommandError;
 use ring::{DatabaseSet, RangeSet};
-use runner::Scripts;
+use runner::{Requester, Scripts};
 use store::{BatchNo, RecordKey};
 
 use super::reach::Reach;
@@ -32,6 +32,7 @@ pub(super) struct Invocation {
     pub(super) reach: Reach,
     /// The client that wants no invalidations for these writes, or 0.
     pub(super) origin: u64,
+    pub(super) requester: Requester,
     /// Whether the client has turned on CLIENT NO-TOUCH.
     pub(super) is_no_touch: bool,
     /// The databases to which the client's user is confined.
@@ -46,6 +47,7 @@ impl Invocation {
             prefetch,
             reach: Reach::Shard,
             origin: 0,
+            requester: Requester { user: 0, client: 0 },
             is_no_touch: false,
             databases: None,
         }
@@ -80,7 +82,7 @@ impl Executor {
     pub(super) fn transact<'keys, T>(
         &mut self,
         effects: Effects,
-        Invocation { database, prefetch, origin, is_no_touch, .. }: Invocation,
+        Invocation { database, prefetch, origin, requester, is_no_touch, .. }: Invocation,
         blocked_ranges: &RangeSet,
         traffic: impl IntoIterator<Item = &'keys [RecordKey]>,
         body: impl FnOnce(&mut Transaction<'_>, Guards<'_>, &mut Scripts) -> Result<T, NotRun>,
@@ -107,6 +109,7 @@ impl Executor {
         transaction.is_no_touch = is_no_touch;
         if effects != Effects::Direct {
             transaction.stage(limits.max_atomic_bytes);
+            scripts.requester = requester;
         }
 
         let mut result = body(&mut transaction, guards, scripts);

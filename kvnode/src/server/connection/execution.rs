@@ -140,6 +140,13 @@ impl Connection {
         } else if executor.has_open_writes() {
             thread.seal_soon();
         }
+        if let Some(time) = executor.take_execution_time()
+            && let CommandOutcome::Reply(_, batch) = outcome
+            && self.session.version >= Version::Headers
+            && self.session.header.is_some()
+        {
+            self.output.push(batch, executor.released_batch(), |out| time.encode(out));
+        }
         // A held or queued command would run before those in the input.
         if matches!(outcome, CommandOutcome::Reply(..)) && self.lookahead.is_empty() {
             let has_headers =

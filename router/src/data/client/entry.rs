@@ -58,6 +58,8 @@ pub(crate) struct Timing {
     pub(crate) command: Option<Id>,
     /// When the command was read, in microseconds since the thread started.
     pub(crate) read_at_micros: u64,
+    /// The execution time that has been reported for its parts so far.
+    pub(crate) execution_micros: u32,
 }
 
 /// Records why, and since when, a command has been waiting to be sent.

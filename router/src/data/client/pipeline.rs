@@ -311,7 +311,7 @@ mod tests {
                 sent: true,
                 pinned: None,
             };
-            let timing = Timing { command: Some(id), read_at_micros: 0 };
+            let timing = Timing { command: Some(id), ..Timing::default() };
             pipeline.push(Protocol::Resp2, (0, Caller::default()), 0, work, timing);
         }
         pipeline.delays_publishing(1)

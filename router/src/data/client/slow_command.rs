@@ -1,19 +1,65 @@
-//! Pure. Reconstructs a client's command from its pipeline entry, for the slow log.
+//! Shell. Accounts for the execution time of a client's commands, and logs the slow ones.
+
+use std::time::Duration;
 
 use resp::Command;
 use resp::commands::Id;
-use resp::redis::script_sha;
+use resp::redis::{DATABASES, SlowCommand, script_sha};
 
+use super::Client;
 use super::entry::Work;
 
+impl Client {
+    /// Records the execution time of a command, or of one of its parts. `charged` is the time that
+    /// counts for its user, which is more if it stands for other commands too.
+    #[cold]
+    pub(crate) fn record_execution(&self, sequence: u64, time: Duration, charged: Duration) {
+        let state = &mut *self.state.borrow_mut();
+        // Commands in the reserved databases are the cluster's own, not its clients'.
+        if state.session.database() >= DATABASES {
+            return;
+        }
+        let thread = &state.thread;
+        let user = state.session.user_id();
+        thread.counters.users.0.lock().entry(user).or_default().execution_time += charged;
+        let position = state.pipeline.position_of(sequence);
+        // The command has left the pipeline if its client was disconnected.
+        let is_pending = position < state.pipeline.len();
+        let Some(entry) = is_pending.then(|| state.pipeline.entry(position)).flatten() else {
+            return;
+        };
+        let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        entry.timing.execution_micros = entry.timing.execution_micros.saturating_add(micros);
+        let duration = Duration::from_micros(entry.timing.execution_micros.into());
+        if !thread.router.is_slow(duration) {
+            return;
+        }
+        let Some(command) = reconstruct(entry.timing.command, &entry.work) else { return };
+        let finished_at = Duration::from_millis(thread.clock.unix_ms());
+        thread.router.metrics.latency_monitor.lock().record(finished_at, duration);
+        thread.router.metrics.slow_log.lock().record(SlowCommand {
+            id: (state.session.id(), sequence),
+            finished_at,
+            duration,
+            command,
+            client: state.session.client_address().to_owned(),
+            client_name: state.session.name().clone(),
+            user: state.session.user_name().to_owned(),
+            database: entry.database,
+        });
+    }
+}
+
 /// The command `id` that `work` was planned from, if it is still available.
-pub(super) fn reconstruct(id: Option<Id>, work: &Work) -> Option<Command> {
+fn reconstruct(id: Option<Id>, work: &Work) -> Option<Command> {
     let command = match work {
         Work::One { frame, .. } => Command::from_frame(frame)?,
         Work::Gather(gather) => gather.command(),
         Work::Spanning(spanning) => spanning.command(),
         Work::Walk(_) if id == Some(Id::Script) => Command::new(&["SCRIPT", "FLUSH"]),
-        Work::Walk(walk) => Command::new(&[walk.name()]),
+        Work::Walk(walk) => Command::new(&Vec::from_iter(
+            [walk.name().as_bytes()].into_iter().chain(walk.pattern()),
+        )),
         Work::Blocking(blocking) => blocking.command.clone(),
         Work::Done(_) | Work::Task(_) | Work::Lookup { .. } => return None,
     };

@@ -1,24 +1,29 @@
-//! Shell. The commands that concern the clients of all routers: CLIENT LIST, KILL and UNBLOCK, and
-//! MONITOR.
+//! Shell. The commands that concern the clients of all routers: CLIENT LIST, KILL and UNBLOCK,
+//! SCRIPT KILL, MONITOR, and setting the threshold of the slow log.
 
 use std::borrow::Cow;
 use std::rc::{Rc, Weak};
 
 use resp::Command;
 use resp::commands::{Role, arity_error};
-use resp::redis::{NOT_AN_INTEGER, Reply, Session, parse_integer};
+use resp::redis::{NOT_AN_INTEGER, Reply, SLOW_THRESHOLD_SETTING, Session, parse_integer};
 use ring::Feature;
+use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use crate::data::cancellation::cancel_on_shards;
 use crate::data::client::{Client, Connection, DeferredReply};
 use crate::data::monitors::{MAX_MONITORS, RENEWAL_INTERVAL};
 use crate::data::thread::Thread;
+use crate::data::worker::Worker;
 use crate::peers::filter::ClientFilter;
-use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request};
+use crate::peers::message::{ClientMessage, MAX_LIST_BYTES, Receipt, Request, Response};
 
 const NOT_UPGRADED: &str = "other routers can be reached once every shard and router has been \
     upgraded; finish the upgrade";
+
+const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 
 /// The work that yields a command's reply, or the text of an immediate error.
 type Plan = Result<DeferredReply, Cow<'static, str>>;
@@ -60,6 +65,42 @@ pub(super) fn kill_clients(command: &Command, session: &Session, thread: &Rc<Thr
             _ => Ok(Reply::count(count)),
         }
     }))
+}
+
+/// Plans SCRIPT KILL or FUNCTION KILL. Only an admin can kill the scripts of other users.
+pub(super) fn kill_scripts(session: &Session, worker: &Worker) -> DeferredReply {
+    let user = (session.role() < Role::Admin).then(|| session.user_id());
+    let thread = Rc::clone(&worker.thread);
+    let on_shards =
+        cancel_on_shards(Cancellation::Scripts { user }, &worker.table(), &thread.config);
+    Box::pin(async move {
+        let on_routers = ask_routers(Request::KillScripts { user }, &thread);
+        let (on_shards, on_routers) = tokio::join!(on_shards, on_routers);
+        match (on_shards.count, on_routers.count, on_shards.is_partial) {
+            (0, 0, false) => Err(NOT_BUSY.into()),
+            (0, 0, true) => Err(format!("{NOT_BUSY} But some shard did not respond.").into()),
+            _ => Ok(Reply::Ok),
+        }
+    })
+}
+
+pub(super) fn sets_slow_threshold(command: &Command) -> bool {
+    command.len() == 4 && command.arg_is(1, "SET") && command.arg_is(2, SLOW_THRESHOLD_SETTING)
+}
+
+/// A router that does not respond keeps its threshold, like one that starts later.
+pub(super) fn set_slow_threshold(command: &Command, thread: &Rc<Thread>) -> Plan {
+    let micros = command.arg(3).and_then(parse_integer).ok_or(NOT_AN_INTEGER)?;
+    let thread = Rc::clone(thread);
+    Ok(Box::pin(async move {
+        ask_routers(Request::SetSlowThreshold(micros), &thread).await;
+        Ok(Reply::Ok)
+    }))
+}
+
+async fn ask_routers(request: Request, thread: &Thread) -> Response {
+    let deadline = Instant::now() + thread.config.peer_timeout();
+    thread.router.peers.request_since_0_5(request, thread.version.get(), deadline).await
 }
 
 pub(super) fn unblock_client(command: &Command, thread: &Rc<Thread>) -> Plan {

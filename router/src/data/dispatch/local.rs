@@ -12,7 +12,10 @@ use resp::redis::{
 };
 
 use super::DispatchContext;
-use super::diagnostics::{kill_clients, list_clients, start_monitor, unblock_client};
+use super::diagnostics::{
+    kill_clients, kill_scripts, list_clients, set_slow_threshold, sets_slow_threshold,
+    start_monitor, unblock_client,
+};
 use super::pubsub::unsubscribe_all;
 use super::tracking::{change_tracking, inspect_tracking, set_notifications, sets_notifications};
 use crate::PipelineOrder;
@@ -65,6 +68,8 @@ impl ClientState {
                 change_tracking(command, tracking.as_deref(), session, connection, ctx)
             }
             Id::Config if sets_notifications(command) => set_notifications(command, ctx.worker),
+            Id::Config if sets_slow_threshold(command) => set_slow_threshold(command, thread),
+            Id::Script | Id::Function => Ok(kill_scripts(session, ctx.worker)),
             Id::Config => Ok(plan_config(command, ctx.worker)?),
             Id::Cluster => {
                 Ok(plan_cluster(command, &self.discovery, session.database(), ctx.worker)?)

@@ -64,7 +64,7 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let &DispatchContext { client, worker, now } = self.ctx;
         let for_reads = self.in_flight.choose_read_connections(entry.writes());
-        let mut header = entry.header();
+        let mut header = Header { client: self.client_id, ..entry.header() };
         let PipelineEntry { work, wait, is_no_loop, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
@@ -78,7 +78,7 @@ impl<'a> Sender<'a> {
                 header.point = *point;
                 header.is_key_point = *scope == Scope::Key;
                 header.is_independent = self.in_flight.count() == 0;
-                header.origin = if *is_no_loop { self.client_id } else { 0 };
+                header.is_no_loop = *is_no_loop;
                 let to = self.start_request(0);
                 if *scope == Scope::Key {
                     upstream.send(&header, frame, to, *writes, now);
@@ -176,8 +176,9 @@ impl<'a> Sender<'a> {
     }
 
     /// Hands a request to the transaction service.
-    pub(super) fn submit(&mut self, request: Request) {
+    pub(super) fn submit(&mut self, mut request: Request) {
         let client_id = self.client_id;
+        request.requester.client = client_id;
         let to = self.start_request(0);
         let track = request.is_tracked.then(|| -> Track {
             let worker = Rc::clone(self.ctx.worker);
@@ -255,7 +256,8 @@ impl<'a> Sender<'a> {
         {
             blocking.path = if mode == Mode::Peek { Path::Peeks } else { Path::Shard };
             let caller = Caller { user: session.user_id(), databases, is_no_touch: false };
-            return self.send_to_shards(blocking, mode, waiter, Header::new(hash.database, caller));
+            let header = Header { client: self.client_id, ..Header::new(hash.database, caller) };
+            return self.send_to_shards(blocking, mode, waiter, header);
         }
         points().try_for_each(|point| connection(worker, point, false).map(drop))?;
         blocking.path = Path::Transaction;

@@ -5,13 +5,11 @@
 //! order, a run starts when nothing is in flight, and later commands wait until it has ended.
 //! In a strict pipeline, any commands for different slots form a run.
 
-use std::time::Duration;
-
-use resp::redis::{ErrorKind, SLOW_THRESHOLD};
+use resp::redis::ErrorKind;
 use runner::{Body, Request};
 
 use crate::commands::request::ClientRequest;
-use crate::data::client::{PipelineEntry, RequestOutcome, Routing, Timing};
+use crate::data::client::{PipelineEntry, RequestOutcome, Routing};
 use crate::data::transactions::Completion;
 use crate::data::upstream::Destination;
 use crate::data::worker::Worker;
@@ -26,14 +24,7 @@ pub(crate) fn deliver(to: &Destination, completion: Completion) -> bool {
         {
             RequestOutcome::Unknown(error)
         }
-        Completion::Ran(reply) => {
-            let duration = time_since_read(to);
-            if duration >= SLOW_THRESHOLD {
-                to.client.record_slow(to.sequence, duration);
-            }
-            RequestOutcome::Reply(reply.into())
-        }
-        Completion::Failed(error) => RequestOutcome::Reply(error.into()),
+        Completion::Ran(reply) | Completion::Failed(reply) => RequestOutcome::Reply(reply.into()),
         Completion::TooLarge(error) => RequestOutcome::TooLarge(error),
         Completion::Returned => RequestOutcome::Returned,
     };
@@ -55,13 +46,6 @@ pub(super) fn request_of(
     let hash = routing.key_hash(entry.database);
     let mut request = worker.transactions.request(hash, body, entry.caller.databases);
     request.is_tracked = entry.is_tracked;
+    request.requester.user = entry.caller.user;
     Some(request.with_catalog(|| worker.thread.scripts.functions.catalog()))
-}
-
-/// Zero for a command that is not timed, or whose client was disconnected.
-fn time_since_read(to: &Destination) -> Duration {
-    let state = to.client.state.borrow();
-    let timing = state.pipeline.find(to.sequence).map(|entry| entry.timing);
-    let Some(Timing { command: Some(_), read_at_micros }) = timing else { return Duration::ZERO };
-    Duration::from_micros(state.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros))
 }

@@ -306,7 +306,11 @@ pub(super) fn finish(
         }
         let replans = matches!(completion, Completion::TooLarge(_) | Completion::Returned);
         let client = match &entry.job.origin {
-            Origin::Client(to) => Some(Rc::clone(&to.client)),
+            Origin::Client(to) => {
+                let time = entry.job.request.execution_time();
+                to.client.record_execution(to.sequence, time, time);
+                Some(Rc::clone(&to.client))
+            }
             Origin::Worker(_) => None,
         };
         served.push((entry.client, client, replans));

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use receipts::Session;
 use ring::{Point, RingRange};
+use router_protocol::execution::ExecutionTime;
 use router_protocol::{Header, Version, legacy};
 use tokio::time::Instant;
 
@@ -89,6 +90,8 @@ pub(crate) struct Queue {
     n_queued: u64,
     /// How many of the pending requests the next reply overtakes.
     n_overtaken: usize,
+    /// What the shard has reported for the next reply.
+    pub(crate) execution_time: Option<ExecutionTime>,
     /// The start of the reply timeout. It restarts when input arrives, when a request enters an
     /// empty queue, and when bytes of the oldest pending request are written.
     last_progress_at: Instant,
@@ -108,6 +111,7 @@ impl Queue {
             written_bytes: 0,
             n_queued: 0,
             n_overtaken: 0,
+            execution_time: None,
             last_progress_at: now,
             has_received_bye: false,
             session: None,

@@ -1,12 +1,13 @@
 //! Shell. Matches the replies on a shard connection with their requests, and delivers them.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use resp::redis::SLOW_THRESHOLD;
 use resp::{PIECE_BYTES, ReplyDecoder};
+use router_protocol::execution::ExecutionTime;
 use router_protocol::wakeup::Wakeup;
-use router_protocol::{BYE, RangeRefusal, overtaking};
+use router_protocol::{BYE, RangeRefusal, Version, overtaking};
 
 use super::Upstream;
 use super::incoming::{Incoming, Source};
@@ -44,7 +45,9 @@ impl Upstream {
 
     fn on_notice(&self, notice: &[u8]) {
         let mut queue = self.queue.borrow_mut();
-        if let Some(n_overtaken) = overtaking::parse_notice(notice) {
+        if let Some(time) = ExecutionTime::parse(notice) {
+            queue.execution_time = Some(time);
+        } else if let Some(n_overtaken) = overtaking::parse_notice(notice) {
             queue.on_overtaking(n_overtaken);
         } else if let Some(Wakeup::Slot(slot)) = Wakeup::parse(notice) {
             self.lock_waiters.borrow_mut().on_wakeup(slot);
@@ -82,7 +85,10 @@ impl Upstream {
 
     #[inline]
     fn deliver(&self, mut outcome: RequestOutcome) -> io::Result<()> {
-        let request = self.queue.borrow_mut().pop().ok_or_else(unsolicited)?;
+        let mut queue = self.queue.borrow_mut();
+        let request = queue.pop().ok_or_else(unsolicited)?;
+        let time = queue.execution_time.take();
+        drop(queue);
         if let RequestOutcome::Reply(reply) = &outcome {
             let start = reply.start();
             let Some(to) = &request.destination else {
@@ -102,10 +108,15 @@ impl Upstream {
                 outcome = RequestOutcome::Retry(refusal.into());
             } else if request.is_dropped {
                 outcome = RequestOutcome::Dropped(reply.n_bytes());
+            } else if let Some(time) = time {
+                to.client.record_execution(to.sequence, time.0, time.weighted());
             } else {
-                let took = self.queue.borrow().latency(&request);
-                if took >= SLOW_THRESHOLD {
-                    to.client.record_slow(to.sequence, took);
+                // An older shard reports no times, so its latency has to do.
+                let is_older = self.welcome.get().version < Version::Headers;
+                let time =
+                    if is_older { self.queue.borrow().latency(&request) } else { Duration::ZERO };
+                if self.thread.router.is_slow(time) {
+                    to.client.record_execution(to.sequence, time, Duration::ZERO);
                 }
             }
         }

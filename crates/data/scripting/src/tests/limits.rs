@@ -124,7 +124,7 @@ fn conversions_stay_protected_where_a_finalizer_could_overflow_the_stack() {
     let lua = mlua::Lua::new();
     let limit = lua.create_function(|lua, ()| {
         lua.set_memory_limit(MAX_MEMORY_BYTES)?;
-        Meter::new().allocate(lua, 0, || lua.set_memory_limit(0))
+        Meter::new(Default::default()).allocate(lua, 0, || lua.set_memory_limit(0))
     });
     let text = "local limit = ... \
         local function at(depth) return depth == 0 and limit() or at(depth - 1) end \

@@ -9,8 +9,9 @@ use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
 use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
-    CommandResult, DATABASES, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER,
-    NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD, introspection, parse_integer, parse_timeout_ms,
+    CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS,
+    NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING, introspection,
+    parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -123,6 +124,9 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
         (b"set", words) if (2..words).any(|it| command.arg_is(it, "notify-keyspace-events")) => {
             Err("ERR only notify-keyspace-events can be set; send it alone, with its flags".into())
         }
+        (b"set", words) if (2..words).any(|it| command.arg_is(it, SLOW_THRESHOLD_SETTING)) => {
+            Err("ERR send slowlog-log-slower-than to a router, alone, with its value".into())
+        }
         (b"set" | b"rewrite", _) => {
             Err("ERR the configuration is fixed; restart with different options to change it"
                 .into())
@@ -139,6 +143,7 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
 fn settings(server_info: &ServerInfo) -> InfoFields {
     let fsync = server_info.appendfsync.map(|word| ("appendfsync", word.to_owned()));
     let (max_bytes, policy) = server_info.eviction();
+    let slow_threshold = server_info.slow_threshold_micros.unwrap_or(DEFAULT_SLOW_THRESHOLD_MICROS);
     let others = [
         ("appendonly", "yes".to_owned()),
         ("databases", DATABASES.to_string()),
@@ -149,7 +154,7 @@ fn settings(server_info: &ServerInfo) -> InfoFields {
         ("port", server_info.port.to_string()),
         ("proto-max-bulk-len", server_info.max_value_bytes.to_string()),
         ("save", String::new()),
-        ("slowlog-log-slower-than", SLOW_THRESHOLD.as_micros().to_string()),
+        (SLOW_THRESHOLD_SETTING, slow_threshold.to_string()),
         ("slowlog-max-len", MAX_SLOW_COMMANDS.to_string()),
         ("timeout", "0".to_owned()),
     ];

@@ -14,6 +14,8 @@ pub type InfoFields = Vec<(&'static str, String)>;
 pub struct ServerInfo {
     /// The wall clock, in microseconds since the Unix epoch.
     pub unix_micros: u64,
+    /// The threshold of the slow log, in microseconds. Only a router has one.
+    pub slow_threshold_micros: Option<i64>,
     /// The process ID.
     pub process_id: u32,
     /// The port on which RESP clients connect.

@@ -9,8 +9,10 @@ use super::{CommandResult, Reply, parse_integer};
 use crate::Command;
 use crate::commands::{arity_error, unknown_subcommand_error};
 
-/// Commands that take at least this long are logged. Matches Redis' default.
-pub const SLOW_THRESHOLD: Duration = Duration::from_millis(10);
+/// The setting for the execution time from which a command is logged, in microseconds.
+pub const SLOW_THRESHOLD_SETTING: &str = "slowlog-log-slower-than";
+/// Its default, as in Redis.
+pub const DEFAULT_SLOW_THRESHOLD_MICROS: i64 = 10_000;
 /// Maximum number of entries in the slow log.
 pub const MAX_SLOW_COMMANDS: usize = 128;
 /// Limits on the number of arguments stored per entry, and on the size of each.
@@ -22,8 +24,8 @@ const DEFAULT_COUNT: usize = 10;
 const HELP: &str = "\
 SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
 GET [<count>]
-    Return the most recent commands that took 10 ms or more to complete (default: 10, -1
-    means all).
+    Return the most recent commands whose execution took at least slowlog-log-slower-than
+    microseconds (default: 10, -1 means all).
 LEN
     Return the number of entries in the slow log.
 RESET
@@ -38,14 +40,14 @@ pub struct SlowLog {
     next: u64,
 }
 
-/// A slow command, or the part of a split command that went to one shard.
+/// A command whose execution was slow.
 #[derive(Clone, Debug)]
 pub struct SlowCommand {
     /// The connection ID, and the command's sequence number on that connection.
     pub id: (u64, u64),
     /// When the command finished, as time since the Unix epoch.
     pub finished_at: Duration,
-    /// How long the command took.
+    /// The execution time of all its parts so far.
     pub duration: Duration,
     /// The command as the client sent it.
     pub command: Command,
@@ -53,15 +55,18 @@ pub struct SlowCommand {
     pub client: String,
     /// The name that the client set.
     pub client_name: Bytes,
+    /// The name of the client's user.
+    pub user: String,
+    /// The command's database.
+    pub database: u8,
 }
 
 impl SlowLog {
-    /// Records a command, truncating long ones. Parts of a split command merge into one entry.
+    /// Records a command, truncating long ones. A split command keeps a single entry.
     pub fn record(&mut self, slow: SlowCommand) {
         if let Some((_, known)) = self.latest.iter_mut().find(|(_, known)| known.id == slow.id) {
-            let started_at = known.finished_at.saturating_sub(known.duration);
-            (known.duration, known.finished_at) =
-                (slow.finished_at.saturating_sub(started_at), slow.finished_at);
+            known.duration = slow.duration;
+            known.finished_at = slow.finished_at;
             return;
         }
         let command = truncated(&slow.command);
@@ -156,6 +161,8 @@ mod tests {
                 command: Command::new(words),
                 client: "1.2.3.4:5".to_owned(),
                 client_name: Bytes::from_static(b"me"),
+                user: "default".to_owned(),
+                database: 0,
             });
         };
         (0..200).for_each(|_| record(&["GET", "k"]));
@@ -177,7 +184,7 @@ mod tests {
             assert!(matches!(send(wrong), Reply::Error(_)), "{wrong}");
         }
         let (_, latest) = log.latest.front().cloned().unwrap();
-        log.record(SlowCommand { finished_at: Duration::from_secs(8), ..latest });
+        log.record(SlowCommand { duration: Duration::from_micros(1_012_345), ..latest });
         let latest = format!("{:?}", log.execute(&Command::new(&["SLOWLOG", "GET", "1"])));
         assert!(latest.contains("1012345"), "the second part adds one second: {latest}");
         let mut send = |line: &str| {

@@ -17,7 +17,7 @@ fn each_field_has_the_encoding_of_release_0_4() {
     let no_touch = Header::new(3, Caller { is_no_touch: true, ..Caller::default() });
     for (header, line, expected) in [
         (Header { database: 3, ..plain }, "GET k", "RINGKV.IN 3 GET k"),
-        (Header { origin: 77, ..plain }, "DEL k", "RINGKV.IN 0@77 DEL k"),
+        (Header { client: 77, is_no_loop: true, ..plain }, "DEL k", "RINGKV.IN 0@77 DEL k"),
         (no_touch, "GET k", "RINGKV.IN 3@0@T GET k"),
         (Header { is_alone: true, ..plain }, "DEL a b", "RINGKV.ALONE 0 DEL a b"),
         (confined, "EVAL s 1 k", "RINGKV.IN 1 EVAL s 1@1,2 k"),

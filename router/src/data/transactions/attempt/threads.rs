@@ -1,5 +1,6 @@
 //! Shell. Chooses the thread on which a rehearsal continues.
 
+use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use runner::{Progress, Rehearsal, Scripts};
@@ -56,8 +57,9 @@ impl Attempt<'_> {
         mut rehearsal: Rehearsal,
     ) -> Result<(Rehearsal, Progress), AbortReason> {
         let _permit = self.queue_for(&self.service.thread.router.budget.long_rehearsals).await?;
+        let supervisor = Arc::clone(&self.service.thread.router.supervisor);
         let running = blocking::run(move || {
-            let progress = rehearsal.run(&mut Scripts::default(), None);
+            let progress = rehearsal.run(&mut Scripts::new(supervisor), None);
             (rehearsal, progress)
         });
         running.await.map_err(|_| internal_error())
@@ -71,12 +73,13 @@ impl Attempt<'_> {
     ) -> Result<(Rehearsal, Progress), AbortReason> {
         let (asking, mut asked) = unbounded_channel();
         let (answering, answered) = channel();
+        let supervisor = Arc::clone(&self.service.thread.router.supervisor);
         let running = blocking::run(move || {
             let fetch = |needs, held_bytes| {
                 asking.send((needs, held_bytes)).ok()?;
                 blocking::receive(&answered).ok()
             };
-            let progress = rehearsal.run(&mut Scripts::default(), Some(&fetch));
+            let progress = rehearsal.run(&mut Scripts::new(supervisor), Some(&fetch));
             (rehearsal, progress)
         });
         // A failure closes both channels, which stops the script.

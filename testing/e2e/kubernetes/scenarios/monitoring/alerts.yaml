@@ -212,6 +212,24 @@ tests:
               description: >-
                 Its clients' commands fail, and leadership will not move. Check its node's network.
 
+  - name: one shard stays blocked, and another is so only briefly
+    interval: 1m
+    input_series:
+      - series: ringkv_router_shard_blocked{namespace="shop", kvcluster="shop/demo", pod="a", server="demo-0"}
+        values: 1x4
+      - series: ringkv_router_shard_blocked{namespace="shop", kvcluster="shop/demo", pod="a", server="demo-1"}
+        values: 0 1 0 1 0
+    alert_rule_test:
+      - alertname: RingkvShardBlocked
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: shop, kvcluster: shop/demo, server: demo-0}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvshardblocked
+              summary: Long scripts or commands are blocking shard demo-0 of KvCluster shop/demo
+              description: >-
+                Other commands on that shard wait. "kubectl ringkv status" names the user and the script.
+
   - name: one table stays incomplete, and another is so only briefly
     interval: 1m
     input_series:

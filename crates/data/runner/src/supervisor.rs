@@ -1,0 +1,247 @@
+//! Shell. Watches the long requests of a shard or a router, so that other threads can name and stop
+//! them, and keeps a script that never ends from taking all the time (ADR 64).
+
+mod blockage;
+mod penalties;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use commands::CommandError;
+use parking_lot::Mutex;
+use resp::redis::script_sha;
+use router_protocol::workload::{Cancellation, Culprit, Workload};
+use scripting::Progress;
+use shell::clock::since_boot;
+
+use blockage::Blockage;
+use penalties::{Penalties, SHORT_LIMIT, Verdict};
+
+/// A request that takes this long delays others noticeably. A shorter script is never killed, since
+/// it would only have happened to be running.
+const LONG_TIME: Duration = Duration::from_millis(100);
+/// How long the requests of a cancelled client are refused. No router waits longer for a shard.
+const CANCELLATION_TIME: Duration = Duration::from_mins(5);
+/// The oldest cancelled clients are forgotten beyond this number.
+const MAX_CANCELLED_CLIENTS: usize = 65_536;
+/// How much of a function's name is reported.
+const MAX_NAME_BYTES: usize = 128;
+
+const CANCELLED: &str =
+    "ERR the client was killed, or its user removed; the command was not applied";
+
+/// Who has sent a request. Both IDs are 0 if that is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Requester {
+    /// The [ID](resp::redis::User::id_of) of the user.
+    pub user: u32,
+    /// The ID of the client.
+    pub client: u64,
+}
+
+/// What a script call runs.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// The script with this text.
+    Script(Bytes),
+    /// The function with this name.
+    Function(Bytes),
+}
+
+impl Source {
+    fn describe(&self) -> String {
+        match self {
+            Self::Script(text) => format!("the script {}", script_sha(text)),
+            Self::Function(name) => {
+                format!(
+                    "the function {}",
+                    name.get(..MAX_NAME_BYTES).unwrap_or(name).escape_ascii()
+                )
+            }
+        }
+    }
+}
+
+/// The long requests of one shard or one router, which all its threads share.
+#[derive(Debug, Default)]
+pub struct Supervisor {
+    has_cancelled_clients: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    scripts: Vec<(Requester, Source, Arc<Progress>)>,
+    /// The user and the name of the running command, and when it started.
+    command: Option<(u32, &'static str, Duration)>,
+    /// The last long script of that command.
+    long_script: Option<String>,
+    blockage: Blockage,
+    penalties: Penalties,
+    /// When each client was cancelled.
+    cancelled: BTreeMap<u64, Duration>,
+}
+
+impl State {
+    fn culprit(&self, user: u32, command: &str) -> Culprit {
+        let running = self.scripts.first().map(|(_, source, _)| source.describe());
+        let request = running.or_else(|| self.long_script.clone()).unwrap_or_else(|| {
+            format!("the command {}", command.trim_start_matches("ringkv.").to_ascii_uppercase())
+        });
+        Culprit { user, request }
+    }
+}
+
+impl Supervisor {
+    /// Fails if the requests of this client must not start.
+    #[inline]
+    pub fn check_client(&self, client: u64) -> Result<(), CommandError> {
+        let is_cancelled = self.has_cancelled_clients.load(Relaxed)
+            && self.state.lock().cancelled.contains_key(&client);
+        if is_cancelled { Err(CommandError::limit(CANCELLED)) } else { Ok(()) }
+    }
+
+    /// Records that a shard's data thread starts a command, and returns the time since boot.
+    pub fn start_command(&self, user: u32, name: &'static str) -> Duration {
+        let now = since_boot();
+        self.state.lock().command = Some((user, name, now));
+        now
+    }
+
+    /// Records the end of the command that has `started`, and returns its duration.
+    pub fn finish_command(&self, started: Duration) -> Duration {
+        let now = since_boot();
+        let duration = now.saturating_sub(started);
+        let mut state = self.state.lock();
+        if let Some((user, name, _)) = state.command.take()
+            && duration >= LONG_TIME
+        {
+            let culprit = state.culprit(user, name);
+            state.blockage.record(culprit, duration, now);
+        }
+        state.long_script = None;
+        duration
+    }
+
+    /// Registers a script until the result is dropped. Fails if it must not start.
+    pub(crate) fn start_script(
+        &self,
+        requester: Requester,
+        source: Source,
+        progress: &Arc<Progress>,
+    ) -> Result<RunningScript<'_>, CommandError> {
+        self.check_client(requester.client)?;
+        progress.reset();
+        let mut state = self.state.lock();
+        let short_limit = match state.penalties.judge(requester, || source.describe(), since_boot) {
+            Verdict::Usual => None,
+            Verdict::ShortLimit => Some(SHORT_LIMIT),
+            Verdict::Refused => return Err(penalty_error("was not started")),
+        };
+        state.scripts.push((requester, source, Arc::clone(progress)));
+        Ok(RunningScript { supervisor: self, progress: Arc::clone(progress), short_limit })
+    }
+
+    /// Stops work, and returns the number of running scripts that it has aborted.
+    pub fn cancel(&self, cancellation: &Cancellation) -> usize {
+        let mut state = self.state.lock();
+        if let Cancellation::Clients(clients) = cancellation {
+            let now = since_boot();
+            state.cancelled.extend(clients.iter().filter(|id| **id != 0).map(|id| (*id, now)));
+            // A router issues its IDs in ascending order.
+            while state.cancelled.len() > MAX_CANCELLED_CLIENTS {
+                state.cancelled.pop_first();
+            }
+            self.has_cancelled_clients.store(true, Relaxed);
+        }
+        let is_meant = |requester: &Requester| match cancellation {
+            Cancellation::Scripts { user } => user.is_none_or(|user| user == requester.user),
+            Cancellation::Clients(_) => state.cancelled.contains_key(&requester.client),
+        };
+        let mut n_killed = 0;
+        for (requester, _, progress) in &state.scripts {
+            if is_meant(requester) && progress.used() >= LONG_TIME {
+                progress.kill();
+                n_killed += 1;
+            }
+        }
+        n_killed
+    }
+
+    /// Describes what delays other requests, and forgets what has expired. Call it regularly.
+    pub fn workload(&self) -> Workload {
+        let now = since_boot();
+        let mut state = self.state.lock();
+        state.cancelled.retain(|_, since| now < *since + CANCELLATION_TIME);
+        self.has_cancelled_clients.store(!state.cancelled.is_empty(), Relaxed);
+        state.penalties.expire(now);
+        let mut blockage = state.blockage.clone();
+        if let Some((user, name, started)) = state.command
+            && let duration = now.saturating_sub(started)
+            && duration >= LONG_TIME
+        {
+            blockage.record(state.culprit(user, name), duration, now);
+        }
+        Workload { blocked_by: blockage.culprit(now), limited: state.penalties.culprits() }
+    }
+}
+
+/// A script that the supervisor knows to be running.
+pub(crate) struct RunningScript<'a> {
+    supervisor: &'a Supervisor,
+    progress: Arc<Progress>,
+    /// The CPU time to which it is limited, if it has a penalty.
+    pub(crate) short_limit: Option<Duration>,
+}
+
+impl RunningScript<'_> {
+    /// Records that the script has ended with `error`, and returns the error for its client.
+    /// `short_limit` is set if that was its limit, `max_time`.
+    #[cold]
+    pub(crate) fn abort(
+        self,
+        max_time: Duration,
+        short_limit: Option<Duration>,
+        error: CommandError,
+    ) -> CommandError {
+        // The limit of the whole request is measured separately, and may be reached a little earlier.
+        let is_out_of_time = self.progress.used() >= max_time / 8 * 7;
+        let is_killed = self.progress.is_killed();
+        let State { scripts, penalties, .. } = &mut *self.supervisor.state.lock();
+        if (is_out_of_time || is_killed)
+            && let Some((requester, source, _)) = scripts.iter().find(|it| self.is(&it.2))
+        {
+            penalties.record(*requester, source.describe(), since_boot());
+        }
+        let is_cut_short = is_out_of_time && !is_killed && short_limit.is_some();
+        if is_cut_short { penalty_error("was aborted") } else { error }
+    }
+
+    fn is(&self, progress: &Arc<Progress>) -> bool {
+        Arc::ptr_eq(&self.progress, progress)
+    }
+}
+
+impl Drop for RunningScript<'_> {
+    fn drop(&mut self) {
+        let mut state = self.supervisor.state.lock();
+        let Some(index) = state.scripts.iter().position(|it| self.is(&it.2)) else { return };
+        let (_, source, _) = state.scripts.swap_remove(index);
+        if self.progress.used() >= LONG_TIME / 2 {
+            state.long_script = Some(source.describe());
+        }
+    }
+}
+
+fn penalty_error(outcome: &str) -> CommandError {
+    CommandError::limit(format!(
+        "ERR the script ran for too long, and {outcome}: this user's scripts keep reaching the \
+         time limit, so they are limited to {} ms for now; nothing was applied; fix the script, or \
+         stop calling it for a minute",
+        SHORT_LIMIT.as_millis()
+    ))
+}

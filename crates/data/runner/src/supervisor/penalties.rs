@@ -1,0 +1,170 @@
+//! Pure. Shortens the time limit of scripts that keep reaching it.
+//!
+//! Several applications may share a user, so a penalty spreads to the user's other scripts only as
+//! more of them turn out to be at fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use router_protocol::workload::Culprit;
+
+use super::Requester;
+
+/// The CPU time of a script that has a penalty.
+pub(super) const SHORT_LIMIT: Duration = Duration::from_millis(250);
+/// How long calls fail at once after an overrun, however many of them are queued.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A penalty ends after this long without an overrun.
+const QUIET_TIME: Duration = Duration::from_mins(1);
+/// A penalty ends after this long in any case, or a script that needs more than the short limit
+/// would never succeed again.
+const MAX_DURATION: Duration = Duration::from_mins(10);
+/// With this many scripts at fault, all scripts of the user get the short limit.
+const SCRIPTS_TO_LIMIT_ALL: usize = 2;
+/// With this many, as when each call has another text, the pause applies to all of them too.
+const MAX_SCRIPTS: usize = 16;
+/// The number of penalties that are reported.
+const MAX_REPORTED: usize = 8;
+
+/// How the next call of a script is treated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Usual,
+    ShortLimit,
+    Refused,
+}
+
+#[derive(Debug)]
+struct Penalty {
+    scripts: BTreeSet<String>,
+    latest_script: String,
+    started_at: Duration,
+    overrun_at: Duration,
+    /// The client of the first overrun, until there is a second. Its retry may have less work.
+    spared_client: Option<u64>,
+}
+
+impl Penalty {
+    fn is_over(&self, now: Duration) -> bool {
+        now >= (self.overrun_at + QUIET_TIME).min(self.started_at + MAX_DURATION)
+    }
+}
+
+/// The penalties by user.
+#[derive(Debug, Default)]
+pub(super) struct Penalties(BTreeMap<u32, Penalty>);
+
+impl Penalties {
+    /// Decides on a call. The script's name and the time are needed only if its user has a penalty.
+    pub(super) fn judge(
+        &self,
+        requester: Requester,
+        script: impl FnOnce() -> String,
+        now: impl FnOnce() -> Duration,
+    ) -> Verdict {
+        let Some(penalty) = self.0.get(&requester.user) else { return Verdict::Usual };
+        let now = now();
+        if penalty.is_over(now) || penalty.spared_client == Some(requester.client) {
+            return Verdict::Usual;
+        }
+        let n_scripts = penalty.scripts.len();
+        let is_at_fault = n_scripts >= MAX_SCRIPTS || penalty.scripts.contains(&script());
+        if is_at_fault && now < penalty.overrun_at + PAUSE {
+            Verdict::Refused
+        } else if is_at_fault || n_scripts >= SCRIPTS_TO_LIMIT_ALL {
+            Verdict::ShortLimit
+        } else {
+            Verdict::Usual
+        }
+    }
+
+    /// Records that a script has used up its time, or was killed.
+    pub(super) fn record(&mut self, requester: Requester, script: String, now: Duration) {
+        self.expire(now);
+        let penalty = self.0.entry(requester.user).or_insert_with(|| Penalty {
+            scripts: BTreeSet::new(),
+            latest_script: String::new(),
+            started_at: now,
+            overrun_at: now,
+            spared_client: None,
+        });
+        penalty.spared_client = penalty.scripts.is_empty().then_some(requester.client);
+        penalty.overrun_at = now;
+        if penalty.scripts.len() < MAX_SCRIPTS {
+            penalty.scripts.insert(script.clone());
+        }
+        penalty.latest_script = script;
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.0.retain(|_, penalty| !penalty.is_over(now));
+    }
+
+    /// The users that have had more than one overrun, each with the latest script.
+    pub(super) fn culprits(&self) -> Vec<Culprit> {
+        let repeated = self.0.iter().filter(|(_, penalty)| penalty.spared_client.is_none());
+        let culprits = repeated
+            .map(|(user, penalty)| Culprit { user: *user, request: penalty.latest_script.clone() });
+        culprits.take(MAX_REPORTED).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Refused, ShortLimit, Usual};
+    use super::*;
+
+    const FIRST: Requester = Requester { user: 7, client: 1 };
+    const SECOND: Requester = Requester { user: 7, client: 2 };
+
+    fn judge(penalties: &Penalties, requester: Requester, script: &str, now: Duration) -> Verdict {
+        penalties.judge(requester, || script.to_owned(), || now)
+    }
+
+    #[test]
+    fn one_overrun_affects_only_other_clients_of_the_same_user_and_script() {
+        let mut penalties = Penalties::default();
+        penalties.record(FIRST, "a".into(), Duration::ZERO);
+        for (requester, script, now, verdict) in [
+            (FIRST, "a", Duration::ZERO, Usual),
+            (SECOND, "a", Duration::ZERO, Refused),
+            (SECOND, "a", PAUSE, ShortLimit),
+            (SECOND, "a", QUIET_TIME, Usual),
+            (SECOND, "b", Duration::ZERO, Usual),
+            (Requester { user: 8, client: 3 }, "a", Duration::ZERO, Usual),
+        ] {
+            assert_eq!(judge(&penalties, requester, script, now), verdict, "{requester:?} {now:?}");
+        }
+        assert_eq!(penalties.culprits(), []);
+        penalties.record(FIRST, "a".into(), PAUSE);
+        assert_eq!(judge(&penalties, FIRST, "a", PAUSE), Refused);
+        assert_eq!(penalties.culprits(), [Culprit { user: 7, request: "a".into() }]);
+    }
+
+    #[test]
+    fn a_penalty_spreads_with_the_number_of_scripts_at_fault() {
+        let mut penalties = Penalties::default();
+        for number in 1..=2 * MAX_SCRIPTS {
+            penalties.record(FIRST, number.to_string(), Duration::ZERO);
+            let expected = match number {
+                ..SCRIPTS_TO_LIMIT_ALL => Usual,
+                SCRIPTS_TO_LIMIT_ALL..MAX_SCRIPTS => ShortLimit,
+                _ => Refused,
+            };
+            assert_eq!(judge(&penalties, SECOND, "other", Duration::ZERO), expected);
+        }
+        assert_eq!(penalties.0[&7].scripts.len(), MAX_SCRIPTS);
+    }
+
+    #[test]
+    fn a_script_that_needs_more_than_the_short_limit_gets_the_usual_one_again() {
+        let mut penalties = Penalties::default();
+        let mut now = Duration::ZERO;
+        while now < MAX_DURATION {
+            penalties.record(FIRST, "a".into(), now);
+            now += PAUSE;
+            let expected = if now < MAX_DURATION { ShortLimit } else { Usual };
+            assert_eq!(judge(&penalties, SECOND, "a", now), expected);
+        }
+    }
+}

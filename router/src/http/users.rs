@@ -1,0 +1,47 @@
+//! Shell. The load of each user, summed over all routers, for the status and the console.
+
+use std::time::Duration;
+
+use resp::commands::{Rights, Role};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::Api;
+use crate::metrics::users::UserLoad;
+use crate::peers::message::Request;
+
+/// Routers that take longer are left out. They are reached through a shard, which may be blocked.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The [ID](resp::redis::User::id_of) of the user who has sent a request.
+#[derive(Clone, Copy)]
+pub(super) struct UserId(pub(super) u32);
+
+/// A user who is connected, or has been active recently.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserStatus {
+    /// The user's name.
+    pub name: String,
+    /// The load through all routers that have responded.
+    #[serde(flatten)]
+    pub load: UserLoad,
+}
+
+/// Lists the users that `viewer` may see, the most expensive first. It takes a users file.
+pub(super) async fn list(api: &Api, viewer: UserId, rights: Rights) -> Vec<UserStatus> {
+    if api.0.accounts.users().is_none() {
+        return Vec::new();
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    let response =
+        api.0.router.peers.request_since_0_5(Request::Users, api.version(), deadline).await;
+    let mut names = api.0.accounts.names();
+    let visible =
+        response.users.into_iter().filter(|(id, _)| rights.role == Role::Admin || *id == viewer.0);
+    let mut users = Vec::from_iter(
+        visible.filter_map(|(id, load)| Some(UserStatus { name: names.remove(&id)?, load })),
+    );
+    let cost = |user: &UserStatus| user.load.execution_seconds_per_second;
+    users.sort_by(|one, other| cost(other).total_cmp(&cost(one)));
+    users
+}
