@@ -189,10 +189,17 @@ fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
     if rights.is_confined() && [first, second].into_iter().any(resembles_databases) {
         return Err(LineError::Databases);
     }
-    // Refusing `ops admin = SECRET` would lock users out, and accepting `=` would let anyone in.
+    // Refusing `ops admin = SECRET` or `shop write 2 SECRET` would lock users out, and accepting
+    // the stray word would let anyone in.
     let passwords = match [parse_password(first)?, parse_password(second)?] {
         [only, _] if is_punctuation(second) => [only.clone(), only],
         [_, only] if is_punctuation(first) => [only.clone(), only],
+        [only, _] if resembles_databases(second) && !resembles_databases(first) => {
+            [only.clone(), only]
+        }
+        [_, only] if resembles_databases(first) && !resembles_databases(second) => {
+            [only.clone(), only]
+        }
         both => both,
     };
     Ok((name, Account { rights, first_database, passwords }))
@@ -364,13 +371,24 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_its_colon_is_reported_and_remains_a_password() {
+    fn a_list_without_its_colon_is_reported_and_is_no_password() {
         for list in ["2", "1,2", ":1,2", "1-3", "[1,2]", "db2", "DB=2", "/2"] {
             let file = format!("ann write {list} a\nbob write b {list}\ncy write 1234 db-2x");
             let users = Users::parse(file.as_bytes()).expect("users");
             assert_eq!(users.detached_list_lines(), [1, 2], "{list}");
             assert_eq!(users.first_confined_line(), None);
-            assert_eq!(role_with(&users, "ann", list), Some(Role::Write));
+            for (name, password) in [("ann", "a"), ("bob", "b")] {
+                assert_eq!(role_with(&users, name, list), None, "{list}");
+                assert_eq!(role_with(&users, name, password), Some(Role::Write));
+            }
+        }
+    }
+
+    #[test]
+    fn a_number_is_a_password_if_its_line_has_no_other() {
+        for passwords in ["2", "= 2", "2 =", "2 7", "7 2"] {
+            let users = Users::parse(format!("ann write {passwords}").as_bytes()).expect("users");
+            assert_eq!(role_with(&users, "ann", "2"), Some(Role::Write), "{passwords}");
         }
     }
 }

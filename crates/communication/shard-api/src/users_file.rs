@@ -120,8 +120,9 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Users, UsersFileError> {
     if let lines @ [first, ..] = users.detached_list_lines() {
         tracing::warn!(
             affected_lines = lines.len(),
-            "{path}: line {first} has a password that looks like a list of databases, and its user \
-             can access all databases; to confine the user, write ROLE:DATABASES without spaces"
+            "{path}: line {first} has a password that looks like a list of databases, which is \
+             ignored if the user has another; the user can access all databases, so to confine \
+             it, write ROLE:DATABASES without spaces"
         );
     }
     Ok(users)
