@@ -44,6 +44,14 @@ impl Accounts {
         self.file.as_ref().is_some_and(UsersFile::has_reload_failed)
     }
 
+    /// Whether the users file lacks users by mistake. Beside the single password, a file with only
+    /// a comment is deliberate: the operator writes one for a cluster without users.
+    pub(crate) fn are_users_missing(&self) -> bool {
+        self.users().is_some_and(|users| {
+            users.is_blank() || (users.count() == 0 && self.password.is_none())
+        })
+    }
+
     /// The number of the first line whose user cannot log in until the upgrade is finalized.
     pub(crate) fn premature_line(&self, version: ClusterVersion) -> Option<usize> {
         self.users()?.first_confined_line().filter(|_| !version.allows(Feature::ConfinedRoles))

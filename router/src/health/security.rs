@@ -28,6 +28,7 @@ pub(crate) struct Credentials {
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) has_tls_reload_failed: bool,
     pub(crate) has_users_reload_failed: bool,
+    pub(crate) are_users_missing: bool,
     /// The first line of the users file that the cluster version does not allow yet.
     pub(crate) premature_users_line: Option<usize>,
     /// The first line of the users file that is valid, but probably mistyped.
@@ -51,6 +52,12 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     }
     if facts.credentials.has_users_reload_failed {
         problems.push(failed_reload("users file"));
+    }
+    if facts.credentials.are_users_missing {
+        let summary = "The users file is empty, so its users cannot log in.";
+        let remedy = "Restore the file. If only the single password should work, put a comment \
+                      into the file.";
+        problems.push(Problem::new(Kind::ReloadFailed, summary, remedy));
     }
     if let Some(line) = facts.credentials.premature_users_line {
         let summary = format!(

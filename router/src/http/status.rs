@@ -270,6 +270,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             certificates: certificates(api),
             has_tls_reload_failed: scopes(api).any(|(_, tls)| tls.has_reload_failed()),
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
+            are_users_missing: api.0.accounts.are_users_missing(),
             premature_users_line: api.0.accounts.premature_line(api.version()),
             suspicious_users_line: api.0.accounts.suspicious_line(),
         },

@@ -207,6 +207,19 @@ fn a_mistyped_line_is_refused_with_its_number_and_the_previous_users_stay() {
 }
 
 #[test]
+fn an_empty_users_file_is_a_problem_that_shows_without_a_login() {
+    let cluster = Cluster::with_confined_user(1, "");
+    let is_reported = || {
+        let (_, health) = request(cluster.local.http, "", "GET /health", "");
+        health.contains("The users file is empty")
+    };
+    for (contents, expected) in [("", true), ("ann read a\n", false), ("# nobody\n", true)] {
+        cluster.write("users", contents);
+        until("the problem follows the file", || is_reported() == expected);
+    }
+}
+
+#[test]
 fn a_confined_user_can_log_in_once_the_upgrade_is_finalized() {
     let mut cluster = Cluster::with_confined_user(1, "--cluster-version 0.3");
     let log_in = |cluster: &Cluster| Client::connect(cluster.local.resp).call("AUTH shop pw-shop");

@@ -25,6 +25,7 @@ pub struct Users {
     punctuation_lines: Vec<usize>,
     detached_list_lines: Vec<usize>,
     first_confined_line: Option<usize>,
+    has_comments: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +100,7 @@ impl Users {
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
             // Concatenating files leaves byte order marks in the middle.
             let line = line.trim_start_matches(BOM).trim();
+            users.has_comments |= line.starts_with('#');
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -132,6 +134,11 @@ impl Users {
     /// The number of the first line whose role names databases.
     pub const fn first_confined_line(&self) -> Option<usize> {
         self.first_confined_line
+    }
+
+    /// Whether the file has neither a user nor a comment, as after a failed attempt to write it.
+    pub fn is_blank(&self) -> bool {
+        self.accounts.is_empty() && !self.has_comments
     }
 
     /// The number of users.
@@ -309,8 +316,9 @@ mod tests {
         }
         let users = Users::parse(b"ann read s\xe9same").expect("users");
         assert_eq!(role_with(&users, "ann", "sésame"), Some(Role::Read));
-        for empty in ["", "\u{feff}\r\n", "# nobody"] {
-            assert_eq!(Users::parse(empty.as_bytes()), Ok(Users::default()));
+        for (empty, is_blank) in [("", true), ("\u{feff}\r\n", true), ("# nobody", false)] {
+            let users = Users::parse(empty.as_bytes()).expect("users");
+            assert_eq!((users.count(), users.is_blank()), (0, is_blank));
         }
     }
 
