@@ -17,6 +17,7 @@ pub(super) mod rename;
 pub(super) mod scanned;
 mod steps;
 pub(super) mod timing;
+mod traffic;
 pub(super) mod transact;
 
 use std::borrow::Cow;
@@ -53,7 +54,7 @@ impl Executor {
         let spec = lookup(command.name());
         // Acknowledgements must not look like traffic.
         if prefetch != Prefetch::AfterMiss && spec.is_none_or(|it| it.id != Id::RingkvSession) {
-            self.metrics.count_command(spec.map(|spec| spec.kind));
+            self.metrics.count_command(spec.map(|spec| traffic::kind_of(spec, command)));
         }
         if session.client.is_restricted()
             && !self.is_handshake(spec)

@@ -25,6 +25,7 @@ mod script;
 mod semantics;
 mod spilling;
 mod tag_migration;
+mod traffic;
 mod transactions;
 
 use std::sync::Arc;

@@ -83,7 +83,7 @@ impl Executor {
         if let Some(recording) = recording {
             self.record(recording, session, &finished.0);
         }
-        self.metrics.count_command(Some(spec.kind));
+        self.metrics.count_command(Some(super::traffic::kind_of(spec, command)));
         Some(finished)
     }
 
