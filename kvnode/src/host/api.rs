@@ -80,13 +80,21 @@ impl HostApi {
     pub(super) async fn measure_volume(self, config: &Config) -> Infallible {
         let store = |shard: &String| (shard.clone(), replica_dir(config, shard).join(STORE_DIR));
         let stores = || self.state.borrow().replicas.keys().map(store).collect();
-        let publish = |volume| {
+        let publish = |mut volume: capacity::Volume| {
+            let ids = self.process_ids();
+            volume.memory = volume.memory.map(|own| shard_api::memory_with_children(own, &ids));
             self.state.send_if_modified(|state| {
                 state.volume = Some(volume);
                 false
             });
         };
         volume_meter::watch(config, stores, publish).await
+    }
+
+    /// The processes of the replicas that are running.
+    fn process_ids(&self) -> Vec<u32> {
+        let state = self.state.borrow();
+        state.replicas.values().filter_map(|replica| replica.state.as_ref()?.process_id).collect()
     }
 
     fn enqueue(&self, command: HostCommand) -> oneshot::Receiver<Result<(), ApiError>> {

@@ -42,7 +42,7 @@ pub use statistics::{
 };
 pub use token::{Token, TokenRole, Tokens, token_route};
 pub use types::*;
-pub use usage::{ProcessMetrics, memory_usage, process_usage};
+pub use usage::{ProcessMetrics, memory_usage, memory_with_children, process_usage};
 pub use users::{LineError, MAX_USERS_FILE_BYTES, Users, UsersError};
 pub use users_file::{UsersFile, UsersFileError};
 pub use view::{RangeClaim, ShardView};

@@ -36,6 +36,20 @@ pub fn memory_usage() -> Option<MemoryUsage> {
     })
 }
 
+/// Adds the resident sizes of a process's children to its `own` usage. Under a memory limit, that
+/// is the container's, which includes them already.
+#[must_use]
+pub fn memory_with_children(own: MemoryUsage, process_ids: &[u32]) -> MemoryUsage {
+    if own.limit_bytes.is_some() || process_ids.is_empty() {
+        return own;
+    }
+    let sizes = process_ids.iter().filter_map(|id| {
+        field_bytes(&fs::read_to_string(format!("/proc/{id}/status")).ok()?, "VmRSS:")
+    });
+    // Hosts that share a process do not share its children, so each shows its own figure.
+    MemoryUsage { bytes: sizes.fold(own.bytes, u64::saturating_add), source: None, ..own }
+}
+
 /// Exports this process's version, memory and CPU time, to a registry with the prefix `ringkv`.
 #[derive(Debug)]
 pub struct ProcessMetrics;
@@ -56,18 +70,19 @@ impl Collector for ProcessMetrics {
     }
 }
 
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
+    let kib = text.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"))?;
+    kib.trim().parse::<u64>().ok()?.checked_mul(1_024)
+}
+
 fn parse(stat: &str, status: &str, meminfo: &str) -> Option<ProcessUsage> {
-    let bytes = |text: &str, name: &str| {
-        let kib = text.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"))?;
-        kib.trim().parse::<u64>().ok()?.checked_mul(1_024)
-    };
     // The second field is the program's name in parentheses, which may contain anything.
     let mut times = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     // The next two fields are utime and stime, in ticks.
     let mut time = || Some(TICK.mul_f64(times.next()?.parse::<u64>().ok()? as f64));
     Some(ProcessUsage {
-        resident_bytes: bytes(status, "VmRSS:")?,
-        system_bytes: bytes(meminfo, "MemTotal:")?,
+        resident_bytes: field_bytes(status, "VmRSS:")?,
+        system_bytes: field_bytes(meminfo, "MemTotal:")?,
         user_time: time()?,
         system_time: time()?,
     })
@@ -76,6 +91,17 @@ fn parse(stat: &str, status: &str, meminfo: &str) -> Option<ProcessUsage> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn children_are_added_unless_a_container_includes_them() {
+        let own = MemoryUsage { bytes: 1, limit_bytes: None, source: Some(7) };
+        let children = [std::process::id(), u32::MAX];
+        let total = memory_with_children(own, &children);
+        assert!(total.bytes > 1 << 10 && total.source.is_none(), "{total:?}");
+        let container = MemoryUsage { limit_bytes: Some(2), ..own };
+        assert_eq!(memory_with_children(container, &children), container);
+    }
 
     #[test]
     fn usage_is_parsed_from_proc_files() {

@@ -40,7 +40,7 @@ pub struct StoreCosts {
     pub compaction_bytes: u64,
 }
 
-/// The memory usage of a container, or of a process that has no memory limit.
+/// The memory usage of a container, or of a process without a memory limit and its children.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryUsage {
     /// The memory in use, without the page cache.
