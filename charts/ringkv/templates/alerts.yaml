@@ -214,8 +214,13 @@ spec:
               No data is moving. The Progressing condition says what the operator is waiting for.
     - name: ringkv-storage
       rules:
+        # A shard refuses writes before its volume is full, much earlier so on a small one.
         - alert: RingkvDiskAlmostFull
-          expr: ringkv_volume_available_bytes{{ $watched }} / ringkv_volume_size_bytes{{ $watched }} < 0.15
+          expr: >-
+            max by (namespace, kvcluster, pod) (
+            ringkv_disk_used_ratio{{ $watched }} > 0.85
+            or 1 - ringkv_volume_available_bytes{{ $watched }} / ringkv_volume_size_bytes{{ $watched }} > 0.85
+            )
           for: 15m
           labels:
             severity: warning
@@ -223,7 +228,7 @@ spec:
             runbook_url: {{ $runbook }}#ringkvdiskalmostfull
             summary: {{ $pod }} is running out of disk space
             description: >-
-              Less than 15 % of its volume is free. Raise storage.size, or add shards.
+              Less than 15 % of its volume is left for data. Raise storage.size, or add shards.
         # Each compaction frees a little space, so a full disk does not read as full at every
         # scrape.
         - alert: RingkvDiskFull

@@ -377,7 +377,27 @@ tests:
               runbook_url: https://example.com/runbook#ringkvdiskalmostfull
               summary: Pod shop/demo-0 is running out of disk space
               description: >-
-                Less than 15 % of its volume is free. Raise storage.size, or add shards.
+                Less than 15 % of its volume is left for data. Raise storage.size, or add shards.
+
+  - name: a small volume has free space, but little of it is left for data
+    interval: 1m
+    input_series:
+      - series: ringkv_volume_available_bytes{namespace="shop", kvcluster="shop/demo", pod="demo-0"}
+        values: 30x20
+      - series: ringkv_volume_size_bytes{namespace="shop", kvcluster="shop/demo", pod="demo-0"}
+        values: 100x20
+      - series: ringkv_disk_used_ratio{namespace="shop", kvcluster="shop/demo", pod="demo-0", server="demo-0"}
+        values: 0.94x20
+    alert_rule_test:
+      - alertname: RingkvDiskAlmostFull
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, kvcluster: shop/demo, pod: demo-0}
+            exp_annotations:
+              runbook_url: https://example.com/runbook#ringkvdiskalmostfull
+              summary: Pod shop/demo-0 is running out of disk space
+              description: >-
+                Less than 15 % of its volume is left for data. Raise storage.size, or add shards.
 
   - name: a disk is full at most scrapes, and another at only one
     interval: 1m
