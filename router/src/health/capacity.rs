@@ -5,6 +5,7 @@ use capacity::ALMOST_FULL;
 use rebalance::{ShardStatus, Status};
 use shard_api::{MemoryUsage, Usage};
 
+use super::keys::MIN_BUSY_COMMANDS_PER_SECOND;
 use super::{Facts, Kind, Problem, named};
 
 /// A disk that is mostly used by other programs is no problem while it has this much room, and
@@ -12,6 +13,12 @@ use super::{Facts, Kind, Problem, named};
 const AMPLE_DISK_BYTES: u64 = 2 << 30;
 /// The share of a memory limit at which it counts as almost reached.
 const MAX_MEMORY_SHARE: f64 = 0.9;
+/// Uneven data does no harm on a shard that has less than this, and less than [`MIN_UNEVEN_FILL`].
+const MIN_UNEVEN_BYTES: u64 = 1 << 30;
+/// A share of the space that a shard has for data.
+const MIN_UNEVEN_FILL: f64 = 0.25;
+/// The factor by which a shard may exceed the mean in a balanced cluster.
+const MAX_EVEN_RATIO: f64 = 1.1;
 const TOPIC: &str = "disk-space-and-memory";
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
@@ -92,15 +99,41 @@ fn small_cache(facts: &Facts<'_>, shards: &[ShardStatus]) -> Option<Problem> {
     Some(Problem::new(Kind::CacheTooSmall, summary, remedy))
 }
 
+/// The coordinator advises a balance however small the cluster is.
 fn imbalance(facts: &Facts<'_>) -> Option<Problem> {
-    facts.status.filter(|status| status.balance.is_advised)?;
-    let summary = "A shard has much more than its share of the data, the load or the ring.";
+    let shards = &facts.status.filter(|status| status.balance.is_advised)?.shards;
+    let size = |shard: &ShardStatus| shard.bytes as f64;
+    let load = |shard: &ShardStatus| shard.commands_per_second as f64;
+    let fill = |shard: &ShardStatus| {
+        let room = |usage: Usage| (size(shard) + usage.disk_free_bytes as f64).max(1.0);
+        shard.usage.map_or(0.0, |usage| size(shard) / room(usage))
+    };
+    let by_data = outlier(shards, size, MIN_UNEVEN_BYTES as f64)
+        .or_else(|| outlier(shards, fill, MIN_UNEVEN_FILL));
+    let (shard, what) = match by_data {
+        Some(shard) => (shard, "data"),
+        None => (outlier(shards, load, MIN_BUSY_COMMANDS_PER_SECOND as f64)?, "load"),
+    };
+    let summary = format!("Shard {shard} has much more than its share of the {what}.");
     let remedy = "It will reach its limits before the others. Balance the shards.";
     let command = match &facts.kubernetes {
         Some(cluster) => facts.kubectl(&format!("ringkv plan --balance {}", cluster.name)),
         None => Some(format!("ringkv plan --balance --url {}", facts.url)),
     };
     Some(Problem::new(Kind::Imbalance, summary, remedy).with_command(command))
+}
+
+/// The shard with the highest figure, if that is at least `minimum` and well above the mean.
+fn outlier(
+    shards: &[ShardStatus],
+    figure: impl Fn(&ShardStatus) -> f64,
+    minimum: f64,
+) -> Option<&str> {
+    let owners = shards.iter().filter(|shard| shard.ring_share > 0.0);
+    let figures: Vec<_> = owners.map(|shard| (shard.name.as_str(), figure(shard))).collect();
+    let mean = figures.iter().map(|(_, value)| value).sum::<f64>() / figures.len() as f64;
+    let (name, highest) = figures.into_iter().max_by(|one, other| one.1.total_cmp(&other.1))?;
+    (highest >= minimum && highest > MAX_EVEN_RATIO * mean).then_some(name)
 }
 
 fn is_full(shard: &ShardStatus) -> bool {

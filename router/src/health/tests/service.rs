@@ -126,3 +126,29 @@ fn a_long_queue_is_no_problem_and_does_not_hide_a_large_value() {
         assert_eq!(case.kinds(), expected.as_slice());
     }
 }
+
+#[test]
+fn an_imbalance_is_a_problem_once_it_matters_and_names_its_shard() {
+    for (bytes, free_bytes, commands_per_second, expected) in [
+        (22 << 20, 65 * GIB, [0, 999, 0], None),
+        (22 << 20, 65 * GIB, [5_000, 5_200, 5_000], None),
+        (22 << 20, 65 * GIB, [0, 1_000, 0], Some("load")),
+        (GIB, 65 * GIB, [0; 3], Some("data")),
+        (GIB / 4, GIB / 2, [0; 3], Some("data")),
+    ] {
+        let mut case = Case::new(false);
+        let usage =
+            Usage { disk_bytes: 2 * free_bytes, disk_free_bytes: free_bytes, ..Usage::default() };
+        for (shard, rate) in case.status().shards.iter_mut().zip(commands_per_second) {
+            shard.ring_share = 0.3;
+            shard.commands_per_second = rate;
+            shard.usage = Some(usage);
+        }
+        case.status().shards[1].bytes = bytes;
+        assert_eq!(case.summaries(), NONE);
+        case.status().balance.is_advised = true;
+        let expected =
+            expected.map(|what| format!("Shard kv-1 has much more than its share of the {what}."));
+        assert_eq!(case.summaries(), expected.as_slice());
+    }
+}
