@@ -633,7 +633,7 @@ commands! {
     Time "time" 1 [0 0 0] Server One Read Open "2.6.0" []
         "Reads the clock, as Unix seconds and microseconds." "";
     Touch "touch" -2 [1 -1 1] Read Sum Read Selected "3.2.1"
-        [Generic Headers Long Touches Uncacheable] "Same as EXISTS: ringkv tracks no access times."
+        [Generic Headers Long Touches Uncacheable] "Counts existing keys, and marks them as used."
         "key...";
     Ttl "ttl" 2 [1 1 1] Read One Read Selected "1.0.0"
         [Generic Headers Short Inspects Nondeterministic] "Shows a key's remaining TTL in seconds."
