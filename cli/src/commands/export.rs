@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use bulk::{Cluster, Dialect, Exported, Progress};
+use bulk::{Cluster, DatabaseMap, DatabaseMapping, Dialect, Exported, Progress};
 use clap::Args;
 use serde::Serialize;
 
@@ -22,6 +22,9 @@ use crate::output::transfer_progress::with_progress;
 pub(crate) struct ExportArgs {
     /// File to create
     file: PathBuf,
+    /// Export only database SOURCE, as database TARGET if that is given; can be repeated
+    #[arg(long, value_name = "SOURCE[:TARGET]", value_delimiter = ',')]
+    db: Vec<DatabaseMapping>,
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
@@ -39,8 +42,9 @@ const EXAMPLES: &str = "\
 Examples:
   ringkv export dump.rdb
   redis-server --dir . --dbfilename dump.rdb
+  ringkv export shop.rdb --db 3:0
 
-The file holds the whole cluster as it was at one instant. Clients can keep writing meanwhile. The
+The file holds the keys as they were at one instant. Clients can keep writing meanwhile. The
 file appears only once it is complete, and only its owner can read it.";
 
 #[derive(Serialize)]
@@ -51,11 +55,13 @@ struct Summary {
 }
 
 pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
+    let databases = DatabaseMap::new(args.db.iter().copied())
+        .map_err(|error| Failure::usage(format!("--db: {error}")))?;
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     check_target(args)?;
     let (started, progress) = (Instant::now(), Progress::new());
     let Exported { keys, bytes } =
-        block_on(with_progress(&progress, export(args, &cluster, &progress)))?;
+        block_on(with_progress(&progress, export(args, &databases, &cluster, &progress)))?;
     let elapsed = started.elapsed();
     let summary = Summary { keys, bytes, seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &summary, |_| {
@@ -81,6 +87,7 @@ fn check_target(args: &ExportArgs) -> Result<(), Failure> {
 
 async fn export(
     args: &ExportArgs,
+    databases: &DatabaseMap,
     cluster: &Cluster,
     progress: &Progress,
 ) -> Result<Exported, Failure> {
@@ -94,7 +101,7 @@ async fn export(
     let temporary = tempfile::Builder::new().prefix(".ringkv-export-").tempfile_in(directory);
     let temporary = temporary.map_err(failed)?;
     let dialect = if args.valkey { Dialect::Valkey } else { Dialect::Redis };
-    let exported = bulk::export(cluster, temporary.as_file(), dialect, progress).await?;
+    let exported = bulk::export(cluster, temporary.as_file(), databases, dialect, progress).await?;
     temporary.as_file().sync_all().map_err(failed)?;
     let renamed = if args.force {
         temporary.persist(&args.file)

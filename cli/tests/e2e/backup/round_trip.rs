@@ -148,6 +148,33 @@ fn redis_and_valkey_load_an_export_and_the_chunks_of_a_backup() -> anyhow::Resul
     })
 }
 
+#[test]
+fn an_export_selects_and_renumbers_databases() -> anyhow::Result<()> {
+    scenario(async {
+        let all = contents::sample();
+        let cluster = start_with(2, &all).await?;
+        // Long collections arrive in parts, which are selected like whole keys.
+        let mut client = cluster.client().await?;
+        let element = vec![b'x'; 100_000];
+        for _ in 0..30 {
+            client.call(&[b"RPUSH", b"left-out", &element]).await?;
+        }
+        let directory = tempfile::tempdir()?;
+        let file = directory.path().join("dump.rdb");
+        let export = Ringkv::new(["export", "--db=7:0,15"]).arg(&file).url(&cluster);
+        let exported = export.json().await?;
+        let selected = all.into_iter().filter_map(|((database, key), record)| match database {
+            7 => Some(((0, key), record)),
+            15 => Some(((15, key), record)),
+            _ => None,
+        });
+        let expected: Contents = selected.collect();
+        ensure!(exported["keys"] == expected.len(), "{exported}");
+        let Some(loaded) = load(Flavor::Redis, &file).await? else { return Ok(()) };
+        contents::require_equal(&loaded, &expected)
+    })
+}
+
 /// Returns the contents of a server that was started on an RDB file, unless it is not installed.
 pub(super) async fn load(flavor: Flavor, file: &Path) -> anyhow::Result<Option<Contents>> {
     let directory = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! Pure. Selects the databases that a restore or an import copies, and renumbers them.
+//! Pure. Selects the databases that a restore, import or export copies, and renumbers them.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -10,7 +10,7 @@ use shard_api::DEFAULT_PAUSE_MS;
 use tokio::sync::Mutex;
 
 use crate::snapshot::MAX_CONCURRENT_PAGES;
-use crate::{Cluster, Error, Page, Progress, Snapshot};
+use crate::{Cluster, DatabaseMap, Error, Page, Progress, Snapshot};
 
 /// How often an export starts over because its snapshot is gone.
 const MAX_RESTARTS: usize = 3;
@@ -26,11 +26,12 @@ pub struct Exported {
     pub bytes: u64,
 }
 
-/// Replaces the contents of `file` with a snapshot of the cluster. The caller must sync the file,
-/// and discard it after an error.
+/// Replaces the contents of `file` with a snapshot of the selected databases, and of all scripts and
+/// libraries. The caller must sync the file, and discard it after an error.
 pub async fn export(
     cluster: &Cluster,
     file: &File,
+    databases: &DatabaseMap,
     dialect: Dialect,
     progress: &Progress,
 ) -> Result<Exported, Error> {
@@ -38,7 +39,7 @@ pub async fn export(
     loop {
         progress.set_phase("taking a snapshot", None);
         let snapshot = cluster.snapshot(Duration::from_millis(DEFAULT_PAUSE_MS)).await?;
-        let result = write_file(&snapshot, file, dialect, progress).await;
+        let result = write_file(&snapshot, file, databases, dialect, progress).await;
         if result.is_ok() && snapshot.is_during_import() {
             progress.warn(Snapshot::IMPORT_WARNING);
         }
@@ -53,19 +54,19 @@ pub async fn export(
 async fn write_file(
     snapshot: &Snapshot,
     mut file: &File,
+    databases: &DatabaseMap,
     dialect: Dialect,
     progress: &Progress,
 ) -> Result<Exported, Error> {
     file.set_len(0).and_then(|()| file.rewind()).map_err(Error::Output)?;
-    let output = Mutex::new((Writer::with_dialect(file, dialect).map_err(Error::Output)?, 0));
+    let output = Mutex::new((Writer::with_dialect(file, dialect).map_err(Error::Output)?, 0_u64));
     let sections = stream::iter(snapshot.sections("exporting", progress).into_iter().map(Ok));
     let written = sections.try_for_each_concurrent(MAX_CONCURRENT_PAGES, async |mut pages| {
         while let Some(mut page) = pages.try_next().await? {
             // A key is contiguous in the file, so the other sections wait until it is complete.
             let (writer, keys) = &mut *output.lock().await;
             loop {
-                write_page(writer, &page, dialect, progress)?;
-                *keys += page.n_keys;
+                *keys += write_page(writer, &page, databases, dialect, progress)?;
                 if page.next.is_none_or(|next| next.offset == 0) {
                     break;
                 }
@@ -78,27 +79,38 @@ async fn write_file(
     written.await?;
     let (writer, keys) = output.into_inner();
     writer.finish().map_err(Error::Output)?;
+    if keys == 0 && !databases.is_all() {
+        progress.warn(format!("{databases} selects no keys; `ringkv status` lists the databases"));
+    }
     Ok(Exported { keys, bytes: file.stream_position().map_err(Error::Output)? })
 }
 
-/// Appends a page, and joins its parts into the keys that Redis loads.
+/// Appends a page, and joins its parts into the keys that Redis loads. Returns the number of keys
+/// that it has completed.
 fn write_page(
     writer: &mut Writer<&File>,
     page: &Page,
+    databases: &DatabaseMap,
     dialect: Dialect,
     progress: &Progress,
-) -> Result<(), Error> {
-    if !page.has_collections {
-        return writer.write_fragment(&page.fragment).map_err(Error::Output);
+) -> Result<u64, Error> {
+    if !page.has_collections && databases.is_all() {
+        writer.write_fragment(&page.fragment).map_err(Error::Output)?;
+        return Ok(page.n_keys);
     }
+    let mut n_keys = 0;
     let mut whole = Fragment::new();
     for item in page.items() {
-        let item = item?;
-        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &item
-            && let (Value::ExpiringHash(_), Dialect::Redis) = (&entry.value, dialect)
-        {
-            progress.warn(FIELD_TTL_WARNING);
+        let mut item = item?;
+        if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
+            let Some(target) = databases.target(entry.database) else { continue };
+            entry.database = target;
+            if let (Value::ExpiringHash(_), Dialect::Redis) = (&entry.value, dialect) {
+                progress.warn(FIELD_TTL_WARNING);
+            }
         }
+        n_keys +=
+            u64::from(matches!(item, Item::Entry(_) | Item::Part(Part { is_last: true, .. })));
         match item {
             Item::Entry(entry) => whole.put_entry_as(&entry, dialect).map_err(Error::invalid)?,
             Item::Script(source) => whole.put_script(&source),
@@ -110,5 +122,6 @@ fn write_page(
             Item::Skipped(skipped) => return Err(Error::invalid(skipped.reason)),
         }
     }
-    writer.write_fragment(&whole.into_bytes()).map_err(Error::Output)
+    writer.write_fragment(&whole.into_bytes()).map_err(Error::Output)?;
+    Ok(n_keys)
 }
