@@ -2,7 +2,7 @@
 
 /** @import { Address } from "./address.js" */
 /** @import { Child } from "./dom.js" */
-/** @import { KeyPage, Overview, Prefixes, ValuePage } from "./types.js" */
+/** @import { Database, KeyPage, Overview, Prefixes, ValuePage } from "./types.js" */
 /** @typedef {{ start: string, next: string | null }} Cursors Percent-encoded. */
 
 import { parseFragment, toFragment } from "./address.js";
@@ -41,6 +41,8 @@ const ENOUGH_KEYS = 20;
 
 /** @type {number[]} The databases that the user may read. Empty before the login. */
 let databases = [];
+/** @type {Database[]} The shards' latest counts. */
+let figures = [];
 /** @type {Address} What the key browser shows, or showed last. */
 let address = {};
 /** @type {string | undefined} The key that was opened last, which is the list's one tab stop. */
@@ -146,6 +148,8 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
     complete ? count(keys) : `≈ ${compact(keys)}`,
     h("div", { class: "bar", "--fill": (size ?? 0) / total }, optional(size, bytes)),
   ]);
+  const stored = figures.find(({ database }) => `${database}` === address.database)?.bytes ?? 0;
+  const isShort = !complete && !address.prefix && total < stored / 2;
   if (complete && rows.length === 0) return [note("There are no keys.")];
   return [
     note(
@@ -154,6 +158,7 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
         : `Estimated from a sample of ${plural(sampled_keys, "key")}.`,
       unsampled_keys > 0 &&
         ` It leaves out about ${plural(unsampled_keys, "key")}, which probably share hash tags.`,
+      isShort && ` The database holds ${bytes(stored)}, so the sample has missed some large keys.`,
     ),
     rows.length > 0 && h("div", { class: "scroll" }, table(["Prefix", "Keys", "Size"], rows)),
   ];
@@ -234,6 +239,7 @@ function clearPanes() {
  * @param {Overview} overview
  */
 export function updateKeyBrowser(overview) {
+  figures = overview.status?.databases ?? [];
   const readable = readableDatabases(overview);
   if (readable.join() === databases.join()) return;
   databases = readable;

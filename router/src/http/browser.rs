@@ -102,7 +102,10 @@ async fn prefixes(
     }
     let (stored, _) = statistics::totals(&api.statistics());
     let n_stored = stored.databases.get(&reader.hash.database).map_or(0, |(n_keys, _)| *n_keys);
-    let estimate = sample.estimate(prefix.len(), delimiter, n_stored);
+    let mut estimate = sample.estimate(prefix.len(), delimiter, n_stored);
+    for (name, n_bytes) in large_keys(&api, &reader, prefix, &sample).await? {
+        estimate.add_large_key(&name, n_bytes, prefix.len(), delimiter);
+    }
     let sizes = measure(&reader, &estimate.names_to_measure()).await?;
     let mut rows = Vec::new();
     for (prefix, group) in &estimate.prefixes {
@@ -122,6 +125,35 @@ async fn prefixes(
         "unsampled_keys": n_unsampled,
     });
     Ok(respond(&api, &response))
+}
+
+/// The names and sizes of the largest keys with this prefix that the shards have listed.
+async fn large_keys(
+    api: &Api,
+    reader: &Reader,
+    prefix: &[u8],
+    sample: &Sample,
+) -> Result<Vec<(Bytes, u64)>, BrowseError> {
+    let statistics = api.statistics();
+    let mut listed = Vec::new();
+    for key in statistics.values().flat_map(|shard| &shard.large_keys) {
+        let name = Bytes::from(key.name.to_bytes());
+        // A truncated name may be that of a sampled key, which must not count twice.
+        let is_ambiguous = key.name.truncated && sample.has_name_with(&name);
+        if key.name.database == reader.hash.database && name.starts_with(prefix) && !is_ambiguous {
+            listed.push((name, key));
+        }
+    }
+    listed.sort_by_key(|(_, key)| std::cmp::Reverse(key.bytes));
+    listed.truncate(MAX_SIZES_AT_ONCE);
+    // The lists lag behind, so a key may have shrunk or been deleted.
+    let names: Vec<Bytes> = listed.iter().map(|(name, _)| name.clone()).collect();
+    let sizes = measure(reader, &names).await?;
+    let sized = listed.into_iter().filter_map(|(name, key)| {
+        let n_bytes = if key.name.truncated { key.bytes } else { *sizes.get(&name)? };
+        Some((name, n_bytes))
+    });
+    Ok(sized.collect())
 }
 
 async fn value(

@@ -76,6 +76,27 @@ impl KeyName {
         }
         name
     }
+
+    /// Reverses the escaping. If the name is truncated, this is the start of the key.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut key = Vec::new();
+        let mut rest = self.key.as_bytes();
+        loop {
+            let (byte, after) = match rest {
+                [] => return key,
+                [b'\\', b'x', high, low, after @ ..] => {
+                    let digit = |it: &u8| char::from(*it).to_digit(16).unwrap_or(0) as u8;
+                    (digit(high) * 16 + digit(low), after)
+                }
+                [b'\\', b'n', after @ ..] => (b'\n', after),
+                [b'\\', b'r', after @ ..] => (b'\r', after),
+                [b'\\', b't', after @ ..] => (b'\t', after),
+                [b'\\', byte, after @ ..] | [byte, after @ ..] => (*byte, after),
+            };
+            key.push(byte);
+            rest = after;
+        }
+    }
 }
 
 /// Shows the key in double quotes, followed by `...` if it is truncated. Omits the database.
@@ -219,6 +240,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn escaping_is_reversible() {
+        for byte in 0..=u8::MAX {
+            let key = [&[b'\\', byte][..], "x41\u{200b}é".as_bytes()].concat();
+            assert_eq!(KeyName::new(0, &key).to_bytes(), key);
+        }
+    }
 
     #[test]
     fn key_names_are_printable() {

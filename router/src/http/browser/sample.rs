@@ -3,7 +3,8 @@
 //! Hashing makes those pages a random sample, and the cursor tells what fraction they cover. The
 //! exception is a *crowded* slot, whose hash tag has enough keys to fill the sample. Keys are in
 //! random order within a slot too, so the scan estimates such a slot from its start and skips
-//! the rest.
+//! the rest. A sample also misses the few keys that are far larger than the others, so those come
+//! from the shards' lists of large keys.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +41,14 @@ pub(super) struct Sample {
     crowded: BTreeMap<u32, f64>,
 }
 
-/// Sampled names, each with the number of keys that it stands for.
+/// The keys with one prefix.
 #[derive(Default)]
-pub(super) struct Group(Vec<(Bytes, f64)>);
+pub(super) struct Group {
+    /// Sampled names, each with the number of keys that it stands for.
+    sampled: Vec<(Bytes, f64)>,
+    /// The sizes of large keys, which stand only for themselves.
+    large: Vec<u64>,
+}
 
 pub(super) struct Estimate {
     pub(super) prefixes: Vec<(Bytes, Group)>,
@@ -84,6 +90,11 @@ impl Sample {
         self.keys.len()
     }
 
+    /// Whether any sampled name starts with these bytes.
+    pub(super) fn has_name_with(&self, start: &[u8]) -> bool {
+        self.keys.iter().any(|(name, _)| name.starts_with(start))
+    }
+
     fn n_keys_in(&self, slot: u32) -> usize {
         self.keys.iter().filter(|(_, it)| *it == slot).count()
     }
@@ -103,28 +114,28 @@ impl Sample {
         for (name, slot) in &self.keys {
             let in_slot = self.crowded.get(slot).copied();
             let mut weight = in_slot.map_or(scale, |it| it * crowded_scale);
-            let Some(end) = name.iter().skip(prefix_bytes).position(|it| *it == delimiter) else {
-                other.0.push((name.clone(), weight));
+            let Some(prefix) = prefix_of(name, prefix_bytes, delimiter) else {
+                other.sampled.push((name.clone(), weight));
                 continue;
             };
-            let prefix = name.slice(..=prefix_bytes + end);
             if slot_of(self.hash, &prefix).is_some_and(|it| it != self.scope) {
                 // Similar keys in the rest of the ring have other hash tags.
                 let own = in_slot.unwrap_or(1.0);
-                other.0.extend((weight > own).then(|| (name.clone(), weight - own)));
+                other.sampled.extend((weight > own).then(|| (name.clone(), weight - own)));
                 weight = own;
             }
-            groups.entry(prefix).or_default().0.push((name.clone(), weight));
+            groups.entry(prefix).or_default().sampled.push((name.clone(), weight));
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
         groups.sort_by_cached_key(|(_, group)| std::cmp::Reverse(group.n_keys()));
         let mut prefixes = Vec::new();
         for (prefix, group) in groups {
-            let is_exact = group.n_keys() == group.0.len() as u64;
-            if prefixes.len() < MAX_PREFIXES && (is_exact || group.0.len() >= MIN_PREFIX_KEYS) {
+            let is_exact = group.n_keys() == group.sampled.len() as u64;
+            if prefixes.len() < MAX_PREFIXES && (is_exact || group.sampled.len() >= MIN_PREFIX_KEYS)
+            {
                 prefixes.push((prefix, group));
             } else {
-                other.0.extend(group.0);
+                other.sampled.extend(group.sampled);
             }
         }
         Estimate { prefixes, other }
@@ -145,6 +156,30 @@ impl Sample {
 }
 
 impl Estimate {
+    /// Counts a large key exactly once, whether or not the sample has it. The other arguments are
+    /// those of [`Sample::estimate`].
+    pub(super) fn add_large_key(
+        &mut self,
+        name: &Bytes,
+        n_bytes: u64,
+        prefix_bytes: usize,
+        delimiter: u8,
+    ) {
+        for group in self.prefixes.iter_mut().map(|(_, group)| group).chain([&mut self.other]) {
+            group.sampled.retain(|(sampled, _)| sampled != name);
+        }
+        let Some(prefix) = prefix_of(name, prefix_bytes, delimiter) else {
+            self.other.large.push(n_bytes);
+            return;
+        };
+        match self.prefixes.iter().position(|(known, _)| *known == prefix) {
+            Some(index) => self.prefixes[index].1.large.push(n_bytes),
+            None => {
+                self.prefixes.push((prefix, Group { large: vec![n_bytes], ..Group::default() }))
+            }
+        }
+    }
+
     fn groups(&self) -> impl Iterator<Item = &Group> {
         self.prefixes.iter().map(|(_, group)| group).chain([&self.other])
     }
@@ -154,7 +189,7 @@ impl Estimate {
         let quota = MAX_MEASURED_KEYS / self.groups().count();
         let mut names = Vec::new();
         for turn in 0..quota {
-            for Group(keys) in self.groups() {
+            for Group { sampled: keys, .. } in self.groups() {
                 let index = turn * keys.len().max(quota) / quota;
                 names.extend(keys.get(index).map(|(name, _)| name.clone()));
             }
@@ -172,21 +207,34 @@ impl Estimate {
 
 impl Group {
     pub(super) fn n_keys(&self) -> u64 {
-        self.0.iter().map(|(_, weight)| weight).sum::<f64>().round() as u64
+        self.n_represented().saturating_add(self.large.len() as u64)
+    }
+
+    /// The number of keys that the sampled ones stand for.
+    fn n_represented(&self) -> u64 {
+        self.sampled.iter().map(|(_, weight)| weight).sum::<f64>().round() as u64
     }
 
     /// Estimates the total size from the `sizes` of some keys. Returns `None` if it has keys, but
     /// none of them was measured.
     pub(super) fn n_bytes(&self, sizes: &BTreeMap<Bytes, u64>) -> Option<u64> {
-        if self.0.is_empty() {
-            return Some(0);
+        let large_bytes = self.large.iter().copied().fold(0, u64::saturating_add);
+        if self.sampled.is_empty() {
+            return Some(large_bytes);
         }
         let measured =
-            self.0.iter().filter_map(|(name, weight)| Some((*sizes.get(name)?, *weight)));
+            self.sampled.iter().filter_map(|(name, weight)| Some((*sizes.get(name)?, *weight)));
         let n_keys: f64 = measured.clone().map(|(_, weight)| weight).sum();
         let n_bytes: f64 = measured.map(|(size, weight)| size as f64 * weight).sum();
-        (n_keys > 0.0).then(|| (n_bytes / n_keys * self.n_keys() as f64).round() as u64)
+        let total = n_bytes / n_keys * self.n_represented() as f64;
+        (n_keys > 0.0).then(|| large_bytes.saturating_add(total.round() as u64))
     }
+}
+
+/// The name up to the first `delimiter` after its first `prefix_bytes`.
+fn prefix_of(name: &Bytes, prefix_bytes: usize, delimiter: u8) -> Option<Bytes> {
+    let end = name.iter().skip(prefix_bytes).position(|it| *it == delimiter)?;
+    Some(name.slice(..=prefix_bytes + end))
 }
 
 #[cfg(test)]

@@ -83,3 +83,21 @@ fn prefixes_and_long_names_are_limited() {
     let long = format!("#{}", "x".repeat(MAX_NAMES_BYTES / PAGE_KEYS));
     assert_eq!(sample(SPREAD, &[(long.as_str(), PAGE_KEYS + 1)]).n_keys(), PAGE_KEYS);
 }
+
+#[test]
+fn a_large_key_counts_once_whether_or_not_it_was_sampled() {
+    let sample = sample(SPREAD, &[("a:#", 20_000)]);
+    let mut estimate = sample.estimate(0, b':', 20_000);
+    let mut sizes: BTreeMap<_, _> =
+        estimate.names_to_measure().into_iter().map(|name| (name, 10)).collect();
+    let sampled = sizes.keys().next().unwrap().clone();
+    sizes.insert(sampled.clone(), 1_000_000);
+    for name in [sampled, "queue:mail".into(), "plain".into()] {
+        estimate.add_large_key(&name, 1_000_000, 0, b':');
+    }
+    assert_prefixes(&estimate, &[("a:", 20_000), ("queue:", 1)]);
+    assert_near(estimate.prefixes[0].1.n_bytes(&sizes).unwrap(), 1_200_000);
+    for group in [&estimate.prefixes[1].1, &estimate.other] {
+        assert_eq!(group.n_bytes(&sizes), Some(1_000_000));
+    }
+}
