@@ -30,6 +30,7 @@ use crate::memory::Usage;
 
 mod data;
 mod error;
+mod groups;
 mod page;
 mod query;
 mod reader;
@@ -161,7 +162,8 @@ async fn value(
     Extension(rights): Extension<Rights>,
     uri: Uri,
 ) -> Result<Response, HttpError> {
-    let query = Query::parse(uri.query(), &["database", "key", "cursor"])?;
+    let query = Query::parse(uri.query(), &["database", "key", "cursor", "containing"])?;
+    let text = query.get("containing", "UTF-8 text", |it| String::from_utf8(it.to_vec()).ok())?;
     let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
     let cursor = query.get("cursor", VALID_CURSOR, Cursor::parse)?.unwrap_or_default();
     let reader = Reader::open(&api, rights, query.database()?).await?;
@@ -171,7 +173,8 @@ async fn value(
     let kind = key.kind.unwrap_or(Kind::String);
     let (reply, _) = reader.call(kind.length_command(name)).await?;
     let length = unsigned(&reply).ok_or_else(|| BrowseError::unexpected(&reply))?;
-    let mut request = PageRequest::new(kind, cursor, length, key.n_bytes);
+    let mut request =
+        PageRequest::new(kind, cursor, length, key.n_bytes).containing(text.as_deref());
     let page = loop {
         match read_page(&reader, name, request).await {
             // The limits of shards on a command's work, and of routers on a reply, have no kind.
@@ -185,10 +188,19 @@ async fn value(
     response["length"] = length.into();
     response["items"] = page.items.into();
     response["cursor"] = page.next.map(|next| next.to_string()).into();
+    // The entries are worth showing even if the groups exceed a limit.
+    if kind == Kind::Stream && text.is_none() {
+        let reply = reader.call(Command::new(&[&b"XINFO"[..], b"GROUPS", name])).await;
+        response["groups"] = reply.ok().and_then(|(reply, _)| groups::parse(&reply)).into();
+    }
     Ok(respond(&api, &response))
 }
 
-async fn read_page(reader: &Reader, key: &[u8], request: PageRequest) -> Result<Page, BrowseError> {
+async fn read_page(
+    reader: &Reader,
+    key: &[u8],
+    request: PageRequest<'_>,
+) -> Result<Page, BrowseError> {
     let mut page = request.parse(&reader.call(request.command(key)).await?.0)?;
     if page.fields.is_empty() {
         return Ok(page);

@@ -112,6 +112,45 @@ fn every_type_of_collection_is_read_in_pages() {
 }
 
 #[test]
+fn a_search_finds_literal_text_in_every_type_of_collection() {
+    let world = World::start(1);
+    let mut client = world.client();
+    for (kind, command, pointer) in [
+        ("list", "RPUSH list @", "/value/text"),
+        ("set", "SADD set @", "/value/text"),
+        ("zset", "ZADD zset 1 @", "/value/text"),
+        ("hash", "HSET hash @ a*b", "/field/text"),
+        ("stream", "XADD stream * f @", "/fields/0/value/text"),
+    ] {
+        // More others than one request examines, and more matches than fit on a page.
+        fill(&mut client, &command.replace('@', "ab#"), 1_100);
+        fill(&mut client, &command.replace('@', "a*b#"), 150);
+        let pages = pages(&world, &format!("/keys/value?key={kind}&containing=*b"), "items");
+        assert!(pages.iter().all(|page| page.len() <= 100), "{kind}");
+        let mut elements = texts(&pages, pointer);
+        elements.sort();
+        assert_eq!(elements, numbered("a*b#", 150), "{kind}");
+    }
+    assert_eq!(get(&world, "/keys/value?key=list&containing=b007")["items"][0]["index"], 7);
+    assert_eq!(world.get("/keys/value?key=list&containing=%FF").status, 400);
+}
+
+#[test]
+fn a_stream_shows_its_consumer_groups() {
+    let world = World::start(1);
+    let mut client = world.client();
+    fill(&mut client, "XADD jobs 1-1# f v", 3);
+    assert_eq!(get(&world, "/keys/value?key=jobs")["groups"]["count"], 0);
+    fill(&mut client, "XGROUP CREATE jobs mailers 0", 1);
+    fill(&mut client, "XREADGROUP GROUP mailers ann COUNT 1 STREAMS jobs >", 1);
+    let page = get(&world, "/keys/value?key=jobs");
+    let group = &page["groups"]["items"][0];
+    assert_eq!(group["name"]["text"], "mailers");
+    assert_eq!(json!([group["consumers"], group["pending"], group["lag"]]), json!([1, 1, 2]));
+    assert_eq!(group["last_delivered_id"], "1-1000");
+}
+
+#[test]
 fn binary_and_long_strings_arrive_intact_and_do_not_count_as_accessed() {
     let world = World::start(1);
     let mut client = world.client();

@@ -15,6 +15,8 @@ const MAX_ITEMS: usize = 100;
 const MAX_PAGE_BYTES: usize = 1 << 20;
 /// How much a page shows of a string or of one element.
 const MAX_ELEMENT_BYTES: usize = 256 << 10;
+/// How many elements a search examines for each one that fits on its page.
+const SEARCH_FACTOR: usize = 10;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +60,8 @@ impl Kind {
     }
 }
 
-/// Where a page starts: an offset or index, or the two parts of a stream's ID. In a set or hash,
-/// it is the cursor of a scan and the number of members to skip, since a scan may ignore its COUNT.
+/// Where a page starts: an offset or index, or the two parts of a stream's ID. In a scan, it is
+/// the scan's cursor and the number of members to skip, since a scan may ignore its COUNT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cursor(u64, u64);
 
@@ -89,13 +91,16 @@ impl fmt::Display for Cursor {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct PageRequest {
+pub(super) struct PageRequest<'a> {
     kind: Kind,
     cursor: Cursor,
     /// The length of the whole value.
     length: u64,
     /// The number of items on the page.
     count: usize,
+    /// What the elements must contain. It applies to a hash's fields, and to both the fields and
+    /// the values of a stream's entries.
+    text: Option<&'a str>,
 }
 
 #[derive(Default)]
@@ -106,14 +111,37 @@ pub(super) struct Page {
     pub(super) next: Option<Cursor>,
 }
 
-impl PageRequest {
+impl<'a> PageRequest<'a> {
     /// Asks for as many elements as should fit on a page, given the value's estimated size.
     pub(super) fn new(kind: Kind, cursor: Cursor, length: u64, n_bytes: Option<u64>) -> Self {
         let n_fitting = match n_bytes.filter(|_| kind != Kind::String) {
             Some(n_bytes) => length.saturating_mul(MAX_PAGE_BYTES as u64) / n_bytes.max(1),
             None => 1,
         };
-        Self { kind, cursor, length, count: n_fitting.clamp(1, MAX_ITEMS as u64) as usize }
+        let count = n_fitting.clamp(1, MAX_ITEMS as u64) as usize;
+        Self { kind, cursor, length, count, text: None }
+    }
+
+    /// Asks only for the elements that contain `text`. A string is read as it is.
+    pub(super) fn containing(self, text: Option<&'a str>) -> Self {
+        Self { text, ..self }
+    }
+
+    fn n_examined(self) -> usize {
+        if self.text.is_some() { self.count * SEARCH_FACTOR } else { self.count }
+    }
+
+    /// Whether the shard reads the page with a scan, and so applies the search itself.
+    fn is_scan(self) -> bool {
+        matches!(self.kind, Kind::Set | Kind::Hash)
+            || (self.kind == Kind::SortedSet && self.text.is_some())
+    }
+
+    /// Whether the search finds any of these strings. Unlike a glob, this takes linear time.
+    fn finds(self, strings: &[Value]) -> bool {
+        let Some(text) = self.text else { return true };
+        let mut strings = strings.iter().filter_map(Value::as_bytes);
+        strings.any(|bytes| String::from_utf8_lossy(bytes).contains(text))
     }
 
     /// The request to try if the elements are far larger than estimated.
@@ -127,20 +155,29 @@ impl PageRequest {
     }
 
     pub(super) fn command(self, key: &[u8]) -> Command {
-        let Self { cursor, count, .. } = self;
+        let cursor = self.cursor;
+        let count = self.n_examined();
         let start = self.start();
         let last = start + count as u64 - 1;
         let (name, options) = match self.kind {
             // The extra byte shows whether the string goes on.
             Kind::String => ("GETRANGE", format!("{start} {}", start + MAX_ELEMENT_BYTES as u64)),
             Kind::List => ("LRANGE", format!("{start} {last}")),
+            Kind::SortedSet if self.is_scan() => ("ZSCAN", format!("{} COUNT {count}", cursor.0)),
             Kind::SortedSet => ("ZRANGE", format!("{start} {last} WITHSCORES")),
             Kind::Set => ("SSCAN", format!("{} COUNT {count}", cursor.0)),
             Kind::Hash => ("HSCAN", format!("{} COUNT {count}", cursor.0)),
             Kind::Stream => ("XRANGE", format!("{cursor} + COUNT {count}")),
         };
+        let pattern = self.text.filter(|_| self.is_scan()).map(|text| {
+            let escaped: Vec<u8> = text.bytes().flat_map(|byte| [b'\\', byte]).collect();
+            [b"*".as_slice(), escaped.as_slice(), b"*".as_slice()].concat()
+        });
         let mut args = vec![name.as_bytes(), key];
         args.extend(options.split(' ').map(str::as_bytes));
+        if let Some(pattern) = &pattern {
+            args.extend([b"MATCH".as_slice(), pattern.as_slice()]);
+        }
         Command::new(&args)
     }
 
@@ -154,6 +191,7 @@ impl PageRequest {
                 Ok(Page { items, next: self.after(part.len()), ..Page::default() })
             }
             Kind::List => self.parse_range(reply, 1),
+            Kind::SortedSet if self.is_scan() => self.parse_scan(reply, 2),
             Kind::SortedSet => self.parse_range(reply, 2),
             Kind::Set => self.parse_scan(reply, 1),
             Kind::Hash => self.parse_scan(reply, 2),
@@ -169,9 +207,16 @@ impl PageRequest {
     /// Each element takes `width` strings of the reply.
     fn parse_range(self, reply: &Value, width: usize) -> Result<Page, BrowseError> {
         let strings = array(reply)?;
-        let limit = element_limit(&[strings]);
+        let found = strings.chunks(width).enumerate().filter(|(_, element)| self.finds(element));
+        let (positions, shown): (Vec<usize>, Vec<&[Value]>) = found.take(self.count).unzip();
+        let n_read = match positions.last() {
+            Some(last) if positions.len() == self.count => last + 1,
+            _ => strings.len() / width,
+        };
+        let limit = element_limit(&shown);
         let mut items = Vec::new();
-        for (index, element) in (self.start()..).zip(strings.chunks(width)) {
+        for (position, element) in positions.into_iter().zip(shown) {
+            let index = self.start() + position as u64;
             let [value, rest @ ..] = element else { continue };
             let mut item = json!({ "index": index, "value": data::value(string(value)?, limit) });
             if let [score] = rest {
@@ -179,7 +224,7 @@ impl PageRequest {
             }
             items.push(item);
         }
-        Ok(Page { next: self.after(items.len()), items, ..Page::default() })
+        Ok(Page { next: self.after(n_read), items, ..Page::default() })
     }
 
     fn parse_scan(self, reply: &Value, width: usize) -> Result<Page, BrowseError> {
@@ -196,16 +241,26 @@ impl PageRequest {
         let limit = element_limit(&[shown]);
         let mut page = Page { next, ..Page::default() };
         for element in shown.chunks(width) {
-            page.items.push(member(element, limit)?);
-            if let [field, _] = element {
-                page.fields.push(string(field)?.clone());
-            }
+            let item = match (self.kind, element) {
+                (Kind::SortedSet, [value, score]) => {
+                    let score = String::from_utf8_lossy(string(score)?);
+                    json!({ "value": data::value(string(value)?, limit), "score": score })
+                }
+                (_, [field, _]) => {
+                    page.fields.push(string(field)?.clone());
+                    member(element, limit)?
+                }
+                _ => member(element, limit)?,
+            };
+            page.items.push(item);
         }
         Ok(page)
     }
 
     fn parse_entries(self, reply: &Value) -> Result<Page, BrowseError> {
-        let entries = array(reply)?.iter().map(labeled_array).collect::<Result<Vec<_>, _>>()?;
+        let examined = array(reply)?.iter().map(labeled_array).collect::<Result<Vec<_>, _>>()?;
+        let found = examined.iter().copied().filter(|(_, all)| self.finds(all));
+        let entries: Vec<_> = found.take(self.count).collect();
         let shown: Vec<&[Value]> =
             entries.iter().map(|&(_, all)| all.get(..2 * MAX_ITEMS).unwrap_or(all)).collect();
         let limit = element_limit(&shown);
@@ -216,8 +271,12 @@ impl PageRequest {
             let id = String::from_utf8_lossy(id);
             items.push(json!({ "id": id, "fields": fields, "field_count": all.len() / 2 }));
         }
-        let may_go_on = items.len() == self.count && self.length > self.count as u64;
-        let last = entries.last().filter(|_| may_go_on);
+        let last = if entries.len() == self.count {
+            entries.last()
+        } else {
+            examined.last().filter(|_| examined.len() == self.n_examined())
+        };
+        let last = last.filter(|_| self.length > self.count as u64);
         let next = last.and_then(|(id, _)| Cursor::parse(id)?.successor());
         Ok(Page { items, next, ..Page::default() })
     }
@@ -251,7 +310,7 @@ mod tests {
         Value::Array(Some(vec![Value::Bulk(Some(vec![b'x'; n_bytes].into())); count]))
     }
 
-    fn request(kind: Kind, n_bytes: u64) -> PageRequest {
+    fn request(kind: Kind, n_bytes: u64) -> PageRequest<'static> {
         PageRequest::new(kind, Cursor::default(), 1_000, Some(n_bytes))
     }
 
