@@ -50,8 +50,8 @@ Examples:
 The URL contains a token that works until the command ends. Whoever has it can read your keys and
 values. The console cannot change the cluster.";
 
-const DATA_PATHS: [&str; 6] =
-    ["/overview", "/locate", "/plan", "/keys", "/keys/prefixes", "/keys/value"];
+const DATA_PATHS: [&str; 7] =
+    ["/overview", "/locate", "/plan", "/keys", "/keys/prefixes", "/keys/value", "/keys/download"];
 /// How long a router may take before another one is tried.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on the requests that are waiting for a router.
@@ -163,6 +163,8 @@ mod tests {
             ("GET /keys/prefixes", Some("right"), Ok("/keys/prefixes")),
             ("GET /keys/value?key=%FF%00", Some("right"), Ok("/keys/value?key=%FF%00")),
             ("GET /keys/value?key=a", None, Err(403)),
+            ("GET /keys/download?key=a", Some("right"), Ok("/keys/download?key=a")),
+            ("GET /keys/download?key=a", None, Err(403)),
             ("GET /overview", None, Err(403)),
             ("GET /plan?replicas=2", Some("wrong"), Err(403)),
             ("POST /scale", Some("right"), Err(405)),

@@ -1,4 +1,4 @@
-//! Shell. The read-only routes of the key browser: searches, sizes by prefix, and pages of values.
+//! Shell. The read-only routes of the key browser: searches, sizes by prefix, and values.
 //!
 //! They send only commands that the role `read` allows, with CLIENT NO-TOUCH, so that browsing does
 //! not protect keys from eviction.
@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::{Method, Uri, header};
+use axum::http::{HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use resp::commands::{Rights, Role};
-use resp::redis::{ErrorKind, cursor_at, parse_cursor};
+use resp::redis::{ErrorKind, cursor_at, parse_cursor, parse_integer};
 use resp::{Command, Value};
 use ring::Point;
 use serde_json::{Value as Json, json};
@@ -43,6 +43,13 @@ const SEARCH_KEYS: usize = 100;
 /// clients' commands queue behind them.
 const MAX_SIZES_AT_ONCE: usize = 32;
 const VALID_CURSOR: &str = "the cursor of the previous page";
+/// A value is an application's data, so no browser may render or run it on the console's origin.
+const DOWNLOAD_HEADERS: [(HeaderName, &str); 4] = [
+    (header::CONTENT_TYPE, "application/octet-stream"),
+    (header::CONTENT_DISPOSITION, "attachment; filename=\"value.bin\""),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::CONTENT_SECURITY_POLICY, "default-src 'none'; sandbox"),
+];
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -50,6 +57,7 @@ pub(super) fn routes() -> Routes {
         .confined_route(Method::GET, "/keys", Role::Read, keys)
         .confined_route(Method::GET, "/keys/prefixes", Role::Read, prefixes)
         .confined_route(Method::GET, "/keys/value", Role::Read, value)
+        .confined_route(Method::GET, "/keys/download", Role::Read, download)
 }
 
 async fn keys(
@@ -194,6 +202,33 @@ async fn value(
         response["groups"] = reply.ok().and_then(|(reply, _)| groups::parse(&reply)).into();
     }
     Ok(respond(&api, &response))
+}
+
+/// Sends a whole string, the value of a hash's field, or a list's element.
+async fn download(
+    State(api): State<Api>,
+    Extension(rights): Extension<Rights>,
+    uri: Uri,
+) -> Result<Response, HttpError> {
+    let query = Query::parse(uri.query(), &["database", "key", "field", "index"])?;
+    let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
+    let index = query.get("index", "a whole number", parse_integer)?.map(|it| it.to_string());
+    let command = match (query.bytes("field"), index) {
+        (None, None) => Command::new(&[&b"GET"[..], name]),
+        (Some(field), None) => Command::new(&[&b"HGET"[..], name, field]),
+        (None, Some(index)) => Command::new(&[&b"LINDEX"[..], name, index.as_bytes()]),
+        (Some(_), Some(_)) => return Err(BrowseError::NotDownloadable.into()),
+    };
+    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let (reply, account) = reader.call(command).await.map_err(|error| match error {
+        BrowseError::Command(ErrorKind::WrongType, _) => BrowseError::NotDownloadable,
+        other => other,
+    })?;
+    if matches!(reply, Value::Bulk(None)) {
+        return Err(BrowseError::NoSuchValue.into());
+    }
+    let value = error::string(&reply)?.clone();
+    Ok((DOWNLOAD_HEADERS, body::respond([value].into(), account)).into_response())
 }
 
 async fn read_page(

@@ -173,6 +173,38 @@ fn binary_and_long_strings_arrive_intact_and_do_not_count_as_accessed() {
 }
 
 #[test]
+fn a_download_is_the_whole_value_and_never_a_page_to_render() {
+    let world = World::start(1);
+    let mut client = world.client();
+    let value = "<script>".repeat(40_000);
+    for command in ["SET string", "HSET hash f", "RPUSH list first"] {
+        fill(&mut client, &format!("{command} {value}"), 1);
+    }
+    for query in ["key=string", "key=hash&field=f", "key=list&index=1"] {
+        let response = world.get(&format!("/keys/download?{query}"));
+        assert!(response.status == 200 && response.body == value, "{query}");
+        for (name, expected) in [
+            ("content-type", "application/octet-stream"),
+            ("content-disposition", "attachment; filename=\"value.bin\""),
+            ("x-content-type-options", "nosniff"),
+            ("cache-control", "no-store"),
+        ] {
+            assert_eq!(response.header(name), Some(expected), "{query}");
+        }
+    }
+    for (query, expected) in [
+        ("key=missing", 404),
+        ("key=hash&field=", 404),
+        ("key=list&index=2", 404),
+        ("key=list", 400),
+        ("key=list&index=x", 400),
+        ("key=list&index=0&field=f", 400),
+    ] {
+        assert_eq!(world.get(&format!("/keys/download?{query}")).status, expected, "{query}");
+    }
+}
+
+#[test]
 fn a_page_shrinks_if_its_elements_are_far_larger_than_estimated() {
     let world = World::start_with(1, |config| config.clients_bytes_max = 2 << 20);
     let mut client = world.client();
@@ -206,7 +238,12 @@ fn requests_need_the_right_to_read_their_database_and_are_refused_during_a_resto
     let login = [("Authorization", "Basic c2hvcDpzZWNyZXQ=")];
     let status = |path: &str| world.http("GET", path, &login, b"").status;
     until("the user can log in", || status("/keys?database=1") == 200);
-    for (path, allowed) in [("/keys?", 200), ("/keys/prefixes?", 200), ("/keys/value?key=a", 404)] {
+    for (path, allowed) in [
+        ("/keys?", 200),
+        ("/keys/prefixes?", 200),
+        ("/keys/value?key=a", 404),
+        ("/keys/download?key=a", 404),
+    ] {
         assert_eq!(world.get(path).status, 401, "{path}");
         for (query, expected) in [
             ("database=1", allowed),

@@ -8,7 +8,7 @@ mod confined;
 
 /// Each route, the role that it needs, and its status if it is allowed. The body is never valid
 /// JSON, so the cluster stays as it is.
-const ROUTES: [(&str, Role, u16); 31] = [
+const ROUTES: [(&str, Role, u16); 32] = [
     ("PUT /kv/{*key}", Write, 201),
     ("DELETE /kv/{*key}", Write, 204),
     ("GET /kv/{*key}", Read, 404),
@@ -19,6 +19,7 @@ const ROUTES: [(&str, Role, u16); 31] = [
     ("GET /keys", Read, 200),
     ("GET /keys/prefixes", Read, 200),
     ("GET /keys/value", Read, 400),
+    ("GET /keys/download", Read, 400),
     ("GET /plan", Read, 400),
     ("POST /add-shard", Admin, 400),
     ("POST /remove-shard", Admin, 400),

@@ -12,6 +12,10 @@ pub(super) enum BrowseError {
     /// The query is invalid. The text names the remedy.
     Query(String),
     NoSuchKey,
+    /// The key, field or index of a download does not exist.
+    NoSuchValue,
+    /// The parameters of a download do not suit the key's type.
+    NotDownloadable,
     /// The router is overloaded, starting or stopping.
     Busy,
     /// The deadline has passed. Holds the names of the unreachable shards.
@@ -60,6 +64,14 @@ impl From<BrowseError> for HttpError {
             BrowseError::NoSuchKey => {
                 let detail = "this database has no such key; it may have expired or been deleted";
                 Self::new(StatusCode::NOT_FOUND, "no such key", detail)
+            }
+            BrowseError::NoSuchValue => {
+                let detail = "there is no such value; it may have expired or been deleted";
+                Self::new(StatusCode::NOT_FOUND, "no such value", detail)
+            }
+            BrowseError::NotDownloadable => {
+                let detail = "name a string, a hash and its field, or a list and an index";
+                Self::new(StatusCode::BAD_REQUEST, "invalid query", detail)
             }
             BrowseError::Busy => {
                 let detail = "the router is busy, starting or stopping; try again";

@@ -7,11 +7,12 @@ use crate::roles::{CANARY, Cluster, WireReplies as _, basic, request};
 
 /// The routes that take a database, each with a valid query and with what that reveals about a
 /// foreign database. Every route that is neither here nor in [`FILTERED`] must refuse the user.
-const BY_DATABASE: [(&str, &str, &str); 4] = [
+const BY_DATABASE: [(&str, &str, &str); 5] = [
     ("GET /locate", "key=key&inspect", "string"),
     ("GET /keys", "pattern=*", CANARY),
     ("GET /keys/prefixes", "delimiter=:", CANARY),
     ("GET /keys/value", "key=key", CANARY),
+    ("GET /keys/download", "key=text", CANARY),
 ];
 /// The routes that leave out the names of foreign keys.
 const FILTERED: [&str; 2] = ["GET /status", "GET /overview"];
@@ -31,8 +32,9 @@ fn no_route_reaches_another_database() {
     let mut owners = [0, 1].map(|database| cluster.client_in("write", database));
     for owner in &mut owners {
         owner.check(&[("MSET key canary canary:1 1 canary:2 2 canary:3 3 canary:4 4", "+OK")]);
+        owner.check(&[("SET text canary", "+OK")]);
     }
-    cluster.client_in("shop", 3).check(&[("RPUSH key own", ":1")]);
+    cluster.client_in("shop", 3).check(&[("RPUSH key own", ":1"), ("SET text own", "+OK")]);
     assert_eq!(send(&cluster, "read", "GET /kv/key"), (200, CANARY.to_owned()));
 
     for (method, path, _) in router::guarded_route_list() {
@@ -55,7 +57,7 @@ fn no_route_reaches_another_database() {
         assert_eq!(status, if rule.is_some() { 200 } else { expected }, "{route}: {body}");
         assert!(!body.contains(revealed), "{route}: {body}");
         for owner in &mut owners {
-            owner.check(&[("GET key", "$6 canary"), ("DBSIZE", ":5")]);
+            owner.check(&[("GET key", "$6 canary"), ("DBSIZE", ":6")]);
         }
     }
 }
