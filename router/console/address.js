@@ -10,13 +10,14 @@ const PARAMETERS = /** @type {const} */ ([
   "type",
   "cursor",
   "key",
+  "containing",
   "from",
   "format",
 ]);
 
 /**
  * Values stay percent-encoded, because keys need not be UTF-8. `cursor` selects the page of keys,
- * and `from` the page of the open key.
+ * `containing` the elements of the open key, and `from` their page.
  * @typedef {Partial<Record<(typeof PARAMETERS)[number], string>>} Address
  */
 

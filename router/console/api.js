@@ -8,6 +8,7 @@ import { toQuery } from "./address.js";
 const MAX_POLL_MS = 5000;
 /** Longer than the router's own limit, whose error says more. */
 const MAX_BROWSE_MS = 12_000;
+const MAX_DOWNLOAD_MS = 120_000;
 /** A plan or a change waits for every shard. */
 const MAX_CHANGE_MS = 30_000;
 
@@ -49,9 +50,10 @@ export const hasCredentials = () => authorization !== "";
  * @param {number} timeoutMs
  * @param {object} [body]
  * @param {AbortSignal} [cancellation]
+ * @param {"json" | "blob"} [form] With "blob", it returns the bytes instead.
  * @throws {ApiError}
  */
-async function request(url, timeoutMs, body, cancellation) {
+async function request(url, timeoutMs, body, cancellation, form = "json") {
   const signal = AbortSignal.timeout(timeoutMs);
   /** @type {(reason: string) => never} */
   const fail = (reason) => {
@@ -70,6 +72,7 @@ async function request(url, timeoutMs, body, cancellation) {
     referrerPolicy: "same-origin",
     signal: cancellation ? AbortSignal.any([signal, cancellation]) : signal,
   }).catch(() => fail("the router cannot be reached"));
+  if (response.ok && form === "blob") return response.blob().catch(() => fail("it was cut off"));
   if (response.ok) return response.json().catch(() => fail("the response is not valid JSON"));
   const problem = await response.json().catch(() => null);
   throw new ApiError(response.status, problem?.detail ?? `HTTP status ${response.status}`);
@@ -103,6 +106,13 @@ export const prefixes = (query, signal) => browse("keys/prefixes", query, signal
 
 /** @type {(query: Address, signal: AbortSignal) => Promise<ValuePage>} */
 export const value = (query, signal) => browse("keys/value", query, signal);
+
+/**
+ * `part` is empty for a string, and otherwise names an element, as in `&index=3`.
+ * @type {(query: Address, part: string) => Promise<Blob>}
+ */
+export const download = (query, part) =>
+  request(`keys/download?${toQuery(query)}${part}`, MAX_DOWNLOAD_MS, undefined, undefined, "blob");
 
 /** @type {(shards: number) => Promise<Preview>} */
 export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);

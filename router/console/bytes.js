@@ -118,6 +118,9 @@ const percentDecode = (encoded) =>
 /** @type {(text: string) => string} */
 export const encode = (text) => percentEncode(encoder.encode(text));
 
+/** @type {(data: Data) => string} */
+export const encodeData = (data) => percentEncode(bytesOf(data));
+
 /** @type {(encoded: string) => string} */
 export const decode = (encoded) => new TextDecoder().decode(percentDecode(encoded));
 

@@ -11,6 +11,7 @@ import { decode, decodeName, encode, nameText, normalize } from "./bytes.js";
 import { databaseOptions, readableDatabases } from "./databases.js";
 import {
   byId,
+  closest,
   field,
   h,
   moveFocus,
@@ -30,14 +31,35 @@ import {
   optional,
   percent,
   plural,
+  sentence,
   sum,
 } from "./format.js";
 import { Pane } from "./pane.js";
-import { describeKey, describeValue, literal, seekForm } from "./value.js";
+import {
+  describeGroups,
+  describeKey,
+  describeValue,
+  downloadButton,
+  literal,
+  seekForm,
+} from "./value.js";
 
 /** A search stops after this many requests, or once it has found enough keys to fill a screen. */
 const MAX_SEARCH_REQUESTS = 10;
 const ENOUGH_KEYS = 20;
+/** A search within a key stops after this long, or at the first page with a match. */
+const MAX_FIND_MS = 2000;
+/** How long the browser has to start saving a download. */
+const SAVE_MS = 10_000;
+const MAX_FILE_NAME = 64;
+/** What a search within a key looks at, by type. */
+const SEARCHED = {
+  list: "Elements",
+  set: "Members",
+  zset: "Members",
+  hash: "Fields",
+  stream: "Entries",
+};
 
 /** @type {number[]} The databases that the user may read. Empty before the login. */
 let databases = [];
@@ -56,10 +78,11 @@ const valuePane = new Pane("value", read, describeOpenKey);
 const link = (change) => toFragment({ ...address, ...change });
 
 /** @type {(key: string | undefined) => string} */
-const keyLink = (key) => link({ key, from: "" });
+const keyLink = (key) => link({ key, containing: "", from: "" });
 
 /** @type {(change: Address) => string} */
-const searchLink = (change) => link({ cursor: "", key: undefined, from: "", ...change });
+const searchLink = (change) =>
+  link({ cursor: "", key: undefined, containing: "", from: "", ...change });
 
 /** @type {(query: Address, page: { cursor: string | null }) => Cursors} */
 const cursors = (query, { cursor }) => ({
@@ -80,7 +103,12 @@ async function search(query, signal) {
 
 /** @type {(query: Address, signal: AbortSignal) => Promise<ValuePage & Cursors>} */
 async function read(query, signal) {
-  const page = await api.value(query, signal);
+  const deadline = performance.now() + MAX_FIND_MS;
+  let page = await api.value(query, signal);
+  while (query.containing && page.items.length === 0 && page.cursor !== null) {
+    if (performance.now() > deadline) break;
+    page = await api.value({ ...query, cursor: encode(page.cursor) }, signal);
+  }
   return { ...page, ...cursors(query, page) };
 }
 
@@ -166,14 +194,57 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
 
 /** @type {(page: ValuePage & Cursors) => Child[]} */
 function describeOpenKey(page) {
-  const pager = valuePane.pager(page, (from) => link({ from }));
+  const isSearch = page.type !== "string" && Boolean(address.containing);
+  const pager = valuePane.pager(page, (from) => link({ from }), isSearch ? "Find more" : "Next");
+  // The form is outside the pane, so that it keeps the focus while a search is loading.
+  show("find", page.type !== "string");
+  render(byId("find-label"), page.type !== "string" && `${SEARCHED[page.type]} that contain`);
   const offset = page.type === "string" && page.items[0]?.offset;
   return [
     describeKey(page),
-    h("div", { class: "toolbar" }, seekForm(page), pager),
+    page.type === "stream" && describeGroups(page.groups),
+    h(
+      "div",
+      { class: "toolbar" },
+      !isSearch && seekForm(page),
+      page.type === "string" && downloadButton(""),
+      pager,
+    ),
     Boolean(offset) && note(`From byte ${offset}`),
-    describeValue(page, address.format),
+    isSearch && page.items.length === 0
+      ? note(page.next === null ? `No ${page.start && "further "}match.` : "No match so far.")
+      : describeValue(page, address.format),
   ];
+}
+
+/**
+ * A link could not send the credentials, so the page fetches the value and then saves it.
+ * @param {string} part
+ */
+async function save(part) {
+  const { database, key = "" } = address;
+  show("download-error", false);
+  try {
+    const blob = await api.download({ database, key }, part);
+    const name = key.replace(/%..|\W/g, "_").slice(0, MAX_FILE_NAME) || "value";
+    const anchor = document.createElement("a");
+    anchor.href = URL.createObjectURL(blob);
+    anchor.download = `${name}.bin`;
+    anchor.click();
+    setTimeout(() => URL.revokeObjectURL(anchor.href), SAVE_MS);
+  } catch (error) {
+    render(byId("download-error"), sentence(`the download failed: ${api.explain(error)}`));
+    show("download-error", true);
+  }
+}
+
+/**
+ * The first database that has keys. A link to a key must not depend on where other keys are.
+ * @type {(wanted: Address) => number | undefined}
+ */
+function defaultDatabase({ key }) {
+  const used = figures.find(({ database, keys }) => keys > 0 && databases.includes(database));
+  return used && key === undefined ? used.database : databases[0];
 }
 
 function showControls() {
@@ -183,6 +254,7 @@ function showControls() {
     pattern,
     type,
     format,
+    containing: address.containing ?? "",
     delimiter: delimiter || ":",
   };
   for (const [id, value] of Object.entries(values)) field(id).value = decode(value);
@@ -211,13 +283,15 @@ export function showAddress(...refreshed) {
 
   const keyBefore = isEntering ? undefined : address.key;
   const wasInValue = byId("value-card").contains(document.activeElement);
-  address = { ...wanted, database: wanted.database || `${databases[0]}` };
-  const { database, prefix, delimiter, pattern, type, cursor, key, from } = address;
+  address = { ...wanted, database: wanted.database || `${defaultDatabase(wanted)}` };
+  const { database, prefix, delimiter, pattern, type, cursor, key, containing, from } = address;
   lastKey = key ?? lastKey;
   showControls();
+  show("download-error", false);
+  if (key !== keyBefore) show("find", false);
   keyPane.show({ database, prefix, pattern, type, cursor }, refreshed.includes(keyPane));
   if (key !== undefined) {
-    valuePane.show({ database, key, cursor: from }, refreshed.includes(valuePane));
+    valuePane.show({ database, key, containing, cursor: from }, refreshed.includes(valuePane));
     if (key !== keyBefore) byId("value-title").focus();
     return;
   }
@@ -275,6 +349,11 @@ export function connectKeyBrowser() {
     byId(id).addEventListener("change", () => go(link({ [id]: entered(id) })));
   }
   onSubmit("value", () => go(link({ from: entered("position") })));
+  onSubmit("find", () => go(link({ containing: entered("containing"), from: "" }), valuePane));
+  byId("value").addEventListener("click", (event) => {
+    const part = closest(event, "[data-download]")?.dataset.download;
+    if (part !== undefined) save(part);
+  });
   byId("refresh").addEventListener("click", () => showAddress(valuePane));
   byId("value-card").addEventListener("keydown", ({ key }) => {
     if (key === "Escape") go(keyLink(undefined));

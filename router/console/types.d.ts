@@ -280,12 +280,24 @@ export interface StreamEntry {
   field_count: number;
 }
 
-/** The response to `GET /keys/value`. */
+export interface ConsumerGroups {
+  items: {
+    name: Data;
+    consumers: number;
+    pending: number;
+    /** Null if deletions have made it unknown. */
+    lag: number | null;
+    last_delivered_id: string;
+  }[];
+  count: number;
+}
+
+/** The response to `GET /keys/value`. A search reports neither ranks nor groups. */
 export type ValuePage = Key & { length: number; cursor: string | null } & (
     | { type: "string"; items: { offset: number; value: Data }[] }
     | { type: "list"; items: { index: number; value: Data }[] }
     | { type: "set"; items: { value: Data }[] }
-    | { type: "zset"; items: { index: number; value: Data; score: string }[] }
+    | { type: "zset"; items: { index?: number; value: Data; score: string }[] }
     | { type: "hash"; items: { field: Data; value: Data; ttl_ms: number | null }[] }
-    | { type: "stream"; items: StreamEntry[] }
+    | { type: "stream"; items: StreamEntry[]; groups?: ConsumerGroups | null }
   );

@@ -1,11 +1,19 @@
 // Describes an open key: its type, size, TTL and shard, and one page of its value.
 
 /** @import { Child } from "./dom.js" */
-/** @import { Data, StreamEntry, ValuePage } from "./types.js" */
+/** @import { ConsumerGroups, Data, StreamEntry, ValuePage } from "./types.js" */
 
-import { hexDump, hexText, indentJson, isBinary, nameText, valueText } from "./bytes.js";
+import {
+  encodeData,
+  hexDump,
+  hexText,
+  indentJson,
+  isBinary,
+  nameText,
+  valueText,
+} from "./bytes.js";
 import { fact, h, note, scrollable, table } from "./dom.js";
-import { bytes, duration, optional, plural, UNKNOWN } from "./format.js";
+import { bytes, count, duration, optional, plural, UNKNOWN } from "./format.js";
 import { shardLabel } from "./ring.js";
 
 /** A longer element of a collection is collapsed to this many characters. */
@@ -30,8 +38,12 @@ const block = (data, format, offset = 0) =>
 export const literal = (text) =>
   text ? h("bdi", {}, text) : h("span", { class: "note" }, "(empty)");
 
-/** @type {(data: Data, format?: string) => Child} */
-function element(data, format) {
+/** @type {(part: string) => Child} `part` is what `api.download` takes. */
+export const downloadButton = (part) =>
+  h("button", { type: "button", "data-download": part }, "Download");
+
+/** @type {(data: Data, format?: string, part?: string) => Child} */
+function element(data, format, part) {
   const label = isHex(data, format) && h("span", { class: "note" }, "hex ");
   const text = label ? hexText(data) : valueText(data);
   const isCut = text.length > PREVIEW_LENGTH || data.truncated;
@@ -42,6 +54,7 @@ function element(data, format) {
     { class: "key" },
     h("summary", {}, label, literal(preview), isCut && "…"),
     data.truncated && note(`Only the start of its ${bytes(data.bytes)} is shown.`),
+    part !== undefined && downloadButton(part),
     block(data, format),
   );
 }
@@ -62,15 +75,15 @@ const streamFields = ({ fields, field_count }, format) =>
 
 /** @type {(page: ValuePage, format?: string) => Child} */
 function contents({ type, items }, format) {
-  /** @param {Data} data */
-  const cell = (data) => element(data, format);
+  /** @type {(data: Data, part?: string) => Child} */
+  const cell = (data, part) => element(data, format, part);
   switch (type) {
     case "string":
       return items[0]?.value.bytes ? block(items[0].value, format, items[0].offset) : literal("");
     case "list":
       return table(
         ["Index", "Element"],
-        items.map(({ index, value }) => [`${index}`, cell(value)]),
+        items.map(({ index, value }) => [`${index}`, cell(value, `&index=${index}`)]),
       );
     case "set":
       return table(
@@ -80,13 +93,14 @@ function contents({ type, items }, format) {
     case "zset":
       return table(
         ["Rank", "Member", "Score"],
-        items.map(({ index, value, score }) => [`${index}`, cell(value), score]),
+        items.map(({ index, value, score }) => [`${index ?? UNKNOWN}`, cell(value), score]),
       );
     case "hash": {
       const width = items.some(({ ttl_ms }) => ttl_ms !== null) ? 3 : 2;
-      const rows = items.map(({ field, value, ttl_ms }) =>
-        [element(field), cell(value), optional(ttl_ms, duration)].slice(0, width),
-      );
+      const rows = items.map(({ field, value, ttl_ms }) => {
+        const part = field.truncated ? undefined : `&field=${encodeData(field)}`;
+        return [element(field), cell(value, part), optional(ttl_ms, duration)].slice(0, width);
+      });
       return table(["Field", "Value", "TTL"].slice(0, width), rows);
     }
     case "stream":
@@ -108,6 +122,26 @@ export const describeKey = ({ type, length, bytes: size, ttl_ms, shard }) =>
     fact("TTL", ttl_ms === null ? "None" : duration(ttl_ms)),
     fact("Shard", shard === null ? UNKNOWN : shardLabel(shard)),
   );
+
+/** @type {(groups?: ConsumerGroups | null) => Child} */
+export function describeGroups(groups) {
+  if (groups === null) return note("The consumer groups could not be read.");
+  if (!groups?.count) return null;
+  const rows = groups.items.map(({ name, consumers, pending, lag, last_delivered_id }) => [
+    h("div", { class: "key" }, literal(nameText(name))),
+    count(consumers),
+    count(pending),
+    optional(lag, count),
+    last_delivered_id,
+  ]);
+  const columns = ["Consumer group", "Consumers", "Pending", "Lag", "Last delivered"];
+  return h(
+    "div",
+    {},
+    scrollable("Consumer groups", table(columns, rows)),
+    groups.count > rows.length && note(`And ${plural(groups.count - rows.length, "more group")}.`),
+  );
+}
 
 /** @type {(page: ValuePage & { start: string }, format?: string) => Child} */
 export const describeValue = (page, format) =>

@@ -2,6 +2,7 @@
 // 2 has a long list.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { after, before, test } from "node:test";
 import { assertAccessible, keyRequests, launch, PHONE, shows, tabTo, withPage } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
@@ -31,6 +32,7 @@ before(async () => {
     ["SADD", "set", MARKUP],
     ["ZADD", "zset", "1.5", MARKUP],
     ["XADD", "stream", "7-1", MARKUP, MARKUP],
+    ["XGROUP", "CREATE", "stream", MARKUP, "0"],
     ["HSET", LONG_KEY, MARKUP, JSON.stringify({ name: LONG_KEY })],
     ["SELECT", "2"],
     ["RPUSH", "jobs", ...numbered("job-", 5000)],
@@ -96,7 +98,7 @@ test("every type is readable at a phone's width, and markup stays text", () =>
       ["list", MARKUP, /Type\s+list/],
       ["set", MARKUP, /Type\s+set/],
       ["zset", MARKUP, "1.5"],
-      ["stream", MARKUP, "7-1"],
+      ["stream", MARKUP, "7-1", /Consumer group.*<img.*0-0/s],
     ]) {
       await link(page, name).click();
       await value.getByRole("group", { name: "Value" }).waitFor();
@@ -142,6 +144,20 @@ test("a long list is paged with the keyboard alone, in one request for each page
     assert.deepEqual(requests, Array(3).fill("/keys/value"));
   }));
 
+test("a collection is searched, and a value is downloaded", () =>
+  at("#keys?database=2&key=jobs", async (page) => {
+    await page.getByLabel("Elements that contain").fill("-4321");
+    await page.keyboard.press("Enter");
+    await shows(page.locator("#value tbody"), /^\s*4321\s+job-4321\s*$/);
+    await link(page, "lock").click();
+    await shows(page.locator("#value"), "held");
+    const saved = page.waitForEvent("download");
+    await page.getByRole("button", { name: "Download" }).click();
+    const download = await saved;
+    assert.equal(download.suggestedFilename(), "lock.bin");
+    assert.equal(await readFile(await download.path(), "utf8"), "held");
+  }));
+
 test("a slow response is dropped, and a deleted key is reported", () =>
   at("#keys?database=2", async (page) => {
     const value = page.locator("#value");
@@ -164,3 +180,12 @@ test("a slow response is dropped, and a deleted key is reported", () =>
     await value.getByRole("alert").waitFor();
     assert.equal(await value.locator("pre").count(), 0);
   }));
+
+test("the key browser opens on a database that has keys", async () => {
+  await cluster.send([["FLUSHDB"]]);
+  await at("", async (page) => {
+    await shows(page.locator("#databases"), /^(?!.*Database 0\s+[1-9]).*Database 1/s);
+    await link(page, "Keys").click();
+    await link(page, "json").waitFor();
+  });
+});
