@@ -26,8 +26,8 @@ pub struct Exported {
     pub bytes: u64,
 }
 
-/// Replaces the contents of `file` with a snapshot of the selected databases, and of all scripts and
-/// libraries. The caller must sync the file, and discard it after an error.
+/// Replaces the contents of `file` with a snapshot of the selected databases, and of all scripts
+/// and libraries. The caller must sync the file, and discard it after an error.
 pub async fn export(
     cluster: &Cluster,
     file: &File,
