@@ -11,6 +11,7 @@ use testkit::{Client, Command, LocalCluster};
 use crate::{LIGHT_STORAGE, PROGRAM, exchange, isolated};
 
 mod changes;
+mod channels;
 mod commands;
 mod confined;
 mod routes;

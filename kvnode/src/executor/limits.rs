@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use commands::CommandError;
-use ring::DatabaseSet;
+use resp::redis::OwnDatabases;
 
 use crate::Config;
 
@@ -58,7 +58,7 @@ impl ExecutorLimits {
 
     /// The limits that apply to each request.
     #[inline]
-    pub(crate) const fn per_request(&self, databases: Option<DatabaseSet>) -> runner::Limits {
+    pub(crate) const fn per_request(&self, databases: Option<OwnDatabases>) -> runner::Limits {
         runner::Limits {
             databases,
             max_value_bytes: self.max_value_bytes,

@@ -10,8 +10,8 @@ pub(super) mod waiters;
 use commands::{CommandError, Session, count_available};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{Awaited, Reply, Subscriptions};
-use ring::{DatabaseSet, Feature, RingRange};
+use resp::redis::{Awaited, Namespace, OwnDatabases, Reply, Subscriptions};
+use ring::{Feature, RingRange};
 use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
@@ -43,7 +43,7 @@ impl Executor {
     pub(super) fn run_pubsub(
         &mut self,
         session: &Session,
-        databases: Option<DatabaseSet>,
+        databases: Option<OwnDatabases>,
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
@@ -267,6 +267,8 @@ pub(super) fn stage(
     }
     Ok(match id {
         Id::PubSub => broker.inspect(command, limits.databases)?,
-        _ => broker.execute(id, command, limits.max_atomic_bytes)?,
+        _ => {
+            broker.execute(id, command, Namespace::of(limits.databases), limits.max_atomic_bytes)?
+        }
     })
 }

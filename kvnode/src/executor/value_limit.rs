@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use commands::Session;
 use resp::commands::Id;
+use resp::redis::OwnDatabases;
 use resp::{Command, MAX_PAYLOAD_OVERHEAD_BYTES};
-use ring::DatabaseSet;
 use shard_api::value_limit::{highest, lowest};
 
 use super::Executor;
@@ -58,7 +58,7 @@ impl Executor {
     pub(super) fn limits_of(
         &self,
         session: &Session,
-        databases: Option<DatabaseSet>,
+        databases: Option<OwnDatabases>,
         id: Id,
         command: &Command,
     ) -> runner::Limits {

@@ -274,6 +274,9 @@ impl Client {
         let version = state.thread.version.get();
         if let Some(rights) = state.thread.accounts.rights_under(users, user, version) {
             state.session.set_rights(rights);
+            if state.close_if_namespace_changed() {
+                self.wake();
+            }
             return true;
         }
         let client = state.session.client_address();

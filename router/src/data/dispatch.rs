@@ -342,7 +342,7 @@ impl ClientState {
         }
         let caller = Caller {
             user: self.session.user_id(),
-            databases: self.session.rights().databases,
+            databases: self.thread.databases_of(&self.session),
             is_no_touch: command.is_some_and(|id| self.session.is_no_touch(id)),
         };
         // Commands in the reserved databases are the cluster's own, not its clients'.

@@ -236,7 +236,7 @@ impl Messaging {
             self.broadcast(&Request::Count(topic, count as u64));
         }
         for (kind, gauge) in TopicKind::ALL.into_iter().zip(&self.thread.counters.topics) {
-            gauge.set(subscribers.topics(kind).len());
+            gauge.set(subscribers.count(kind));
         }
     }
 
@@ -314,11 +314,8 @@ impl Messaging {
         if !self.caches.is_empty() {
             feed.send(&Request::Track(self.tracked.borrow().clone()).encode());
         }
-        for kind in TopicKind::ALL {
-            for (name, clients) in self.subscribers.borrow().topics(kind) {
-                let topic = Topic { kind, name: name.clone() };
-                feed.send(&Request::Count(topic, clients.len() as u64).encode());
-            }
+        for (topic, clients) in self.subscribers.borrow().all() {
+            feed.send(&Request::Count(topic, clients.len() as u64).encode());
         }
         feed.send(&feed.coverage.borrow().start_request().encode());
         feed.send(&Request::Sync(self.last_sync.get()).encode());
@@ -423,9 +420,8 @@ impl Messaging {
             return;
         }
         let subscribers = self.subscribers.borrow();
-        let topics = TopicKind::ALL.into_iter().flat_map(|kind| subscribers.topics(kind).values());
-        let clients =
-            topics.flat_map(BTreeMap::values).filter(|client| client.disconnect()).count();
+        let clients = subscribers.all().flat_map(|(_, clients)| clients.values());
+        let clients = clients.filter(|client| client.disconnect()).count();
         if clients > 0 {
             tracing::warn!(
                 shard,

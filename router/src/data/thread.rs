@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{Session, TOO_MANY_CLIENTS, limits_before_auth};
+use resp::redis::{OwnDatabases, Session, TOO_MANY_CLIENTS, limits_before_auth};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::sync::watch;
@@ -108,6 +108,14 @@ impl Thread {
     #[inline]
     pub(crate) const fn allows(&self, feature: Feature) -> bool {
         self.version.get().allows(feature)
+    }
+
+    /// The databases to which a client is confined, and whether it has private channels.
+    #[inline]
+    pub(crate) fn databases_of(&self, session: &Session) -> Option<OwnDatabases> {
+        let set = session.rights().databases?;
+        let has_private_channels = self.config.private_channels && self.allows(Feature::Isolation);
+        Some(OwnDatabases { set, has_private_channels })
     }
 
     /// The current time on the [`StallClock`], which measures all timeouts of this thread.

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use ring::{DatabaseSet, KeyHash, Point};
+use resp::redis::OwnDatabases;
+use ring::{KeyHash, Point};
 use runner::{Body, Hints, Limits, Request, Scripts};
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::RecordKey;
@@ -126,7 +127,7 @@ impl Transactions {
         &self,
         hash: KeyHash,
         body: Body,
-        databases: Option<DatabaseSet>,
+        databases: Option<OwnDatabases>,
     ) -> Request {
         let limits = memory::limits(&self.thread.config, self.thread.max_value_bytes.get());
         let mut request = Request::new(hash, body, Limits { databases, ..limits });

@@ -157,8 +157,8 @@ impl Worker {
     pub(crate) fn install(&self, table: Arc<Table>) {
         let document = table.document.as_ref();
         let version = document.map_or(ClusterVersion::NEWEST, |ring| ring.version());
-        if self.thread.version.replace(version) > version {
-            // Makes the next tick recheck those who have logged in under the presumed version.
+        if self.thread.version.replace(version) != version {
+            // Makes the next tick recheck the logins and namespaces of the previous version.
             self.users.take();
         }
         self.thread.supports_databases.set(!table.one_database);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use commands::CommandError;
-use ring::DatabaseSet;
+use resp::redis::OwnDatabases;
 
 /// The error for a write that its shard has no room for.
 pub const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
@@ -24,7 +24,7 @@ pub struct Limits {
     /// The limit on CPU time.
     pub max_transaction_time: Duration,
     /// The databases to which the request's user is confined.
-    pub databases: Option<DatabaseSet>,
+    pub databases: Option<OwnDatabases>,
 }
 
 impl Limits {

@@ -10,9 +10,10 @@ use commands::CommandError;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
-    Catalog, FunctionReference, Transaction, WatchedKey, is_function_call, may_be_queued,
+    Catalog, FunctionReference, OwnDatabases, Transaction, WatchedKey, is_function_call,
+    may_be_queued,
 };
-use ring::{ClusterVersion, DatabaseSet, KeyHash, Point};
+use ring::{ClusterVersion, KeyHash, Point};
 use router_protocol::attempt::Mode;
 use store::RecordKey;
 
@@ -148,7 +149,7 @@ impl Request {
     }
 
     /// The databases to which the request's user is confined.
-    pub const fn databases(&self) -> Option<DatabaseSet> {
+    pub const fn databases(&self) -> Option<OwnDatabases> {
         self.limits.databases
     }
 

@@ -210,7 +210,7 @@ impl<'a, B: Backend> Run<'a, B> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if let Some(own) = self.limits.databases {
-            spec.check_confinement(command, own, self.backend.hash().database)?;
+            spec.check_confinement(command, own.set, self.backend.hash().database)?;
         }
         let reply = if spec.kind == Kind::PubSub {
             self.backend.publish(spec.id, command, self.limits)

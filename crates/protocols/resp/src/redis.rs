@@ -15,6 +15,7 @@ mod introspection;
 mod latency;
 mod login;
 mod markers;
+mod namespace;
 mod notifications;
 mod publishing;
 mod pubsub;
@@ -57,6 +58,7 @@ pub use glob::Glob;
 pub use latency::LatencyMonitor;
 pub use login::{DEFAULT_USER, PasswordCheck, User};
 pub use markers::{FUNCTIONS_KEY, LINEAGE_PREFIX, MARKER_DATABASE, MARKER_KEY, MARKER_PREFIX};
+pub use namespace::{Audience, Namespace, OwnDatabases};
 pub use notifications::{EventClasses, KeyEvent, NOTIFY_KEYSPACE_EVENTS};
 pub use publishing::mentions_publish;
 pub use pubsub::{

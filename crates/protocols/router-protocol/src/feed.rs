@@ -6,7 +6,7 @@ use std::iter::once;
 
 use bytes::Bytes;
 use resp::commands::Id;
-use resp::redis::{Message, Topic, TopicKind};
+use resp::redis::{Message, Namespace, Topic, TopicKind};
 use resp::{Command, Value};
 use ring::Point;
 
@@ -20,6 +20,9 @@ pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available 
 pub const MAX_RELAYED_BYTES: usize = 16 << 20;
 /// The most prefixes in a [`Request::Track`].
 pub const MAX_TRACKED_PREFIXES: usize = 64;
+
+/// The low bits of a topic's number hold its kind, and the others its namespace.
+const KIND_BITS: u32 = 2;
 
 /// The point whose owner executes a pub/sub command. It is the same for every PUBLISH, which gives
 /// those messages one order. SPUBLISH spreads its channels over the ring instead.
@@ -63,7 +66,8 @@ impl Predecessor {
 /// What a worker sends on a feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// The worker now has this many subscribers of the topic.
+    /// The worker now has this many subscribers of the topic. A namespace other than the shared one
+    /// needs cluster version 0.5.
     Count(Topic, u64),
     /// Starts the messages. With a predecessor, also asks for all that the process has published.
     Start(Option<Predecessor>),
@@ -94,8 +98,9 @@ impl Request {
     /// Encodes the request.
     pub fn encode(&self) -> Bytes {
         match self {
-            Self::Count(Topic { kind, name }, count) => {
-                frame("COUNT", &[*kind as u64, *count], &[name])
+            Self::Count(Topic { namespace, kind, name }, count) => {
+                let topic = (u64::from(namespace.number()) << KIND_BITS) | *kind as u64;
+                frame("COUNT", &[topic, *count], &[name])
             }
             Self::Start(after) => frame("START", after.map(Predecessor::number).as_slice(), &[]),
             Self::Resume(position, after) => frame(
@@ -120,9 +125,14 @@ impl Request {
         let number = |index| super::parse_number(command.arg(index)?);
         Some(match (command.name(), command.len()) {
             (b"COUNT", 4) => {
-                let kind = *TopicKind::ALL.get(usize::try_from(number(1)?).ok()?)?;
+                let topic = u32::try_from(number(1)?).ok()?;
+                let namespace = Namespace::from_number(topic >> KIND_BITS)?;
+                let kind = *TopicKind::ALL.get(usize::try_from(topic % (1 << KIND_BITS)).ok()?)?;
                 let name = command.arg(3).filter(|name| kind.check_length(name).is_ok())?;
-                Self::Count(Topic { kind, name: Bytes::copy_from_slice(name) }, number(2)?)
+                Self::Count(
+                    Topic { namespace, kind, name: Bytes::copy_from_slice(name) },
+                    number(2)?,
+                )
             }
             (b"START", 1) => Self::Start(None),
             (b"START", 2) => Self::Start(Some(Predecessor::from_number(number(1)?))),
@@ -196,11 +206,11 @@ impl Event {
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Started { is_continuous } => frame("STARTED", &[(*is_continuous).into()], &[]),
-            Self::Message(Message { is_sharded, channel, payload }, number) => {
+            Self::Message(message @ Message { channel, payload, .. }, number) => {
                 // The number comes last, where older routers ignore it.
                 let number = number.map(|number| Bytes::from(number.to_string()));
                 let texts = Vec::from_iter([channel, payload].into_iter().chain(&number));
-                frame("MESSAGE", &[(*is_sharded).into()], &texts)
+                frame("MESSAGE", &[message.tag().into()], &texts)
             }
             Self::Synced { number, owns_ranges, position } => {
                 let numbers = [*number, (*owns_ranges).into()].into_iter().chain(*position);
@@ -230,14 +240,11 @@ impl Event {
         };
         Some(match arg(0)?.as_ref() {
             b"STARTED" => Self::Started { is_continuous: number(1)? == 1 },
-            b"MESSAGE" => Self::Message(
-                Message {
-                    is_sharded: number(1)? == 1,
-                    channel: arg(2)?.clone(),
-                    payload: arg(3)?.clone(),
-                },
-                number(4),
-            ),
+            b"MESSAGE" => {
+                let tag = u32::try_from(number(1)?).ok()?;
+                let message = Message::from_parts(tag, arg(2)?.clone(), arg(3)?.clone())?;
+                Self::Message(message, number(4))
+            }
             b"SYNCED" => Self::Synced {
                 number: number(1)?,
                 owns_ranges: number(2)? == 1,

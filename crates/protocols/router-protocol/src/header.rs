@@ -7,6 +7,7 @@
 
 use bytes::{Buf as _, BytesMut};
 use resp::CommandDecoder;
+use resp::redis::OwnDatabases;
 use ring::{DatabaseSet, Point};
 
 /// The size of an encoded header.
@@ -20,6 +21,7 @@ const ALONE: u8 = 1 << 2;
 const DIGESTS: u8 = 1 << 3;
 const NO_TOUCH: u8 = 1 << 4;
 const CONFINED: u8 = 1 << 5;
+const PRIVATE_CHANNELS: u8 = 1 << 6;
 const NO_LOOP: u8 = 1 << 7;
 
 /// The client's user and settings at the time when the router accepted its command.
@@ -29,7 +31,7 @@ pub struct Caller {
     pub user: u32,
     /// The databases to which the user is confined. The router has checked the user's role, and
     /// everything else that does not depend on what a script does.
-    pub databases: Option<DatabaseSet>,
+    pub databases: Option<OwnDatabases>,
     /// Whether the client has turned on CLIENT NO-TOUCH.
     pub is_no_touch: bool,
 }
@@ -86,14 +88,16 @@ impl Header {
     #[inline]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let (confinement, databases) = self.caller.databases.map_or((0, 0), |own| {
+            (CONFINED | flag(own.has_private_channels, PRIVATE_CHANNELS), own.set.bits())
+        });
         let flags = flag(self.is_key_point, KEY_POINT)
             | flag(self.is_independent, INDEPENDENT)
             | flag(self.is_alone, ALONE)
             | flag(self.has_digests, DIGESTS)
             | flag(self.is_no_loop, NO_LOOP)
             | flag(self.caller.is_no_touch, NO_TOUCH)
-            | flag(self.caller.databases.is_some(), CONFINED);
-        let databases = self.caller.databases.map_or(0, DatabaseSet::bits);
+            | confinement;
         let mut bytes = [0; HEADER_BYTES];
         bytes[..3].copy_from_slice(&[MARKER, flags, self.database]);
         bytes[3..5].copy_from_slice(&databases.to_le_bytes());
@@ -116,7 +120,8 @@ impl Header {
         let (user, fields) = fields.split_first_chunk()?;
         let (client, point) = fields.split_first_chunk()?;
         let has = |flag: u8| flags & flag != 0;
-        let databases = DatabaseSet::from_bits(u16::from_le_bytes(*databases));
+        let set = DatabaseSet::from_bits(u16::from_le_bytes(*databases));
+        let databases = OwnDatabases { set, has_private_channels: has(PRIVATE_CHANNELS) };
         *input = rest;
         Some(Self {
             database,
@@ -161,7 +166,8 @@ mod tests {
     use super::*;
 
     fn full() -> Header {
-        let databases = Some(DatabaseSet::from_bits(0x0102));
+        let set = DatabaseSet::from_bits(0x0102);
+        let databases = Some(OwnDatabases { set, has_private_channels: false });
         Header {
             client: 7,
             is_no_loop: true,
@@ -177,8 +183,9 @@ mod tests {
         let expected =
             [&b"\xff\xb5\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15]].concat();
         assert_eq!(full().encode()[..], expected);
-        let without_databases = Caller { databases: Some(DatabaseSet::EMPTY), ..Caller::default() };
-        let other = Header::new(0, without_databases);
+        let own = OwnDatabases { set: DatabaseSet::EMPTY, has_private_channels: true };
+        let other = Header::new(0, Caller { databases: Some(own), ..Caller::default() });
+        assert_eq!(other.encode()[1], 0x60);
         for header in [full(), Header { has_digests: true, is_independent: true, ..other }] {
             assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
         }

@@ -8,18 +8,23 @@
 //! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
 //! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
 //! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
-//! | A [`mark`] in each script and PUBSUB | `databases` |
+//! | A [`mark`] in each script and pub/sub command | `databases` |
 
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::{Id, Kind, lookup};
-use resp::redis::parse_integer;
+use resp::redis::{OwnDatabases, parse_integer};
 use ring::{DatabaseSet, Point};
 
 use crate::{Caller, Header, WRAPPER_ARGUMENTS, digests, exec, parse_exec, parse_number};
 
 /// An empty array, which shards that predate overtaking skip.
 pub const INDEPENDENT: &[u8] = b"*0\r\n";
+
+/// The position of a mark that follows the message of a PUBLISH or SPUBLISH.
+const AFTER_MESSAGE: usize = 3;
+/// Ends the mark of a user with private channels. It needs cluster version 0.5.
+const PRIVATE_CHANNELS: &str = "P";
 
 /// A request that has been translated.
 #[derive(Debug)]
@@ -110,7 +115,7 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     is_allowed.then_some((header, command))
 }
 
-fn mark_request(request: &Command, databases: Option<DatabaseSet>) -> Option<Command> {
+fn mark_request(request: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
     if !request.name_is("RINGKV.EXEC") {
         return mark(request, databases);
     }
@@ -125,7 +130,7 @@ fn mark_request(request: &Command, databases: Option<DatabaseSet>) -> Option<Com
     has_marks.then(|| exec(&transaction))
 }
 
-fn unmark_request(request: &mut Command) -> Option<DatabaseSet> {
+fn unmark_request(request: &mut Command) -> Option<OwnDatabases> {
     if !request.name_is("RINGKV.EXEC") {
         return unmark(std::slice::from_mut(request));
     }
@@ -136,25 +141,34 @@ fn unmark_request(request: &mut Command) -> Option<DatabaseSet> {
 }
 
 /// Appends `@` and the databases of a confined user to a script's number of keys, or to the
-/// subcommand of PUBSUB. Returns `None` if the command can be sent as it is.
+/// subcommand of PUBSUB. A message to a private channel gets them as a further argument, which
+/// routers accept from no client. Returns `None` if the command can be sent as it is.
 ///
 /// A mark that the client has sent gets a second one, which makes the argument invalid. The queries
 /// of a transaction and the requests that routers forward to each other carry marks too.
-pub fn mark(command: &Command, databases: Option<DatabaseSet>) -> Option<Command> {
+pub fn mark(command: &Command, databases: Option<OwnDatabases>) -> Option<Command> {
     let position = mark_position(command)?;
+    if position == AFTER_MESSAGE {
+        let mark = mark_of(databases.filter(|own| own.has_private_channels)?);
+        return Some(Command::new(&Vec::from_iter(command.args().chain([mark.as_bytes()]))));
+    }
     let word = command.arg(position)?;
     let databases = databases.or_else(|| split_mark(word).map(|(_, forged)| forged))?;
-    Some(replace(command, position, &[word, format!("@{databases}").as_bytes()].concat()))
+    Some(replace(command, position, &[word, mark_of(databases).as_bytes()].concat()))
 }
 
 /// Removes the valid marks from the commands of one request, and returns their databases.
-pub fn unmark(commands: &mut [Command]) -> Option<DatabaseSet> {
+pub fn unmark(commands: &mut [Command]) -> Option<OwnDatabases> {
     let mut confined_to = None;
     for command in commands {
         if let Some(position) = mark_position(command)
             && let Some((word, databases)) = command.arg(position).and_then(split_mark)
         {
-            *command = replace(command, position, word);
+            *command = if position == AFTER_MESSAGE {
+                Command::new(&Vec::from_iter(command.args().take(position)))
+            } else {
+                replace(command, position, word)
+            };
             confined_to = Some(databases);
         }
     }
@@ -163,12 +177,24 @@ pub fn unmark(commands: &mut [Command]) -> Option<DatabaseSet> {
 
 fn mark_position(command: &Command) -> Option<usize> {
     let spec = lookup(command.name())?;
-    if spec.is_script() { Some(2) } else { (spec.id == Id::PubSub).then_some(1) }
+    match spec.id {
+        Id::PubSub => Some(1),
+        Id::Publish | Id::SPublish => Some(AFTER_MESSAGE),
+        _ => spec.is_script().then_some(2),
+    }
 }
 
-fn split_mark(word: &[u8]) -> Option<(&[u8], DatabaseSet)> {
+fn mark_of(OwnDatabases { set, has_private_channels }: OwnDatabases) -> String {
+    let suffix = if has_private_channels { PRIVATE_CHANNELS } else { "" };
+    format!("@{set}{suffix}")
+}
+
+fn split_mark(word: &[u8]) -> Option<(&[u8], OwnDatabases)> {
     let mut parts = word.splitn(2, |byte| *byte == b'@');
-    parts.next().zip(parts.next().and_then(DatabaseSet::parse).filter(|own| !own.is_empty()))
+    let (word, mark) = parts.next().zip(parts.next())?;
+    let private = mark.strip_suffix(PRIVATE_CHANNELS.as_bytes());
+    let set = DatabaseSet::parse(private.unwrap_or(mark)).filter(|set| !set.is_empty())?;
+    Some((word, OwnDatabases { set, has_private_channels: private.is_some() }))
 }
 
 fn replace(command: &Command, position: usize, word: &[u8]) -> Command {

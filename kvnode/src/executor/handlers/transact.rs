@@ -2,7 +2,8 @@
 //! commands and rehearsals all run through [`Executor::transact`].
 
 use commands::CommandError;
-use ring::{DatabaseSet, RangeSet};
+use resp::redis::OwnDatabases;
+use ring::RangeSet;
 use runner::{Requester, Scripts};
 use store::{BatchNo, RecordKey};
 
@@ -36,7 +37,7 @@ pub(super) struct Invocation {
     /// Whether the client has turned on CLIENT NO-TOUCH.
     pub(super) is_no_touch: bool,
     /// The databases to which the client's user is confined.
-    pub(super) databases: Option<DatabaseSet>,
+    pub(super) databases: Option<OwnDatabases>,
 }
 
 impl Invocation {

@@ -11,10 +11,9 @@ use commands::CommandError;
 use resp::Command;
 use resp::commands::{Id, arity_error, is_channel_visible, unknown_subcommand_error};
 use resp::redis::{
-    EventClasses, Glob, KeyEvent, MatchBudget, Message, Reply, SubscriberIndex, Subscribers, Topic,
-    TopicKind, check_not_sentinel_event,
+    Audience, EventClasses, Glob, KeyEvent, MatchBudget, Message, Namespace, OwnDatabases, Reply,
+    SubscriberIndex, Subscribers, Topic, TopicKind, check_not_sentinel_event,
 };
-use ring::DatabaseSet;
 use router_protocol::feed::{Event, Predecessor};
 use store::BatchNo;
 use tokio::sync::mpsc;
@@ -218,12 +217,14 @@ impl Broker {
         &mut self,
         id: Id,
         command: &Command,
+        namespace: Namespace,
         max_bytes: usize,
     ) -> Result<Reply, CommandError> {
         let [channel, payload] = [1, 2].map(|index| command.arg_bytes(index).unwrap_or_default());
         TopicKind::Channel.check_length(&channel).map_err(CommandError::limit)?;
         check_not_sentinel_event(&channel).map_err(CommandError::limit)?;
-        let message = Message { is_sharded: id == Id::SPublish, channel, payload };
+        let audience = Audience::Namespace(namespace);
+        let message = Message { audience, is_sharded: id == Id::SPublish, channel, payload };
         self.staged.1 += size(&message);
         if self.staged.1 > max_bytes {
             let text = format!("ERR at most {max_bytes} bytes can be published at once; send less");
@@ -313,19 +314,20 @@ impl Broker {
     pub(crate) fn inspect(
         &self,
         command: &Command,
-        databases: Option<DatabaseSet>,
+        databases: Option<OwnDatabases>,
     ) -> Result<Reply, CommandError> {
         let word = command.arg(1).unwrap_or_default();
         let subcommand = String::from_utf8_lossy(word).to_ascii_lowercase();
         let is_sharded = subcommand.starts_with("shard");
         let kind = if is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
-        let channels = self.index.topics(kind);
+        let namespace = Namespace::of(databases);
+        let channels = self.index.topics(namespace, kind);
         match (subcommand.as_str(), command.len()) {
             ("channels" | "shardchannels", 2 | 3) => {
                 let (glob, mut found) = (Glob::new(command.arg(2).unwrap_or(b"*")), Vec::new());
                 let is_visible =
-                    |name: &&Bytes| databases.is_none_or(|own| is_channel_visible(name, own));
-                for channel in channels.keys().filter(is_visible) {
+                    |name: &&Bytes| databases.is_none_or(|own| is_channel_visible(name, own.set));
+                for channel in channels.into_iter().flat_map(BTreeMap::keys).filter(is_visible) {
                     found.extend(glob.matches(channel)?.then(|| Reply::Bulk(channel.clone())));
                 }
                 Ok(Reply::Array(found))
@@ -333,12 +335,15 @@ impl Broker {
             ("numsub" | "shardnumsub", _) => {
                 let names = (2..command.len()).filter_map(|index| command.arg_bytes(index));
                 let counts = names.flat_map(|name| {
-                    let count = channels.get(&name).map_or(0, total);
+                    let count = channels.and_then(|it| it.get(&name)).map_or(0, total);
                     [Reply::Bulk(name), Reply::count(count)]
                 });
                 Ok(Reply::Array(counts.collect()))
             }
-            ("numpat", 2) => Ok(Reply::count(self.index.topics(TopicKind::Pattern).len())),
+            ("numpat", 2) => {
+                let patterns = self.index.topics(namespace, TopicKind::Pattern);
+                Ok(Reply::count(patterns.map_or(0, BTreeMap::len)))
+            }
             ("help", 2) => Ok(Reply::Array(PUBSUB_HELP.map(Reply::Simple).to_vec())),
             ("channels" | "shardchannels" | "numpat" | "help", _) => {
                 Err(arity_error(&format!("pubsub|{subcommand}")).into())

@@ -1,4 +1,4 @@
-use resp::redis::{Message, Topic, TopicKind};
+use resp::redis::{Audience, Message, Topic, TopicKind};
 use ring::ClusterVersion;
 use router_protocol::feed::{Event, Request};
 
@@ -14,7 +14,7 @@ impl Fixture {
     /// Opens a feed with a subscriber of `news`.
     fn subscribe_with(&mut self, start: Request) -> FeedEvents {
         let events = self.executor.open_feed(1).expect("a new feed");
-        let topic = Topic { kind: TopicKind::Channel, name: "news".into() };
+        let topic = Topic::shared(TopicKind::Channel, "news".into());
         for request in [Request::Count(topic, 1), start, Request::Sync(1)] {
             self.executor.handle_feed_request(1, request);
         }
@@ -29,7 +29,12 @@ fn received(events: &mut FeedEvents) -> Vec<(BatchNo, Event)> {
 }
 
 fn message(payload: &'static str, number: Option<u64>) -> Event {
-    let message = Message { is_sharded: false, channel: "news".into(), payload: payload.into() };
+    let message = Message {
+        audience: Audience::SHARED,
+        is_sharded: false,
+        channel: "news".into(),
+        payload: payload.into(),
+    };
     Event::Message(message, number)
 }
 

@@ -11,7 +11,7 @@ fn an_event_waits_for_the_batch_of_its_write() {
     let mut events = shard.executor.open_feed(1).unwrap();
     let broker = &mut shard.executor.data.broker;
     broker.notified_classes = EventClasses::parse(b"E$").unwrap();
-    broker.set_count(1, &Topic { kind: TopicKind::Channel, name: "__keyevent@0__:set".into() }, 1);
+    broker.set_count(1, &Topic::shared(TopicKind::Channel, "__keyevent@0__:set".into()), 1);
     broker.start(1, None);
     events.try_recv().expect("the start of the feed");
 
@@ -45,7 +45,7 @@ fn a_write_that_drops_expired_fields_announces_them_once_and_first() {
         let mut events = shard.executor.open_feed(1).unwrap();
         let broker = &mut shard.executor.data.broker;
         broker.notified_classes = EventClasses::parse(b"KA").unwrap();
-        let topic = Topic { kind: TopicKind::Channel, name: "__keyspace@0__:h".into() };
+        let topic = Topic::shared(TopicKind::Channel, "__keyspace@0__:h".into());
         broker.set_count(1, &topic, 1);
         broker.start(1, None);
         events.try_recv().expect("the start of the feed");

@@ -49,7 +49,7 @@ fn a_message_waits_for_earlier_writes_that_its_script_has_not_read() {
 
     let mut fixture = Fixture::new();
     let mut events = fixture.executor.open_feed(1).unwrap();
-    let topic = resp::redis::Topic { kind: resp::redis::TopicKind::Channel, name: "news".into() };
+    let topic = resp::redis::Topic::shared(resp::redis::TopicKind::Channel, "news".into());
     for request in [Request::Count(topic, 1), Request::Start(None)] {
         fixture.executor.handle_feed_request(1, request);
     }
@@ -165,7 +165,9 @@ fn a_script_loads_only_the_keys_that_it_uses() {
 fn a_confined_script_stays_in_its_databases() {
     let mut fixture = Fixture::new();
     fixture.call("SET k v");
-    let caller = Caller { databases: ring::DatabaseSet::parse(b"0,1"), ..Caller::default() };
+    let set = ring::DatabaseSet::from_bits(0b11);
+    let own = resp::redis::OwnDatabases { set, has_private_channels: false };
+    let caller = Caller { databases: Some(own), ..Caller::default() };
     fixture.client.header = Some(Header::new(0, caller));
     for (call, expected) in [
         ("'MOVE', 'k', 2", "NOPERM"),

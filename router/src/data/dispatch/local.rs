@@ -191,6 +191,9 @@ impl ClientState {
         if self.session.is_locked() != was_locked {
             self.connection.set_limits(self.thread.limits_for(&self.session));
         }
+        if matches!(id, Id::Auth | Id::Hello) {
+            self.close_if_namespace_changed();
+        }
         outcome
     }
 }

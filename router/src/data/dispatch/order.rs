@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use planted::Bug;
-use resp::redis::{RESTORING, Reply};
+use resp::redis::{Namespace, RESTORING, Reply};
 use ring::Feature;
 use tokio::task::spawn_local;
 
@@ -289,8 +289,10 @@ impl ClientState {
                 }
             }
             Action::Subscription(id, command) => {
+                let namespace = Namespace::of(self.thread.databases_of(&self.session));
                 let change = check_messaging(&worker).and_then(|()| {
-                    let change = self.session.subscriptions.execute(id, &command, entry.protocol);
+                    let change =
+                        self.session.subscriptions.execute(id, &command, entry.protocol, namespace);
                     change.map_err(|error| Reply::Error(error.into()))
                 });
                 match change {

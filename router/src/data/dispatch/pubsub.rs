@@ -2,10 +2,10 @@
 
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
-use resp::redis::{Reply, Session, Subscriptions};
+use resp::redis::{Namespace, Reply, Session, Subscriptions};
 use router_protocol::feed::{NOT_UPGRADED, point_of};
 
-use crate::data::client::{Accounting, Action, Scope, Work};
+use crate::data::client::{Accounting, Action, ClientState, Scope, Work};
 use crate::data::worker::Worker;
 use crate::error_replies::MORE_MEMORY;
 
@@ -46,5 +46,20 @@ pub(super) fn plan(
 pub(super) fn unsubscribe_all(session: &mut Session, worker: &Worker) {
     if session.subscriptions.n_bytes() > 0 {
         worker.messaging.update(session.id(), session.subscriptions.take_all(), None);
+    }
+}
+
+impl ClientState {
+    /// Closes the connection, after its pending replies, if its subscriptions are no longer in its
+    /// user's namespace. Returns whether that is so. Moving them instead would hide a gap.
+    pub(crate) fn close_if_namespace_changed(&mut self) -> bool {
+        let namespace = Namespace::of(self.thread.databases_of(&self.session));
+        let has_changed = self.session.subscriptions.are_outside(namespace);
+        if has_changed {
+            let client = self.session.client_address();
+            tracing::info!(client, "disconnecting a subscriber whose user has other channels now");
+            self.connection.discard_input();
+        }
+        has_changed
     }
 }

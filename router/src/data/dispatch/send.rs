@@ -247,7 +247,7 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let worker = self.ctx.worker;
         let hash = self.routing.key_hash(session.database());
-        let databases = session.rights().databases;
+        let databases = worker.thread.databases_of(session);
         let points = || blocking.points.iter().copied();
         let needs_transaction = blocking.avoids_shard()
             || !worker.table().has_one_owner(points())

@@ -46,10 +46,12 @@ impl Hints {
     pub(super) fn first_needs(&self, requests: &[Arc<Request>]) -> Needs {
         let mut keys = Vec::with_capacity(requests.iter().map(|it| it.keys().len()).sum());
         let mut queries = Misses::default();
-        for call in requests.iter().flat_map(|request| request.calls()) {
+        let calls =
+            requests.iter().flat_map(|it| it.calls().map(move |call| (call, it.databases())));
+        for (call, databases) in calls {
             keys.extend(call.keys.iter().enumerate().map(|(at, key)| (key, extent_of(call, at))));
             if call.spec.kind == Kind::PubSub {
-                queries.add_query(query_of(call.spec.id, call.command));
+                queries.add_query(query_of(call.spec.id, call.command, databases));
             }
         }
         let watched = requests.iter().flat_map(|request| request.watched());

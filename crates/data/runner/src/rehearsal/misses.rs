@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use resp::Command;
 use resp::commands::Id;
+use resp::redis::OwnDatabases;
 use ring::{PageRange, Point};
+use router_protocol::legacy;
 use store::RecordKey;
 use transactions::{Extent, Filter};
 
@@ -119,11 +121,12 @@ pub(super) fn filter_bytes(filter: &Filter) -> usize {
     BOOKKEEPING_BYTES + filter.options.iter().map(Bytes::len).sum::<usize>()
 }
 
-/// Returns a command with the same reply as a pub/sub command, but without its message.
-pub(super) fn query_of(id: Id, command: &Command) -> Command {
-    if id == Id::PubSub {
+/// Returns a command with the same reply as a user's pub/sub command, but without its message.
+pub(super) fn query_of(id: Id, command: &Command, databases: Option<OwnDatabases>) -> Command {
+    let query = if id == Id::PubSub {
         Command::new(&command.args().collect::<Vec<_>>())
     } else {
         Command::new(&[command.name(), command.arg(1).unwrap_or_default(), b""])
-    }
+    };
+    legacy::mark(&query, databases).unwrap_or(query)
 }

@@ -320,8 +320,7 @@ impl Backend for View<'_> {
         command: &Command,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
-        let query =
-            legacy::mark(command, limits.databases).unwrap_or_else(|| query_of(id, command));
+        let query = query_of(id, command, limits.databases);
         if !self.copies.answers.contains_key(query.raw()) {
             self.miss(|misses| misses.add_query(query.clone()))?;
         }
@@ -329,7 +328,10 @@ impl Backend for View<'_> {
         match reply {
             _ if id == Id::PubSub => {}
             Reply::Error(text) => return Err(CommandError::Limit(text)),
-            _ => self.staging.publish(command),
+            _ => {
+                let marked = legacy::mark(command, limits.databases);
+                self.staging.publish(marked.as_ref().unwrap_or(command));
+            }
         }
         Ok(reply)
     }

@@ -111,9 +111,10 @@ impl Ledger {
     }
 }
 
-/// Writes one byte for the kind, four for the length of the channel, the channel, and the payload.
-fn encode(Message { is_sharded, channel, payload }: &Message, out: &mut BytesMut) {
-    out.put_u8((*is_sharded).into());
+/// Writes four bytes for the tag, four for the length of the channel, the channel, and the payload.
+fn encode(message: &Message, out: &mut BytesMut) {
+    let Message { channel, payload, .. } = message;
+    out.put_u32(message.tag());
     out.put_u32(u32::try_from(channel.len()).unwrap_or(u32::MAX));
     out.put_slice(channel);
     out.put_slice(payload);
@@ -121,8 +122,9 @@ fn encode(Message { is_sharded, channel, payload }: &Message, out: &mut BytesMut
 
 /// Returns `None` for a message that was too large to store.
 fn decode(entry: &Bytes) -> Option<Message> {
-    let (&[kind, ref len @ ..], rest) = entry.split_first_chunk::<5>()?;
+    let (tag, rest) = entry.split_first_chunk::<4>()?;
+    let (len, rest) = rest.split_first_chunk::<4>()?;
     let (channel, payload) = rest.split_at_checked(u32::from_be_bytes(*len).try_into().ok()?)?;
     let [channel, payload] = [channel, payload].map(|part| entry.slice_ref(part));
-    Some(Message { is_sharded: kind == 1, channel, payload })
+    Message::from_parts(u32::from_be_bytes(*tag), channel, payload)
 }

@@ -1,9 +1,10 @@
-use resp::redis::Message;
+use resp::redis::{Audience, Message, Namespace};
 
 use super::*;
 
 fn message(payload: impl Into<Bytes>) -> Message {
-    Message { is_sharded: true, channel: "c".into(), payload: payload.into() }
+    let audience = Audience::Namespace(Namespace::from_number(3).unwrap());
+    Message { audience, is_sharded: true, channel: "c".into(), payload: payload.into() }
 }
 
 impl Shard {
@@ -65,8 +66,8 @@ fn the_stored_format_is_stable() {
     shard.publish("a");
     let session = [0xff; 8];
     let list = [&[1][..], &session, b"\0\0\0\x08\0\0\0\0\0\0\0\x0a"].concat();
-    let entry = b"\0\0\0\0\0\0\0\x0a\0\0\0\x07\x01\0\0\0\x01ca";
-    let batch = [&session[..], b"\0\0\0\x13", entry].concat();
+    let entry = b"\0\0\0\0\0\0\0\x0a\0\0\0\x0a\0\0\0\x0d\0\0\0\x01ca";
+    let batch = [&session[..], b"\0\0\0\x16", entry].concat();
     assert_eq!(Vec::from_iter(shard.disk.into_values()), [list, batch]);
 }
 

@@ -5,7 +5,7 @@ use std::ops::BitOr;
 
 use bytes::Bytes;
 
-use super::{Message, parse_integer};
+use super::{Audience, Message, parse_integer};
 use crate::Command;
 
 /// The name of the setting.
@@ -132,7 +132,13 @@ impl KeyEvent {
         enabled.map(|(_, kind, suffix, payload)| {
             let mut channel = format!("__{kind}@{}__:", self.database).into_bytes();
             channel.extend_from_slice(suffix);
-            Message { is_sharded: false, channel: channel.into(), payload: payload.clone() }
+            let audience = Audience::Database(self.database);
+            Message {
+                audience,
+                is_sharded: false,
+                channel: channel.into(),
+                payload: payload.clone(),
+            }
         })
     }
 

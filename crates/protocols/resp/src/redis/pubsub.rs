@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Reply, glob};
+use super::{Audience, Namespace, Reply, glob};
 use crate::commands::{CommandSpec, Id};
 use crate::{Command, PIECE_BYTES, Protocol, Rope, Value, encode};
 
@@ -33,7 +33,7 @@ impl Default for MatchBudget {
     }
 }
 
-/// The three independent namespaces that clients can subscribe in.
+/// The three independent kinds of names that clients can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicKind {
     /// The channels of SUBSCRIBE and PUBLISH.
@@ -82,15 +82,26 @@ impl<T> ByKind<T> {
 /// A channel or a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// The namespace.
+    /// The namespace of its subscribers.
+    pub namespace: Namespace,
+    /// What the name stands for.
     pub kind: TopicKind,
     /// The channel's name, or the pattern.
     pub name: Bytes,
 }
 
+impl Topic {
+    /// A topic in the shared namespace.
+    pub const fn shared(kind: TopicKind, name: Bytes) -> Self {
+        Self { namespace: Namespace::SHARED, kind, name }
+    }
+}
+
 /// A published message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
+    /// Who may receive it.
+    pub audience: Audience,
     /// Whether it was published with SPUBLISH.
     pub is_sharded: bool,
     /// The channel's name.
@@ -100,6 +111,18 @@ pub struct Message {
 }
 
 impl Message {
+    /// Encodes everything but the channel and the payload. Releases up to 0.4 take any tag other
+    /// than 1 for that of a PUBLISH, which is right for keyspace events.
+    pub fn tag(&self) -> u32 {
+        (self.audience.number() << 1) | u32::from(self.is_sharded)
+    }
+
+    /// The message with this [tag](Self::tag). Returns `None` if the tag is invalid.
+    pub fn from_parts(tag: u32, channel: Bytes, payload: Bytes) -> Option<Self> {
+        let audience = Audience::from_number(tag >> 1)?;
+        Some(Self { audience, is_sharded: tag & 1 == 1, channel, payload })
+    }
+
     /// Encodes the message for a subscriber of its channel, or of `pattern`.
     pub fn encode(&self, pattern: Option<&Bytes>, protocol: Protocol) -> Bytes {
         let mut out = BytesMut::with_capacity(self.channel.len() + self.payload.len() + 64);
@@ -134,6 +157,7 @@ impl Message {
 /// The topics that one client has subscribed to.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
+    namespace: Namespace,
     names: ByKind<BTreeSet<Bytes>>,
     n_bytes: usize,
 }
@@ -166,7 +190,13 @@ impl Subscriptions {
         self.names.get(kind).len()
     }
 
-    /// Executes a command that subscribes or unsubscribes.
+    /// Whether there are subscriptions, and they are in another namespace than this one.
+    pub fn are_outside(&self, namespace: Namespace) -> bool {
+        self.n_bytes > 0 && self.namespace != namespace
+    }
+
+    /// Executes a command that subscribes or unsubscribes. The `namespace` of the first
+    /// subscription applies until the last one has ended.
     ///
     /// # Errors
     /// Returns the text of the error reply if a limit is exceeded. Nothing has changed then.
@@ -175,7 +205,11 @@ impl Subscriptions {
         id: Id,
         command: &Command,
         protocol: Protocol,
+        namespace: Namespace,
     ) -> Result<SubscriptionChange, String> {
+        if self.n_bytes == 0 {
+            self.namespace = namespace;
+        }
         let (kind, subscribes) = action(id).ok_or("ERR not a subscription command")?;
         let mut names: Vec<Bytes> = command.args().skip(1).map(Bytes::copy_from_slice).collect();
         if subscribes {
@@ -197,15 +231,18 @@ impl Subscriptions {
         for name in names {
             let has_changed = self.set(kind, &name, subscribes);
             confirm(Some(&name), self.reported_count(kind));
-            topics.extend(has_changed.then_some(Topic { kind, name }));
+            topics.extend(has_changed.then_some(Topic { namespace: self.namespace, kind, name }));
         }
         Ok(SubscriptionChange { subscribes, topics, reply: reply.freeze() })
     }
 
     /// Removes all subscriptions, and returns their topics.
     pub fn take_all(&mut self) -> Vec<Topic> {
-        let kinds = TopicKind::ALL.into_iter().zip(std::mem::take(self).names.0);
-        kinds.flat_map(|(kind, of)| of.into_iter().map(move |name| Topic { kind, name })).collect()
+        let Self { namespace, names, .. } = std::mem::take(self);
+        let kinds = TopicKind::ALL.into_iter().zip(names.0);
+        kinds
+            .flat_map(|(kind, of)| of.into_iter().map(move |name| Topic { namespace, kind, name }))
+            .collect()
     }
 
     fn check_limits(&self, kind: TopicKind, names: &[Bytes]) -> Result<(), String> {
@@ -246,7 +283,7 @@ fn charge(name: &Bytes) -> usize {
     name.len() + SUBSCRIPTION_OVERHEAD_BYTES
 }
 
-/// The namespace that a command changes, and whether it subscribes.
+/// The kind of topics that a command changes, and whether it subscribes.
 const fn action(id: Id) -> Option<(TopicKind, bool)> {
     Some(match id {
         Id::Subscribe => (TopicKind::Channel, true),
@@ -284,13 +321,16 @@ pub type Subscribers<T> = BTreeMap<u64, T>;
 /// The pattern that matches a message, or `None` for its channel, and that topic's subscribers.
 type Match<'a, T> = (Option<&'a Bytes>, &'a Subscribers<T>);
 
+/// The subscribers of the topics of one namespace and kind, by name.
+type Topics<T> = BTreeMap<Bytes, Subscribers<T>>;
+
 /// The subscribers of every topic. They are clients in a router, and routers in a shard.
 #[derive(Debug)]
-pub struct SubscriberIndex<T>(ByKind<BTreeMap<Bytes, Subscribers<T>>>);
+pub struct SubscriberIndex<T>(BTreeMap<Namespace, ByKind<Topics<T>>>);
 
 impl<T> Default for SubscriberIndex<T> {
     fn default() -> Self {
-        Self(ByKind::default())
+        Self(BTreeMap::new())
     }
 }
 
@@ -298,7 +338,8 @@ impl<T> SubscriberIndex<T> {
     /// Adds or replaces a subscriber, or removes it if `value` is `None`. Returns the number of the
     /// topic's subscribers.
     pub fn set(&mut self, topic: &Topic, id: u64, value: Option<T>) -> usize {
-        let topics = self.0.get_mut(topic.kind);
+        let kinds = self.0.entry(topic.namespace).or_default();
+        let topics = kinds.get_mut(topic.kind);
         let subscribers = topics.entry(topic.name.clone()).or_default();
         match value {
             Some(value) => subscribers.insert(id, value),
@@ -308,41 +349,62 @@ impl<T> SubscriberIndex<T> {
         if count == 0 {
             topics.remove(&topic.name);
         }
+        if kinds.0.iter().all(BTreeMap::is_empty) {
+            self.0.remove(&topic.namespace);
+        }
         count
     }
 
     /// Removes a subscriber from all topics.
     pub fn remove_all(&mut self, id: u64) {
-        for topics in &mut self.0.0 {
+        for topics in self.0.values_mut().flat_map(|kinds| &mut kinds.0) {
             topics.retain(|_, subscribers| {
                 subscribers.remove(&id);
                 !subscribers.is_empty()
             });
         }
+        self.0.retain(|_, kinds| !kinds.0.iter().all(BTreeMap::is_empty));
     }
 
     /// An index of the topics of one subscriber.
     pub fn restricted_to(&self, id: u64) -> SubscriberIndex<&T> {
-        SubscriberIndex(ByKind(self.0.0.each_ref().map(|topics| {
-            let own = topics.iter().filter_map(|(name, subscribers)| {
-                Some((name.clone(), Subscribers::from([(id, subscribers.get(&id)?)])))
-            });
-            own.collect()
-        })))
+        let mut index = SubscriberIndex::default();
+        for (topic, subscribers) in self.all() {
+            if let Some(value) = subscribers.get(&id) {
+                index.set(&topic, id, Some(value));
+            }
+        }
+        index
     }
 
     /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
-        self.0.0.iter().all(BTreeMap::is_empty)
+        self.0.is_empty()
     }
 
-    /// The topics of this kind that have subscribers, by name.
-    pub const fn topics(&self, kind: TopicKind) -> &BTreeMap<Bytes, Subscribers<T>> {
-        self.0.get(kind)
+    /// The topics of all namespaces, with their subscribers.
+    pub fn all(&self) -> impl Iterator<Item = (Topic, &Subscribers<T>)> {
+        self.0.iter().flat_map(|(&namespace, kinds)| {
+            TopicKind::ALL.into_iter().flat_map(move |kind| {
+                kinds.get(kind).iter().map(move |(name, subscribers)| {
+                    (Topic { namespace, kind, name: name.clone() }, subscribers)
+                })
+            })
+        })
     }
 
-    /// The subscribers of the message's channel, then those of each matching pattern. The message
-    /// must have been admitted by [`Self::matching_within`].
+    /// The number of topics of this kind in all namespaces.
+    pub fn count(&self, kind: TopicKind) -> usize {
+        self.0.values().map(|kinds| kinds.get(kind).len()).sum()
+    }
+
+    /// The topics of one namespace and kind, by name. `None` if the namespace has no subscribers.
+    pub fn topics(&self, namespace: Namespace, kind: TopicKind) -> Option<&Topics<T>> {
+        self.0.get(&namespace).map(|kinds| kinds.get(kind))
+    }
+
+    /// The subscribers of the message's channel, then those of each matching pattern, within its
+    /// audience. The message must have been admitted by [`Self::matching_within`].
     pub fn matching<'a>(&'a self, message: &'a Message) -> impl Iterator<Item = Match<'a, T>> {
         self.matching_within(message, MatchBudget(Cell::new(usize::MAX))).flatten()
     }
@@ -355,17 +417,18 @@ impl<T> SubscriberIndex<T> {
         budget: impl Borrow<MatchBudget> + 'a,
     ) -> impl Iterator<Item = Result<Match<'a, T>, &'static str>> {
         let kind = if message.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
-        let exact = self.topics(kind).get(&message.channel).map(|found| Ok((None, found)));
-        let patterns = (!message.is_sharded).then(|| self.topics(TopicKind::Pattern));
-        let patterns =
-            patterns.into_iter().flatten().filter_map(move |(pattern, found)| match glob::matches(
-                pattern,
-                &message.channel,
-                &budget.borrow().0,
-            ) {
-                Ok(matches) => matches.then_some(Ok((Some(pattern), found))),
-                Err(_) => Some(Err(TOO_MANY_PATTERNS)),
+        let reached = self.0.iter().filter(move |(it, _)| message.audience.includes(**it));
+        let channels = reached.clone().map(move |(_, kinds)| kinds.get(kind));
+        let exact = channels.filter_map(move |topics| topics.get(&message.channel));
+        let patterns = reached
+            .filter(move |_| !message.is_sharded)
+            .flat_map(|(_, kinds)| kinds.get(TopicKind::Pattern))
+            .filter_map(move |(pattern, found)| {
+                match glob::matches(pattern, &message.channel, &budget.borrow().0) {
+                    Ok(matches) => matches.then_some(Ok((Some(pattern), found))),
+                    Err(_) => Some(Err(TOO_MANY_PATTERNS)),
+                }
             });
-        exact.into_iter().chain(patterns)
+        exact.map(|found| Ok((None, found))).chain(patterns)
     }
 }

@@ -1,6 +1,8 @@
 use super::*;
 
-const OWN: Option<DatabaseSet> = Some(DatabaseSet::from_bits(0b110));
+const SET: DatabaseSet = DatabaseSet::from_bits(0b110);
+const OWN: Option<OwnDatabases> = Some(OwnDatabases { set: SET, has_private_channels: false });
+const PRIVATE: Option<OwnDatabases> = Some(OwnDatabases { set: SET, has_private_channels: true });
 
 fn command(line: &str) -> Command {
     Command::new(&Vec::from_iter(line.split(' ')))
@@ -38,6 +40,24 @@ fn each_field_has_the_encoding_of_release_0_4() {
 }
 
 #[test]
+fn private_channels_are_marked_in_every_command_that_can_use_them() {
+    let header = Header::new(0, Caller { databases: PRIVATE, ..Caller::default() });
+    for (line, expected) in [
+        ("PUBLISH c @3P", "PUBLISH c @3P @1,2P"),
+        ("PUBSUB NUMPAT", "PUBSUB NUMPAT@1,2P"),
+        ("EVAL s 0", "EVAL s 0@1,2P"),
+        ("RINGKV.EXEC 1 k 5 3 SPUBLISH c m", "RINGKV.EXEC 1 k 5 4 SPUBLISH c m @1,2P"),
+    ] {
+        assert_eq!(encoded(&header, line), command(expected));
+        let decoded = decode(&command(expected)).unwrap();
+        assert_eq!(decoded.header, header, "{expected}");
+        assert!(decoded.command.args().eq(command(line).args()), "{decoded:?}");
+    }
+    assert!(mark(&command("PUBLISH c m"), OWN).is_none());
+    assert!(decode(&command("PUBLISH c@3P @3P")).is_none());
+}
+
+#[test]
 fn the_positions_of_scripts_count_the_inner_wrapper() {
     let line = format!("EVAL {} 0", "a".repeat(size_of::<resp::redis::Sha>()));
     for (database, position) in [(0, 1_u32), (3, 3)] {
@@ -54,7 +74,8 @@ fn the_positions_of_scripts_count_the_inner_wrapper() {
 
 #[test]
 fn a_mark_that_a_client_has_sent_is_never_valid() {
-    for (databases, count) in [(OWN, "0@"), (OWN, "0@3"), (OWN, "0@3,"), (None, "0@3")] {
+    let confined = [(OWN, "0@"), (OWN, "0@3"), (OWN, "0@3,"), (PRIVATE, "0@3,")];
+    for (databases, count) in confined.into_iter().chain([(None, "0@3"), (None, "0@3P")]) {
         let mut marked = [mark(&command(&format!("FCALL f {count}")), databases).unwrap()];
         assert_eq!(unmark(&mut marked), None, "{count}");
         assert_eq!(parse_integer(marked[0].arg(2).unwrap()), None, "{count}");

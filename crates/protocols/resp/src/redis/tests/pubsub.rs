@@ -2,12 +2,12 @@ use super::command;
 use crate::Protocol;
 use crate::commands::lookup;
 use crate::redis::pubsub::{MAX_CHANNEL_BYTES, MAX_PATTERN_BYTES, MAX_SUBSCRIPTION_BYTES};
-use crate::redis::{Awaited, Blocking, Subscriptions, TopicKind};
+use crate::redis::{Awaited, Blocking, Namespace, Subscriptions, TopicKind};
 
 fn execute(subscriptions: &mut Subscriptions, line: &str) -> Result<String, String> {
     let command = crate::Command::new(&line.split(' ').collect::<Vec<_>>());
     let id = lookup(command.name()).unwrap().id;
-    let change = subscriptions.execute(id, &command, Protocol::Resp3)?;
+    let change = subscriptions.execute(id, &command, Protocol::Resp3, Namespace::SHARED)?;
     let reply = String::from_utf8_lossy(&change.reply);
     Ok(reply.lines().filter(|line| !line.starts_with(['$', '>'])).collect::<Vec<_>>().join(" "))
 }
