@@ -34,7 +34,7 @@ pvcRetentionPolicy:
   whenScaled: Retain
   whenDeleted: Delete
   whenReplaced: Retain
-clusterVersion: 0.3
+clusterVersion: 0.5
 image: registry.example.com/ringkv:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:
