@@ -24,6 +24,7 @@ use crate::memory::{Account, MAX_ALLOWANCE_BYTES, Usage};
 use crate::peers;
 use crate::routing::table::Table;
 
+mod admin_reserve;
 mod admission;
 mod busy_poll;
 mod cancellation;

@@ -23,6 +23,7 @@ mod shard_connection;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod state;
+mod user_clients;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::*;

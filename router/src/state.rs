@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use router_protocol::notifications::NotificationSetting;
 use runner::Supervisor;
+use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;
@@ -16,6 +17,7 @@ use crate::memory::Budget;
 use crate::metrics::{ClientGauges, Metrics};
 use crate::peers::Peers;
 use crate::peers::mail::Mail;
+use crate::user_clients::UserClients;
 
 /// What exists once in a router, however many data threads it has.
 pub(crate) struct RouterState {
@@ -27,6 +29,12 @@ pub(crate) struct RouterState {
     pub(crate) mail: Mail,
     pub(crate) write_history: WriteHistory,
     pub(crate) blocked_clients: BlockedClients,
+    /// The connections that have logged in.
+    pub(crate) user_clients: UserClients,
+    /// The connections of admins beyond the client limit.
+    pub(crate) reserved_clients: UserClients,
+    /// Limits the log messages about refused clients.
+    pub(crate) refusal_log: Mutex<LogLimiter>,
     /// The greatest setting `notify-keyspace-events` that any worker knows.
     pub(crate) notifications: Mutex<NotificationSetting>,
     pub(crate) metrics: Arc<Metrics>,
@@ -46,6 +54,9 @@ impl RouterState {
             mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
             write_history: WriteHistory::default(),
             blocked_clients: BlockedClients::default(),
+            user_clients: UserClients::default(),
+            reserved_clients: UserClients::default(),
+            refusal_log: Mutex::default(),
             notifications: Mutex::default(),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),

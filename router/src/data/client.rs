@@ -24,6 +24,7 @@ use crate::commands::script_history::Trials;
 use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
 use crate::routing::wait_reason::WaitReason;
+use crate::user_clients::UserPermit;
 
 mod activity;
 mod buffers;
@@ -98,6 +99,8 @@ pub(crate) struct Client {
 pub(crate) struct ClientState {
     pub(super) thread: Rc<Thread>,
     pub(super) session: Session,
+    /// Counts the connection for the user of its last login, even after RESET.
+    pub(super) user_permit: Option<UserPermit>,
     pub(super) discovery: Discovery,
     pub(super) connection: Connection,
     pub(super) pipeline: Pipeline,
@@ -138,6 +141,7 @@ impl Client {
             thread: Rc::clone(thread),
             connection: Connection::new(sink, thread.limits_for(&session)),
             session,
+            user_permit: None,
             discovery,
             pipeline: Pipeline::default(),
             in_flight: InFlight::default(),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
 use renaming::Request;
 use resp::commands::Id;
@@ -24,10 +24,11 @@ use crate::data::worker::{MarkerReply, Worker};
 /// Maximum number of reads before the task yields.
 const MAX_ROUNDS: usize = 8;
 
-/// Serves a RESP connection until it closes.
-pub(crate) async fn serve(stream: Stream, worker: &Rc<Worker>) {
+/// Serves a RESP connection until it closes. `input` has already been read from it.
+pub(crate) async fn serve(stream: Stream, input: BytesMut, worker: &Rc<Worker>) {
     let is_plaintext = stream.is_plaintext_tcp();
     let client = Client::new(Sink::Stream(stream), &worker.thread);
+    client.state.borrow_mut().connection.start_with(input);
     // A separate task waits for the mode to change, so that commands pay nothing for it.
     let ending = is_plaintext.then(|| spawn_local(end_plaintext(Rc::clone(&client))));
     let plaintext_clients = &worker.thread.router.metrics.plaintext_clients;

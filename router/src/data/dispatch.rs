@@ -284,6 +284,7 @@ impl ClientState {
         pubsub::unsubscribe_all(&mut self.session, worker);
         self.set_tracking(None, client, worker);
         self.stop_waiting(worker);
+        self.user_permit = None;
     }
 
     /// Answers a command that may not run with an error.

@@ -181,19 +181,22 @@ impl Thread {
         async { response.await.receipt() }
     }
 
-    /// Counts a new client. Returns false if the client limit has been reached.
-    pub(crate) fn register_client(&self) -> bool {
-        let has_room =
-            self.router.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
+    /// Counts a new client. Returns false if there are `limit` clients already.
+    pub(crate) fn register_client(&self, limit: usize) -> bool {
+        let has_room = self.router.metrics.clients.fetch_add(1, Relaxed) < limit as u64;
         if has_room {
             self.counters.clients_accepted.add(1);
             self.update_allowance();
         } else {
-            self.counters.clients_refused.add(1);
-            self.counters.errors.observe(TOO_MANY_CLIENTS);
             self.unregister_client();
         }
         has_room
+    }
+
+    /// Counts a connection that the client limit has kept out.
+    pub(crate) fn count_refused_client(&self) {
+        self.counters.clients_refused.add(1);
+        self.counters.errors.observe(TOO_MANY_CLIENTS);
     }
 
     /// Adapts the allowance to the number of clients.

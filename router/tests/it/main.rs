@@ -13,6 +13,7 @@ mod abandoning;
 mod access;
 mod batches;
 mod browser;
+mod client_limits;
 mod console;
 mod contention;
 mod diagnostics;

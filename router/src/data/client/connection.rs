@@ -97,6 +97,11 @@ impl Connection {
         }
     }
 
+    /// Takes what was read from the socket before this connection was created.
+    pub(crate) fn start_with(&mut self, input: BytesMut) {
+        self.input = input;
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.lifecycle == Lifecycle::Open
     }

@@ -177,6 +177,11 @@ impl ClientState {
         let check = |name: &[u8], given: &[u8]| {
             let result = self.thread.accounts.check(name, given, self.thread.version.get());
             refused_name = (result == PasswordCheck::Incorrect).then(|| name.to_vec());
+            if let PasswordCheck::Correct(user) = &result
+                && self.user_permit.as_ref().is_none_or(|permit| permit.user() != user.name)
+            {
+                self.user_permit = self.thread.router.user_clients.acquire(&user.name, usize::MAX);
+            }
             result
         };
         let outcome = self.session.execute(id, command, self.thread.clock.unix_ms(), check);
