@@ -71,6 +71,13 @@ eviction:
   # space that the shard can use.
   maxBytes: null
 
+# Limits that keep one application from crowding out the others. They need cluster version 0.5.
+limits:
+  # Maximum number of connections to each router, for each user who is not an admin.
+  maxUserClients: null
+  # The users who have a limit of their own, such as [{user: shop, maxClients: 500}].
+  users: []
+
 # Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use shard_api::{UsersFile, value_limit};
 
 use crate::Access;
+use crate::user_limits::UserLimits;
 
 const MIB: usize = 1024 * 1024;
 /// How many values of the largest size the memory budget should hold.
@@ -84,6 +85,8 @@ pub struct Config {
     pub threads: usize,
     /// Maximum number of RESP clients over all threads. Excess clients get an error and are closed.
     pub clients_max: usize,
+    /// Maximum number of those for each user. It has no effect before cluster version 0.5.
+    pub user_clients_max: UserLimits,
     /// Number of pending commands at which the router stops reading from a client.
     pub pipeline_commands_max: usize,
     /// Bytes of pending commands at which reading from a client stops. One command always fits.
@@ -154,6 +157,7 @@ impl Config {
             client_tls: Tls::default(),
             threads: std::thread::available_parallelism().map_or(1, usize::from),
             clients_max: 10_000,
+            user_clients_max: UserLimits::default(),
             pipeline_commands_max: 4_096,
             pipeline_bytes_max: 32 * MIB,
             output_bytes_pause: 4 * MIB,

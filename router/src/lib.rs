@@ -24,6 +24,7 @@ mod shard_connection;
 pub mod simulated;
 mod state;
 mod user_clients;
+mod user_limits;
 
 pub use app::{Router, run, run_on_pool};
 pub use config::*;
@@ -38,3 +39,4 @@ pub use metrics::WritePause;
 pub use metrics::transactions::TransactionActivity;
 pub use metrics::users::UserLoad;
 pub use shard_api::Access;
+pub use user_limits::{InvalidUserLimits, UserLimits};

@@ -35,6 +35,10 @@ pvcRetentionPolicy:
   whenDeleted: Delete
   whenReplaced: Retain
 clusterVersion: 0.5
+limits:
+  maxUserClients: 100
+  users:
+    - {user: shop, maxClients: 500}
 image: registry.example.com/ringkv:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:

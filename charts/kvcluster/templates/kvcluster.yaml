@@ -39,6 +39,10 @@ spec:
   eviction:
     {{- . | nindent 4 }}
   {{- end }}
+  {{- with include "kvcluster.omitEmpty" (.Values.limits | default dict) }}
+  limits:
+    {{- . | nindent 4 }}
+  {{- end }}
   {{- with .Values.durability }}
   durability: {{ . }}
   {{- end }}

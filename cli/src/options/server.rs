@@ -7,7 +7,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Args};
 use kvnode::LeaseDuration;
-use router::PipelineOrder;
+use router::{PipelineOrder, UserLimits};
 use serde::{Deserialize, Serialize};
 
 use super::group::OptionGroup;
@@ -69,6 +69,12 @@ pub(crate) struct RouterOptions {
     #[arg(value_parser = BoolishValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     metrics_user_names: Option<bool>,
+    /// Maximum number of connections of one user to each router: N for every user who is not an
+    /// admin, NAME=N for one user, or a list such as 100,shop=500; needs cluster version 0.5
+    /// [default: 0, no limit]
+    #[arg(long, value_name = "LIMITS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_user_clients: Option<UserLimits>,
 }
 
 /// The options of shards and their hosts.
@@ -111,6 +117,7 @@ impl RouterOptions {
             private_channels,
             slowlog_log_slower_than,
             metrics_user_names,
+            max_user_clients,
         } = self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
@@ -119,6 +126,7 @@ impl RouterOptions {
             slow_threshold_micros: slowlog_log_slower_than
                 .unwrap_or(defaults.slow_threshold_micros),
             exports_user_names: metrics_user_names.unwrap_or(defaults.exports_user_names),
+            user_clients_max: max_user_clients.unwrap_or(defaults.user_clients_max),
             ..defaults
         }
     }

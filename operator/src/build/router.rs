@@ -1,5 +1,6 @@
 //! Pure. The Deployment of the routers.
 
+use crd::Limits;
 use crd::names::{Component, ROUTER_HTTP_PORT, ROUTER_RESP_PORT};
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::{Value, json};
@@ -63,7 +64,19 @@ fn variables(cluster: &ValidCluster) -> Vec<Value> {
         ("RINGKV_PRIVATE_CHANNELS", json!(spec.router.private_channels)),
         ("RINGKV_SLOWLOG_LOG_SLOWER_THAN", json!(spec.router.slowlog_log_slower_than)),
         ("RINGKV_METRICS_USER_NAMES", json!(spec.router.metrics_user_names)),
+        ("RINGKV_MAX_USER_CLIENTS", json!(spec.limits.as_ref().and_then(user_limits))),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
     ];
     pod::variables(&spec.router.pod, &options)
+}
+
+/// The value of `--max-user-clients`.
+fn user_limits(limits: &Limits) -> Option<String> {
+    let general = limits.max_user_clients.map(|n_clients| n_clients.to_string());
+    let named = limits.users.iter().map(|it| format!("{}={}", it.user, it.max_clients));
+    list(general.into_iter().chain(named))
+}
+
+fn list(items: impl Iterator<Item = String>) -> Option<String> {
+    items.reduce(|all, item| format!("{all},{item}"))
 }

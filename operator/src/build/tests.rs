@@ -383,13 +383,18 @@ fn options_that_older_images_lack_become_variables() {
         "metricsUserNames": true,
         "threads": 4,
     });
-    let spec = json!({ "maxValueBytes": 2_000_000, "router": router });
+    let limits = json!({
+        "maxUserClients": 100,
+        "users": [{ "user": "shop", "maxClients": 500 }],
+    });
+    let spec = json!({ "maxValueBytes": 2_000_000, "router": router, "limits": limits });
     for (kind, object, name, value) in [
         ("Deployment", "demo-router", "RINGKV_PIPELINE_ORDER", "per-key"),
         ("Deployment", "demo-router", "RINGKV_DISCOVERY", "off"),
         ("Deployment", "demo-router", "RINGKV_PRIVATE_CHANNELS", "true"),
         ("Deployment", "demo-router", "RINGKV_SLOWLOG_LOG_SLOWER_THAN", "0"),
         ("Deployment", "demo-router", "RINGKV_METRICS_USER_NAMES", "true"),
+        ("Deployment", "demo-router", "RINGKV_MAX_USER_CLIENTS", "100,shop=500"),
         ("Deployment", "demo-router", "RINGKV_THREADS", "4"),
         ("Deployment", "demo-router", "RINGKV_MAX_VALUE_BYTES", "2000000"),
         ("StatefulSet", "demo", "RINGKV_MAX_VALUE_BYTES", "2000000"),

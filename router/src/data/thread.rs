@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{OwnDatabases, Session, TOO_MANY_CLIENTS, limits_before_auth};
+use resp::redis::{OwnDatabases, Session, TOO_MANY_CLIENTS, User, limits_before_auth};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::sync::watch;
@@ -26,6 +26,7 @@ use crate::peers::Inbox;
 use crate::peers::message::{ClientMessage, Receipt, Request, Response};
 use crate::routing::table::ShardInfo;
 use crate::state::RouterState;
+use crate::user_clients::UserPermit;
 
 /// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
 /// that its client gets a reply before the router exits.
@@ -197,6 +198,23 @@ impl Thread {
     pub(crate) fn count_refused_client(&self) {
         self.counters.clients_refused.add(1);
         self.counters.errors.observe(TOO_MANY_CLIENTS);
+    }
+
+    /// Counts a connection of a user who is logging in. An error says that the user has too many.
+    pub(crate) fn register_login(&self, user: &User) -> Result<UserPermit, String> {
+        let limit = self.config.user_clients_max.of(user);
+        let limit = limit.filter(|_| self.allows(Feature::Isolation)).unwrap_or(usize::MAX);
+        let name = &*user.name;
+        self.router.user_clients.acquire(name, limit).ok_or_else(|| {
+            self.counters.clients_refused.add(1);
+            if let Some(times) = self.router.refusal_log.lock().record() {
+                tracing::warn!(user = name, limit, times, "a user has too many connections");
+            }
+            format!(
+                "too many connections: user {name} may have {limit} to each router; close some, \
+                 or raise --max-user-clients (spec.limits)"
+            )
+        })
     }
 
     /// Adapts the allowance to the number of clients.

@@ -46,3 +46,36 @@ fn only_admins_get_in_beyond_the_client_limit() {
     admin.expect(["OK", "2", "4"]);
     until("there is room again", || world.client().call("AUTH blog pw") == "OK");
 }
+
+#[test]
+fn a_user_at_the_limit_is_refused_and_disconnected_while_others_log_in() {
+    let dir = TempDir::new().expect("a directory");
+    let world = World::start_with(1, |config| {
+        configure_users(config, &dir);
+        config.user_clients_max = "1,shop=2".parse().expect("limits");
+    });
+    let _others = ["shop", "ops", "ops", "ops"].map(|user| log_in(&world, user));
+    let mut shop = log_in(&world, "shop");
+    let mut refused = world.client();
+    let error = refused.call("HELLO 3 AUTH shop pw");
+    assert!(error.starts_with("-ERR too many connections: user shop may have 2"), "{error}");
+    refused.expect_closed();
+
+    let mut blog = log_in(&world, "blog");
+    assert_eq!(blog.call("AUTH shop pw"), error);
+    blog.send_all(["PING", "RESET", "AUTH blog pw"]);
+    blog.expect(["PONG", "RESET", "OK"]);
+    assert_eq!(shop.call("QUIT"), "OK");
+    until("the user has room again", || blog.call("AUTH shop pw") == "OK");
+    log_in(&world, "blog");
+}
+
+#[test]
+fn the_limit_of_a_user_waits_for_the_finalization() {
+    let dir = TempDir::new().expect("a directory");
+    let world = World::start_without_receipts(1, |config| {
+        configure_users(config, &dir);
+        config.user_clients_max = "1".parse().expect("limits");
+    });
+    let _clients = [(); 3].map(|()| log_in(&world, "shop"));
+}

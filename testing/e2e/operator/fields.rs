@@ -59,6 +59,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("hashTags", json!(true), json!(false)),
         ("colocatedDatabases", json!([2]), json!([])),
         ("eviction", eviction, null()),
+        ("limits", json!({ "maxUserClients": 100 }), null()),
         ("durability", json!("EverySec"), json!("Always")),
         ("pvcRetentionPolicy.whenScaled", json!("Retain"), json!("Delete")),
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::{Backup, Restore};
 use crate::eviction::Eviction;
+use crate::limits::Limits;
 use crate::network::NetworkPolicySettings;
 use crate::pods::{RouterSettings, StoragePodSettings};
 use crate::status::KvClusterStatus;
@@ -140,6 +141,10 @@ pub struct KvClusterSpec {
     /// pods. If unset, no key is evicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Eviction>,
+    /// Limits that keep one application from crowding out the others. They need cluster version
+    /// 0.5. A change restarts the routers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
     /// Whether writes are acknowledged after their fsync (Always) or before it (EverySec).
     #[serde(default)]
     pub durability: Durability,

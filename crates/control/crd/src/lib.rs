@@ -7,6 +7,7 @@ mod backup;
 mod cluster;
 mod eviction;
 mod exit_report;
+mod limits;
 pub mod names;
 mod network;
 mod pods;
@@ -28,6 +29,7 @@ pub use cluster::{
 };
 pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
+pub use limits::{Limits, UserLimit};
 pub use network::{ExternalTrafficPolicy, NetworkPolicySettings, ServiceSettings, ServiceType};
 pub use pods::*;
 pub use status::{

@@ -190,15 +190,15 @@ pub(crate) const UNFINALIZED_NEEDS_SCHEDULE: Rule = (
 
 /// A rollback to 0.4.0 would erase these fields, which keep teams apart.
 pub(crate) const PINNED_FORBIDS_ISOLATION: Rule = (
-    "!(has(self.spec.router) && has(self.spec.router.privateChannels) && \
-     self.spec.router.privateChannels) || \
+    "!(has(self.spec.limits) || has(self.spec.router) && \
+     has(self.spec.router.privateChannels) && self.spec.router.privateChannels) || \
      !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])",
-    "a rollback to 0.4.0 would erase router.privateChannels: to use it, finalize the upgrade by \
-     setting clusterVersion to \"0.5\"",
+    "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the \
+     upgrade by setting clusterVersion to \"0.5\"",
 );
 /// A spec that already has such a field passes, so this never rejects a status update.
 pub(crate) const UNFINALIZED_FORBIDS_ISOLATION: Rule = (
-    "[oldSelf.spec, self.spec].map(spec, \
+    "[oldSelf.spec, self.spec].map(spec, has(spec.limits) || \
      has(spec.router) && has(spec.router.privateChannels) && spec.router.privateChannels) != \
      [false, true] || has(self.spec.clusterVersion) || \
      !has(self.status) || !has(self.status.ring) || \

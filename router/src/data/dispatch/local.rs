@@ -180,7 +180,16 @@ impl ClientState {
             if let PasswordCheck::Correct(user) = &result
                 && self.user_permit.as_ref().is_none_or(|permit| permit.user() != user.name)
             {
-                self.user_permit = self.thread.router.user_clients.acquire(&user.name, usize::MAX);
+                match self.thread.register_login(user) {
+                    Ok(permit) => self.user_permit = Some(permit),
+                    Err(reason) => {
+                        // A leak would otherwise go on, with connections that count for no user.
+                        if self.user_permit.is_none() {
+                            self.connection.discard_input();
+                        }
+                        return PasswordCheck::Refused(reason);
+                    }
+                }
             }
             result
         };

@@ -94,6 +94,7 @@ fn what_the_previous_release_lacks_waits_for_finalization() {
     for spec in [
         json!({ "backup": { "location": "/", "volumeClaim": "a", "continuous": true } }),
         json!({ "router": { "privateChannels": true } }),
+        json!({ "limits": { "maxUserClients": 100 } }),
     ] {
         for (version, n_errors) in [(ClusterVersion::V0_4, 1), (ClusterVersion::V0_5, 0)] {
             let status = json!({ "ring": { "format": Mode::Serving.format(version) } });

@@ -1,0 +1,33 @@
+//! Pure. The part of the spec that keeps one application from crowding out the others.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Limits for single applications.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Limits {
+    /// Maximum number of connections to each router, for each user who is neither an admin nor
+    /// listed in `users`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub max_user_clients: Option<i64>,
+    /// The users who have a limit of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["user"]))]
+    pub users: Vec<UserLimit>,
+}
+
+/// The limit of one user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UserLimit {
+    /// The name of the user, which must not contain a comma.
+    #[schemars(length(max = 128))]
+    #[schemars(extend("pattern" = "^[^,: ]+$"))]
+    pub user: String,
+    /// Maximum number of the user's connections to each router, or 0 for no limit.
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub max_clients: i64,
+}
