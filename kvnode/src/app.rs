@@ -220,9 +220,7 @@ pub(crate) async fn supervise(
             drain.token(),
         ));
     }
-    if !parts.config.eviction.is_empty() {
-        start_eviction(&opened, &parts, sizes, &drain);
-    }
+    start_eviction(&opened, &parts, sizes, &drain);
     if let Some(replica) = &opened.replica {
         let lacks_routers = Arc::clone(&replica.lacks_routers);
         shell::task::spawn(router_silence::watch(
@@ -272,6 +270,11 @@ fn start_eviction(
         clock: opened.clock.clone(),
         requests: parts.requests.clone(),
     };
+    // Routers may bring limits for databases at any time.
+    shell::task::spawn(scan.clone().run_for_quotas(drain.token()));
+    if parts.config.eviction.is_empty() {
+        return;
+    }
     shell::task::spawn(scan.run(drain.token()));
     let space = CacheSpace {
         config: parts.config.clone(),

@@ -9,6 +9,7 @@
 mod accesses;
 mod limit;
 mod policy;
+mod quotas;
 mod ranks;
 mod size_bound;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use accesses::{AccessTable, SampledAccesses};
 pub(crate) use limit::{RecentRooms, limit_bytes};
 pub(crate) use policy::Order;
 pub use policy::{DatabasePolicy, InvalidPolicy, Policies};
+pub(crate) use quotas::Quotas;
 use ranks::Ranks;
 use size_bound::SizeBound;
 pub(crate) use size_bound::Sizes;

@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 
 use crate::eviction::{Candidate, Found, Policies, ScanScope, record_bytes};
 use crate::executor::{
-    ControlRequest, ControlSender, EvictionRequest, ScanResult, ScanStep, live_head,
+    ControlRequest, ControlSender, EvictionRequest, QuotaScan, QuotaStep, ScanResult, ScanStep,
+    live_head,
 };
 use crate::maintenance::sleep_unless_draining;
 
@@ -28,6 +29,8 @@ const BLOCKED_PAUSE: Duration = Duration::from_millis(10);
 /// Pause after a lap during which no write was committed. Uncommitted writes count against the
 /// limit, but no lap can find them, so the scan would spin for as long as a commit hangs.
 const IDLE_LAP_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+/// Pause after a lap through a database that has a limit, so that a small one costs little.
+const QUOTA_LAP_PAUSE: Duration = Duration::from_millis(2);
 
 /// For each [`ScanScope`], the last record that its scan has passed in the current lap.
 pub(crate) type Cursors = [Option<RecordKey>; 2];
@@ -80,6 +83,43 @@ impl EvictionScan {
         }
     }
 
+    /// Like [`Self::run`], for the databases that have a limit.
+    pub(crate) async fn run_for_quotas(self, drain: DrainToken) -> Option<()> {
+        let mut released = self.store.released_watch();
+        loop {
+            let ready = async {
+                let step = self.request(EvictionRequest::NextQuotaStep).await?;
+                let is_visible = released.wait_for(|batch| *batch >= step.batch).await.is_ok();
+                is_visible.then_some(step)
+            };
+            let step = tokio::select! {
+                biased;
+                () = drain.signaled() => return None,
+                step = ready => step?,
+            };
+            let scanner = self.clone();
+            let work = move || scanner.quota_step(step);
+            let (scan, has_failed) = shell::blocking::run(work).await.ok()?;
+            let ends_lap = scan.after.is_none();
+            let end = |is_blocked| EvictionRequest::EndQuotaStep { scan, is_blocked };
+            if self.request(end).await? || has_failed {
+                tokio::time::sleep(BLOCKED_PAUSE).await;
+            } else if ends_lap {
+                tokio::time::sleep(QUOTA_LAP_PAUSE).await;
+            }
+        }
+    }
+
+    /// Like [`Self::step`], for a database that has a limit.
+    pub(crate) fn quota_step(&self, step: QuotaStep) -> (QuotaScan, bool) {
+        let QuotaStep { database, step, after, .. } = step;
+        let mut cursors = Cursors::default();
+        cursors[step.scope as usize] = after;
+        let (scanned, has_failed) = self.step(&step, &mut cursors);
+        let after = cursors[step.scope as usize].take();
+        (QuotaScan { database, scanned, after }, has_failed)
+    }
+
     async fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> EvictionRequest,
@@ -130,7 +170,7 @@ impl EvictionScan {
                 (Some(_), Some((range, _))) => {
                     if collection.is_none_or(|(current, _)| current != range) {
                         let owner = self.owner_of(range, &flushes)?;
-                        let owner = owner.filter(|(key, _)| self.scope_of(key) == step.scope);
+                        let owner = owner.filter(|(key, _)| self.covers(step, key.database()));
                         collection = Some((range, owner.is_some()));
                         found.extend(owner.map(|(key, header)| self.found(key, header, point, 0)));
                     }
@@ -141,7 +181,7 @@ impl EvictionScan {
                 }
                 (Some(header), None) if !flushes.hides(&key, header.version) => {
                     collection = None;
-                    found.push(match self.scope_of(&key) == step.scope {
+                    found.push(match self.covers(step, key.database()) {
                         true => self.found(key, header, point, n_bytes),
                         false => Found { point, n_bytes: 0, candidate: None },
                     });
@@ -165,7 +205,7 @@ impl EvictionScan {
             return step.owned.clone();
         }
         let caches =
-            (0..).zip(&step.extents).filter(|(database, _)| self.policies.evicts(*database));
+            (0..).zip(&step.extents).filter(|(database, _)| self.covers(step, Some(*database)));
         let ranges = caches.flat_map(|(database, extent)| {
             let ranges = self.store.ranges_of_database(database, *extent, after, MAX_STEP_RECORDS);
             // A damaged index must not hide the keys.
@@ -174,11 +214,11 @@ impl EvictionScan {
         step.owned.intersection(&ranges.collect())
     }
 
-    fn scope_of(&self, key: &RecordKey) -> ScanScope {
-        match key.database() {
-            Some(database) if self.policies.evicts(database) => ScanScope::Caches,
-            _ => ScanScope::Others,
+    fn covers(&self, step: &ScanStep, database: Option<u8>) -> bool {
+        if step.database.is_some() {
+            return database == step.database;
         }
+        database.is_some_and(|it| self.policies.evicts(it)) == (step.scope == ScanScope::Caches)
     }
 
     fn found(&self, key: RecordKey, header: RecordHeader, point: Point, n_bytes: u64) -> Found {

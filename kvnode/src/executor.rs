@@ -18,6 +18,7 @@ mod limits;
 mod locks;
 mod messaging;
 mod outcome;
+mod quotas;
 mod range_table;
 mod rename_index;
 mod traffic;
@@ -37,7 +38,7 @@ use shell::clock::since_boot;
 use shell::memory::Reservation;
 use shell::rng::{OsRng, Rng as _, SplitMix64};
 use store::{BatchNo, BlockingLimit, Durability, HybridClock, RecordKey, Writer};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 pub(crate) use capture::{CaptureQueue, CapturedWrite};
 pub(crate) use control::expiry::Expired;
@@ -56,11 +57,12 @@ pub(crate) use limits::ExecutorLimits;
 pub(crate) use locks::LockWaiter;
 pub(crate) use messaging::broker::Succession;
 pub(crate) use outcome::{CommandOutcome, Hold};
+pub(crate) use quotas::{QuotaScan, QuotaStep};
 pub(crate) use range_table::{Admission, PublishedView, RangeTable};
 pub(crate) use transaction::reads::{Extent, MAX_COLD_READS, RecordRead};
 
 use crate::Access;
-use crate::eviction::{Evictor, Policies};
+use crate::eviction::{Evictor, Policies, Quotas};
 use crate::memory::ShardMemory;
 use crate::metrics::Metrics;
 use context::TaskContext;
@@ -118,6 +120,8 @@ pub(crate) struct Executor {
     metrics: Arc<Metrics>,
     traffic: Traffic,
     eviction: EvictionDriver,
+    /// The scan of the databases that have a limit, while it waits until it is needed.
+    idle_quota_scan: Option<oneshot::Sender<QuotaStep>>,
     /// The newest batch with a write when the current interval of `traffic` started.
     sampled_batch: BatchNo,
     scripts: Scripts,
@@ -166,6 +170,7 @@ impl Executor {
                 max_buffer_bytes: limits.max_atomic_bytes / BUFFERS_PER_TRANSACTION,
                 stats,
                 evictor: Evictor::new(Policies::default(), 0),
+                quotas: Quotas::default(),
                 broker,
                 trackers: Trackers::default(),
                 has_written: false,
@@ -192,6 +197,7 @@ impl Executor {
             metrics,
             traffic: Traffic::new(),
             eviction: EvictionDriver::default(),
+            idle_quota_scan: None,
             sampled_batch: 0,
             script_cache: ScriptCache::default(),
             router_scripts: ScriptCache::with_limit(handlers::digests::MAX_CACHED_BYTES),
@@ -285,6 +291,7 @@ impl Executor {
     pub(crate) fn seal(&mut self, blocking_limit: BlockingLimit) -> Option<BatchNo> {
         self.wake_waiters();
         self.eviction.resume_scan(&mut self.data, &self.range_table);
+        self.resume_quota_scan();
         self.send_invalidations();
         self.data.writer.seal(blocking_limit)
     }

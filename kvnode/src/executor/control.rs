@@ -121,6 +121,15 @@ impl Executor {
                 let mut context = self.task_context();
                 let _ = is_blocked.send(eviction::evict_selected(&mut context, &scanned, now_ms));
             }
+            EvictionRequest::NextQuotaStep(step) => {
+                self.idle_quota_scan = Some(step);
+                self.resume_quota_scan();
+            }
+            EvictionRequest::EndQuotaStep { scan, is_blocked } => {
+                let was_held = self.data.quotas.delays_write(scan.database);
+                let _ = is_blocked.send(self.end_quota_step(scan));
+                return was_held;
+            }
         }
         self.eviction.resume_scan(&mut self.data, &self.range_table);
         self.metrics.set_eviction(self.data.evictor.usage());
@@ -153,6 +162,8 @@ impl Executor {
             self.data.watched_streams.clear();
             self.load_renames();
             self.data.evictor.measure_again();
+            self.data.quotas.measure_again();
+            self.resume_quota_scan();
             self.metrics.set_eviction(self.data.evictor.usage());
             self.traffic.recent.ownership_changed();
             self.eviction.resume_scan(&mut self.data, &self.range_table);
@@ -178,6 +189,8 @@ impl Executor {
         self.metrics.set_eviction(self.data.evictor.usage());
         eviction::observe_disk(&mut self.data);
         self.eviction.resume_scan(&mut self.data, &self.range_table);
+        self.data.stats.database_sizes = self.data.quotas.sizes();
+        self.resume_quota_scan();
         let Stats { sampler, stored, lookups, activity, replication, .. } = &mut self.data.stats;
         sampler.record(now, self.metrics.total_commands(), stored.bytes);
         self.metrics.set_lookups(*lookups);

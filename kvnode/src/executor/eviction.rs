@@ -21,6 +21,8 @@ const MAX_ACCESS_TABLE_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct ScanStep {
     pub(crate) scope: ScanScope,
+    /// The only database that the step covers. It replaces those of the scope.
+    pub(crate) database: Option<u8>,
     pub(crate) owned: RangeSet,
     /// For each database, the part of the ring in which its keys lie.
     pub(crate) extents: Vec<RingRange>,
@@ -28,6 +30,19 @@ pub(crate) struct ScanStep {
     pub(crate) written: Sizes,
     /// See [`Evictor::can_wait`].
     pub(crate) can_wait: bool,
+}
+
+impl ScanStep {
+    pub(super) fn new(
+        scope: ScanScope,
+        table: &RangeTable,
+        written: Sizes,
+        can_wait: bool,
+    ) -> Self {
+        let slots = (0..DATABASES).map(|database| table.slot_of(Scope::Database(database)));
+        let extents = slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect();
+        Self { scope, database: None, owned: table.ranges.ranges(), extents, written, can_wait }
+    }
 }
 
 /// The result of a [`ScanStep`].
@@ -43,7 +58,7 @@ pub(crate) struct ScanResult {
 
 /// What has become of a key that was selected for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+pub(super) enum Outcome {
     /// It has been evicted, or was gone already.
     Removed,
     /// It has been written since the scan.
@@ -84,20 +99,19 @@ impl EvictionDriver {
             && let Some(scope) = data.evictor.next_step()
             && let Some(step) = self.idle_scan.take()
         {
-            let slots = (0..DATABASES).map(|database| table.slot_of(Scope::Database(database)));
-            let extents = slots.map(|slot| slot.unwrap_or(RingRange::FULL)).collect();
             let written = data.evictor.visible_writes(data.writer.pending_bytes() as u64);
-            let owned = table.ranges.ranges();
-            let can_wait = data.evictor.can_wait();
-            let _ = step.send(ScanStep { scope, owned, extents, written, can_wait });
+            let _ = step.send(ScanStep::new(scope, table, written, data.evictor.can_wait()));
         }
     }
 }
 
-/// Holds a write that may add data while eviction or compaction is behind. `database` is `None` if
-/// it may be any.
+/// Holds a write that may add data while eviction, compaction or the measurement of its database is
+/// behind. `database` is `None` if it may be any.
 #[inline]
 pub(super) fn check_room(data: &mut ShardData, database: Option<u8>) -> Result<(), NotRun> {
+    if !data.quotas.is_empty() && database.is_some_and(|it| data.quotas.delays_write(it)) {
+        return Err(NotRun::Eviction);
+    }
     if !data.evictor.is_enabled() {
         return Ok(());
     }
@@ -121,12 +135,8 @@ pub(super) fn evict_selected(
     let mut is_blocked = false;
     for found in &scanned.found {
         let selected = found.candidate.as_ref().filter(|key| context.data.evictor.selects(key));
-        let outcome = selected.map(|candidate| {
-            evict(context, candidate, now_ms).unwrap_or_else(|error| {
-                error.log_or_exit("cannot read a record to evict it");
-                Outcome::Blocked
-            })
-        });
+        let selects_any = context.data.evictor.selects_any();
+        let outcome = selected.map(|candidate| evict(context, candidate, selects_any, now_ms));
         is_blocked |= outcome == Some(Outcome::Blocked);
         let is_evicted = outcome == Some(Outcome::Removed);
         context.data.evictor.advance(scanned.scope, found, is_evicted, scanned.written);
@@ -137,17 +147,30 @@ pub(super) fn evict_selected(
     is_blocked
 }
 
-/// Removes a key if a client could do so now, and no write since the scan has saved it.
-fn evict(
+/// Removes a key if a client could do so now, and no write since the scan has saved it. With
+/// `selects_any`, only the loss of its TTL does that.
+pub(super) fn evict(
     context: &mut TaskContext<'_>,
     candidate: &Candidate,
+    selects_any: bool,
+    now_ms: u64,
+) -> Outcome {
+    try_evict(context, candidate, selects_any, now_ms).unwrap_or_else(|error| {
+        error.log_or_exit("cannot read a record to evict it");
+        Outcome::Blocked
+    })
+}
+
+fn try_evict(
+    context: &mut TaskContext<'_>,
+    candidate: &Candidate,
+    selects_any: bool,
     now_ms: u64,
 ) -> Result<Outcome, StoreError> {
     let key = &candidate.key;
     if !context.may_write(key) || context.is_at_barrier() {
         return Ok(Outcome::Blocked);
     }
-    let selects_any = context.data.evictor.selects_any();
     let mut transaction = context.transaction(now_ms);
     // This also looks up a collection's pages, so that the removal frees them.
     let Some(header) = transaction.load_header(key)? else { return Ok(Outcome::Removed) };

@@ -271,6 +271,7 @@ impl Executor {
             SCRIPT_DATABASE => spec.growth(command).min(Growth::Incidental),
             _ => spec.growth(command),
         };
+        self.data.check_quota(keys, growth)?;
         if growth == Growth::Data || is_write && spec.is_script() {
             check_room(&mut self.data, Some(database))?;
         }

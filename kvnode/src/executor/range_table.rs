@@ -1,12 +1,15 @@
 //! Pure. The ranges that a shard owns and may serve. Commands are checked against this table, and
 //! routers receive a view of it.
 
+use std::collections::BTreeMap;
+
 use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
 use router_protocol::notifications::NotificationSetting;
 use shard_api::delta::Revision;
+use shard_api::quota::DatabaseSize;
 use shard_api::view::{AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored};
 use shard_api::{Activity, Given, LargeKey, RangeClaim, ShardView};
 use store::Scope;
@@ -107,6 +110,7 @@ impl RangeTable {
             eviction: stats.eviction.clone(),
             activity: stats.activity.clone(),
             databases: Some(stats.databases.activity.clone()),
+            database_sizes: stats.database_sizes.clone(),
             large_keys: stats.large_keys.clone(),
             replication: stats.replication,
             abandoned_renames: stats.abandoned_renames.clone(),
@@ -133,6 +137,7 @@ pub(crate) struct Stats {
     pub(super) eviction: EvictionSettings,
     pub(super) activity: Activity,
     pub(super) databases: DatabaseMeter,
+    pub(super) database_sizes: BTreeMap<u8, DatabaseSize>,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
     pub(super) notifications: NotificationSetting,

@@ -15,6 +15,7 @@ mod journal;
 mod large_values;
 mod notifications;
 mod pages;
+mod quotas;
 mod range;
 mod reach;
 mod receipts;

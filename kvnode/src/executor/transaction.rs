@@ -27,7 +27,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::{KeyEvent, Message, Reply};
 use ring::{ClusterVersion, Point, RangeSet};
 use router_protocol::{MARKER_DATABASE, MARKER_PREFIX};
-use runner::{Call, Limits, TimeLimit, too_many_writes};
+use runner::{Call, DISK_FULL, Limits, TimeLimit, too_many_writes};
 use shard_api::view::Lookups;
 use shell::clock::since_boot;
 use shell::rng::SplitMix64;
@@ -41,7 +41,7 @@ use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
 use super::{CaptureQueue, CapturedWrite};
-use crate::eviction::Evictor;
+use crate::eviction::{Evictor, Quotas};
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
 use provisional_ttls::ProvisionalTtls;
@@ -73,6 +73,7 @@ pub(super) struct ShardData {
     pub(super) max_buffer_bytes: usize,
     pub(super) stats: Stats,
     pub(super) evictor: Evictor,
+    pub(super) quotas: Quotas,
     pub(super) broker: Broker,
     pub(super) journal: Journal,
     pub(super) waiters: Waiters,
@@ -92,6 +93,19 @@ impl ShardData {
     pub(super) fn publish(&mut self, batch: BatchNo, message: &Message) {
         let number = self.journal.append(&mut self.writer, message);
         self.broker.publish(batch.max(self.journal.batch()), message, number, since_boot);
+    }
+
+    /// Refuses a command on `keys` that would grow a database beyond its limit.
+    #[inline]
+    pub(super) fn check_quota(
+        &self,
+        keys: &[RecordKey],
+        growth: Growth,
+    ) -> Result<(), CommandError> {
+        if self.quotas.is_empty() {
+            return Ok(());
+        }
+        self.quotas.refusal(keys, growth).map_or(Ok(()), |text| Err(CommandError::limit(text)))
     }
 
     #[inline]
@@ -316,10 +330,15 @@ impl<'a> Transaction<'a> {
         &mut self.data.broker
     }
 
-    /// Whether the disk allows a script's next write.
-    pub(super) fn has_space_for(&self, call: Call<'_>) -> bool {
+    /// Fails unless the disk and the limit of its database allow a script's next write.
+    #[inline]
+    pub(super) fn check_space(&self, call: Call<'_>) -> Result<(), CommandError> {
         let has_written = self.staged.as_ref().is_some_and(|staged| !staged.writes.is_empty());
-        self.data.has_space_for(call.growth(has_written))
+        let growth = call.growth(has_written);
+        if !self.data.has_space_for(growth) {
+            return Err(CommandError::limit(DISK_FULL));
+        }
+        self.data.check_quota(call.keys, growth)
     }
 
     /// Counts a lookup of a client's key.
@@ -414,6 +433,9 @@ impl<'a> Transaction<'a> {
         self.data.missing.written(key.point());
         if self.data.evictor.is_enabled() {
             self.data.evictor.record_op(&op);
+        }
+        if !self.data.quotas.is_empty() {
+            self.data.quotas.record_op(&op);
         }
         if let Some(written) = &mut self.data.written_points {
             written.push(key.point());

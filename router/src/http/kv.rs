@@ -197,6 +197,9 @@ fn command_error(error: &str) -> HttpError {
             HttpError::new(StatusCode::BAD_GATEWAY, "outcome unknown", text)
         }
         ErrorKind::DiskFull => HttpError::new(StatusCode::INSUFFICIENT_STORAGE, "disk full", text),
+        ErrorKind::DatabaseFull => {
+            HttpError::new(StatusCode::INSUFFICIENT_STORAGE, "database full", text)
+        }
         ErrorKind::InvalidArgument => bad_request(text),
         ErrorKind::WrongType => {
             let detail = "the key does not hold a string; use a Redis client to access it";

@@ -10,6 +10,7 @@ mod host_watch;
 mod hosts;
 mod last_backup;
 mod origin;
+pub mod quota;
 mod router_contact;
 mod secret;
 mod server;

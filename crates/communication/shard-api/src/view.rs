@@ -12,6 +12,7 @@ use router_protocol::notifications::NotificationSetting;
 use serde::{Deserialize, Serialize};
 
 use crate::delta::{Polled, Tag};
+use crate::quota::DatabaseSize;
 use crate::statistics::{Activity, DatabaseActivity, LargeKey};
 
 /// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`ShardView`] as a JSON
@@ -76,6 +77,9 @@ pub struct ShardView {
     /// [`Stored::database_bytes`] empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub databases: Option<BTreeMap<u8, DatabaseActivity>>,
+    /// The size of each database that has a limit, once the shard has measured it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub database_sizes: BTreeMap<u8, DatabaseSize>,
     /// The largest keys in the ranges that the shard owns, largest first.
     #[serde(default)]
     pub large_keys: Vec<LargeKey>,
@@ -104,6 +108,7 @@ impl Polled for ShardView {
         "eviction",
         "activity",
         "databases",
+        "database_sizes",
         "large_keys",
         "replication",
     ];
@@ -251,6 +256,7 @@ mod tests {
             eviction: EvictionSettings::default(),
             activity: Activity::default(),
             databases: None,
+            database_sizes: BTreeMap::new(),
             large_keys: Vec::new(),
             replication: Replication::default(),
         };

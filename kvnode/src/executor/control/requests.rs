@@ -17,6 +17,7 @@ use store::{BatchNo, Flushes, RecordKey, TransactionRecord};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::executor::eviction::{ScanResult, ScanStep};
+use crate::executor::quotas::{QuotaScan, QuotaStep};
 use crate::executor::range_table::Claims;
 use crate::executor::traffic::RecentLoad;
 use crate::executor::{Bookmark, CaptureQueue, Collected, Expired, RangeTable};
@@ -133,6 +134,10 @@ pub(crate) enum EvictionRequest {
         /// Receives whether any key has stayed only because it cannot be written now.
         is_blocked: oneshot::Sender<bool>,
     },
+    /// Like `NextStep`, for the scan of the databases that have a limit.
+    NextQuotaStep(oneshot::Sender<QuotaStep>),
+    /// Like `Evict`, for that scan.
+    EndQuotaStep { scan: QuotaScan, is_blocked: oneshot::Sender<bool> },
 }
 
 /// The state of a shard's replicas, as its leader sees it. Empty if the shard is unreplicated.

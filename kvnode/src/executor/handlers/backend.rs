@@ -9,7 +9,7 @@ use resp::commands::{Id, Kind};
 use resp::redis::Reply;
 use ring::KeyHash;
 use router_protocol::RangeRefusal;
-use runner::{Backend, Call, DISK_FULL, LibrarySource, Limits, Scripts};
+use runner::{Backend, Call, LibrarySource, Limits, Scripts};
 use store::RecordKey;
 
 use super::listing;
@@ -83,9 +83,7 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
     }
 
     fn check_call(&self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), NotRun> {
-        if !self.transaction.has_space_for(call) {
-            return Err(CommandError::limit(DISK_FULL).into());
-        }
+        self.transaction.check_space(call)?;
         self.reach.check_declared(call.spec, self.guards.hash, call.keys)?;
         for key in call.keys {
             self.reach.check_undeclared(self.guards.hash, first_key, key)?;

@@ -73,7 +73,9 @@ impl Executor {
                     guards.check(key, is_write && !spec.is_script())?;
                 }
             }
-            growth = growth.max(spec.growth(command));
+            let needed = spec.growth(command);
+            self.data.check_quota(&keys, needed)?;
+            growth = growth.max(needed);
             queued.push((command, spec, keys));
         }
         queued.iter().for_each(|(.., keys)| self.locks.note_served(session, keys));

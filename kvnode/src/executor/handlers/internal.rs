@@ -41,10 +41,13 @@ impl Executor {
             Id::RingkvSession => self.acknowledge(session, command),
             Id::RingkvSettle => self.settle(session, command),
             Id::RingkvTxn => self.transaction_step(session, invocation.prefetch, command),
-            Id::RingkvWatch => Ok(CommandOutcome::WatchView(
-                parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?,
-                parse_watch_tag(command),
-            )),
+            Id::RingkvWatch => {
+                let view = parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?;
+                if session.is_router {
+                    self.update_quotas(command);
+                }
+                Ok(CommandOutcome::WatchView(view, parse_watch_tag(command)))
+            }
             _ => {
                 let done =
                     self.try_chunk(session, invocation.database, &Chunk::parse(id, command)?)?;

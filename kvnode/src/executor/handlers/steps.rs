@@ -63,6 +63,15 @@ impl Executor {
         let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
         if request.growth() == Growth::Data {
             check_room(&mut self.data, None)?;
+            if !self.data.quotas.is_empty()
+                && let Request::Prepare { writes, .. } | Request::Commit { writes, .. } = &request
+                && writes
+                    .iter()
+                    .filter_map(|(key, _)| key.database())
+                    .any(|database| self.data.quotas.delays_write(database))
+            {
+                return Err(NotRun::Eviction);
+            }
         }
         self.check_step(&request)?;
         // Reading the time may correct TTLs, and those writes revoke read locks too.

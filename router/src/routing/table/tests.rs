@@ -41,6 +41,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             notifications: Default::default(),
             max_value_bytes: None,
             shard,
+            database_sizes: Default::default(),
             view: 1,
             ring_epoch: 1,
             admitted: true,

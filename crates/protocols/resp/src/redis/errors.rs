@@ -38,6 +38,8 @@ pub enum ErrorKind {
     OutcomeUnknown,
     /// The write was refused for lack of disk space.
     DiskFull,
+    /// The write was refused because its database has reached its limit.
+    DatabaseFull,
     /// The connection has not logged in.
     NoAuth,
     /// The server accepts no plaintext connections.
@@ -68,6 +70,7 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     (PASSWORD_UNAVAILABLE, ErrorKind::Unavailable),
     (OUTCOME_UNKNOWN, ErrorKind::OutcomeUnknown),
     ("ERR disk full", ErrorKind::DiskFull),
+    ("ERR database full", ErrorKind::DatabaseFull),
     ("NOAUTH", ErrorKind::NoAuth),
     ("ERR this port requires TLS", ErrorKind::TlsRequired),
     ("ERR this cluster requires TLS", ErrorKind::TlsRequired),

@@ -1,0 +1,360 @@
+//! Pure. Keeps each database that has a limit within it, across the cluster (ADR 66).
+//!
+//! Routers report the limit, and the database's size on the other shards. A scan measures it on this
+//! one, lap after lap. A lap starts when the writes since the last one could make a difference, and
+//! evicts what that one has found to be too much.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use commands::Growth;
+use ring::{PAGE_DATABASE, Point};
+use shard_api::quota::{self, DatabaseSize, Quota};
+use shell::rng::SplitMix64;
+use store::{Op, RecordKey};
+
+use super::ranks::Ranks;
+use super::{Candidate, Evictor, Order, record_bytes};
+
+/// A limit ends if no router has mentioned it for this long, although routers are polling.
+const MAX_UNCONFIRMED_TIME: Duration = Duration::from_secs(5);
+/// Eviction starts above this fraction of the limit.
+const HIGH_FILL: f64 = 0.95;
+/// It then frees what exceeds this fraction.
+const TARGET_FILL: f64 = 0.9;
+/// The quantile of the ranks up to which a lap evicts, however much it must free.
+const MAX_EVICTED_SHARE: f64 = 0.99;
+/// The unmeasured writes that start a lap may always reach the measured size divided by this.
+const SLACK_DIVISOR: u64 = 16;
+/// Writers that are ahead of the scan may add the bytes that it passes, divided by this.
+const PACE_DIVISOR: u64 = 8;
+/// Routers learn at once of a change by a shard's even share of the limit, divided by this.
+const REPORT_DIVISOR: u64 = 32;
+/// Any change, such as a deletion, starts a lap after a pause this many times as long as the last.
+const PAUSE_FACTOR: u32 = 50;
+/// The same factor while the database is full, so that clients soon get the room that they free.
+const FULL_PAUSE_FACTOR: u32 = 4;
+
+/// What has happened to a database since its last lap began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Freshness {
+    Current,
+    Written,
+    /// Keys have come or gone without writes.
+    Outdated,
+}
+
+/// One pass over a database's keys.
+#[derive(Debug)]
+struct Lap {
+    started_at: Duration,
+    /// The running total of the writes at its start.
+    n_written_bytes: u64,
+    /// The last record that it has passed.
+    after: Option<RecordKey>,
+    /// The keys that it has left in place.
+    found: DatabaseSize,
+    n_planned_bytes: u64,
+    n_evicted_bytes: u64,
+}
+
+/// A database that has a limit.
+#[derive(Debug)]
+pub(crate) struct LimitedDatabase {
+    quota: Quota,
+    confirmed_at: Duration,
+    /// What the last complete lap has left in place.
+    measured: Option<DatabaseSize>,
+    lap: Option<Lap>,
+    freshness: Freshness,
+    /// When the last lap ended, and how long it took.
+    ended_at: Duration,
+    lap_time: Duration,
+    /// The running total of the writes, and its value at the start of the last complete lap.
+    n_written_bytes: u64,
+    n_measured_bytes: u64,
+    /// The running total up to which writers that are ahead of the scan may go on.
+    n_admitted_bytes: u64,
+    /// What the next lap is to evict.
+    n_excess_bytes: u64,
+    /// Whether the last lap has freed too little, because the keys are in constant use.
+    is_stalled: bool,
+    ranks: Ranks,
+    random: SplitMix64,
+}
+
+impl LimitedDatabase {
+    fn new(quota: Quota, now: Duration) -> Self {
+        Self {
+            quota,
+            confirmed_at: now,
+            measured: None,
+            lap: None,
+            freshness: Freshness::Outdated,
+            ended_at: now,
+            lap_time: Duration::ZERO,
+            n_written_bytes: 0,
+            n_measured_bytes: 0,
+            n_admitted_bytes: 0,
+            n_excess_bytes: 0,
+            is_stalled: false,
+            ranks: Ranks::default(),
+            random: SplitMix64::new(0),
+        }
+    }
+
+    /// The size on this shard. A lap can raise it at once, but lower it only at its end.
+    fn size(&self) -> DatabaseSize {
+        let measured = self.measured.unwrap_or_default();
+        let found = self.lap.as_ref().map(|lap| lap.found).unwrap_or_default();
+        DatabaseSize {
+            bytes: measured.bytes.max(found.bytes),
+            permanent_bytes: measured.permanent_bytes.max(found.permanent_bytes),
+        }
+    }
+
+    fn total(&self) -> DatabaseSize {
+        self.size().plus(self.quota.elsewhere)
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.total().bytes as f64 > HIGH_FILL * self.quota.max_bytes as f64
+    }
+
+    /// This shard's part of what the cluster must evict, in proportion to what it can.
+    fn excess(&self) -> u64 {
+        if !self.is_nearly_full() {
+            return 0;
+        }
+        let total = self.total();
+        let excess = total.bytes as f64 - TARGET_FILL * self.quota.max_bytes as f64;
+        let share = (excess / total.evictable_bytes().max(1) as f64).min(1.0);
+        (share * self.size().evictable_bytes() as f64).ceil() as u64
+    }
+
+    /// The unmeasured writes that need no lap. All shards together get half of the free room.
+    fn slack(&self) -> u64 {
+        let Quota { max_bytes, n_shards, .. } = self.quota;
+        let room = max_bytes.saturating_sub(self.total().bytes).max(max_bytes / SLACK_DIVISOR);
+        (room / 2 / n_shards.max(1)).max(self.size().bytes / SLACK_DIVISOR)
+    }
+
+    const fn unmeasured(&self) -> u64 {
+        self.n_written_bytes - self.n_measured_bytes
+    }
+
+    fn needs_step(&self, now: Duration) -> bool {
+        let factor = if self.is_nearly_full() { FULL_PAUSE_FACTOR } else { PAUSE_FACTOR };
+        self.lap.is_some()
+            || self.freshness == Freshness::Outdated
+            || self.freshness == Freshness::Written && now >= self.ended_at + self.lap_time * factor
+            || self.unmeasured() > self.slack()
+            || self.excess() > 0
+    }
+
+    fn start_lap(&mut self, now: Duration) {
+        let n_planned_bytes = self.n_excess_bytes.min(self.excess());
+        self.freshness = Freshness::Current;
+        self.lap = Some(Lap {
+            started_at: now,
+            n_written_bytes: self.n_written_bytes,
+            after: None,
+            found: DatabaseSize::default(),
+            n_planned_bytes,
+            n_evicted_bytes: 0,
+        });
+    }
+
+    /// Whether a key is evicted even if it has been written since the scan.
+    pub(crate) const fn selects_any(&self) -> bool {
+        self.is_stalled
+    }
+
+    /// Decides whether to evict a key that the scan has found.
+    pub(crate) fn selects(&mut self, candidate: &Candidate, evictor: &Evictor) -> bool {
+        let Some(lap) = &self.lap else { return false };
+        let rank = match candidate.order {
+            Order::Random => self.random.unit(),
+            Order::Recency | Order::Frequency | Order::Expiry => evictor.rank(candidate),
+        };
+        let evictable_bytes = self.measured.unwrap_or_default().evictable_bytes();
+        let share = lap.n_planned_bytes as f64 / evictable_bytes.max(1) as f64;
+        let is_selected = lap.n_evicted_bytes < lap.n_planned_bytes
+            && (self.is_stalled || self.ranks.is_among_lowest(rank, share.min(MAX_EVICTED_SHARE)));
+        if !is_selected {
+            // The next lap chooses among the keys that stay.
+            self.ranks.observe(rank, &mut self.random);
+        }
+        is_selected
+    }
+
+    /// Counts a key that the scan has passed.
+    pub(crate) fn advance(&mut self, size: DatabaseSize, is_evicted: bool) {
+        match &mut self.lap {
+            Some(lap) if is_evicted => lap.n_evicted_bytes += size.bytes,
+            Some(lap) => lap.found = lap.found.plus(size),
+            None => {}
+        }
+    }
+
+    /// Ends a step that has passed `n_bytes` of the database. Without `after`, it ends the lap too.
+    pub(crate) fn end_step(&mut self, n_bytes: u64, after: Option<RecordKey>, now: Duration) {
+        self.n_admitted_bytes = self.n_written_bytes + n_bytes / PACE_DIVISOR;
+        let Some(lap) = self.lap.take() else { return };
+        if after.is_some() {
+            self.lap = Some(Lap { after, ..lap });
+            return;
+        }
+        self.measured = Some(lap.found);
+        self.n_measured_bytes = lap.n_written_bytes;
+        self.ended_at = now;
+        self.lap_time = now.saturating_sub(lap.started_at);
+        self.n_excess_bytes = self.excess();
+        self.is_stalled = lap.n_evicted_bytes < lap.n_planned_bytes.div_ceil(2)
+            && self.total().bytes > self.quota.max_bytes;
+        self.ranks.end_lap();
+    }
+
+    /// Whether routers must learn the size now, given the one that they know.
+    pub(crate) fn differs_from(&self, reported: Option<&DatabaseSize>) -> bool {
+        let size = self.size();
+        let tolerance = self.quota.max_bytes / self.quota.n_shards.max(1) / REPORT_DIVISOR;
+        reported.map_or(self.measured.is_some(), |reported| {
+            size.bytes.abs_diff(reported.bytes) > tolerance
+                || size.permanent_bytes.abs_diff(reported.permanent_bytes) > tolerance
+        })
+    }
+}
+
+/// The databases that have a limit.
+#[derive(Debug, Default)]
+pub(crate) struct Quotas {
+    databases: BTreeMap<u8, LimitedDatabase>,
+    /// The database of the last step.
+    turn: u8,
+    /// The point and the database of the last key written. Most pages follow their key.
+    last_key: Option<(Point, u8)>,
+    /// The pages that precede their key, so that their database is not known yet.
+    n_unassigned_bytes: u64,
+}
+
+impl Quotas {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.databases.is_empty()
+    }
+
+    pub(crate) fn get_mut(&mut self, database: u8) -> Option<&mut LimitedDatabase> {
+        self.databases.get_mut(&database)
+    }
+
+    /// Takes what a router's poll has reported. While the routers restart with new options, only
+    /// some of them mention a limit.
+    pub(crate) fn update(&mut self, quotas: &[Quota], now: Duration) {
+        for quota in quotas {
+            let known = self.databases.entry(quota.database);
+            let limited = known.or_insert_with(|| LimitedDatabase::new(*quota, now));
+            limited.quota = *quota;
+            limited.confirmed_at = now;
+        }
+        self.databases.retain(|_, it| now < it.confirmed_at + MAX_UNCONFIRMED_TIME);
+    }
+
+    /// The sizes that have been measured.
+    pub(crate) fn sizes(&self) -> BTreeMap<u8, DatabaseSize> {
+        let measured = self.databases.iter().filter(|(_, it)| it.measured.is_some());
+        measured.map(|(database, it)| (*database, it.size())).collect()
+    }
+
+    /// The error for a command that would grow a full database. The last of its `keys` decides,
+    /// which for COPY and MOVE is the destination.
+    pub(crate) fn refusal(&self, keys: &[RecordKey], growth: Growth) -> Option<String> {
+        let limited = self.databases.get(&keys.last()?.database()?)?;
+        let Quota { database, max_bytes, .. } = limited.quota;
+        (growth > limited.total().max_growth(max_bytes))
+            .then(|| quota::refusal(database, max_bytes))
+    }
+
+    /// Whether a write that adds data must wait for the next step of the scan.
+    pub(crate) fn delays_write(&self, database: u8) -> bool {
+        self.databases.get(&database).is_some_and(|it| {
+            it.n_written_bytes > it.n_admitted_bytes && it.unmeasured() / 2 > it.slack()
+        })
+    }
+
+    /// Counts what an operation may add to its database.
+    pub(crate) fn record_op(&mut self, op: &Op) {
+        let key = op.key();
+        if let Op::Put(_, record) = op {
+            self.n_unassigned_bytes += record_bytes(key, record.len(), false);
+        }
+        if key.database() != Some(PAGE_DATABASE) {
+            self.last_key = key.database().map(|database| (key.point(), database));
+        }
+        let owner = self.last_key.filter(|(point, _)| point.slot().contains(key.point()));
+        let Some((_, database)) = owner else { return };
+        let n_bytes = std::mem::take(&mut self.n_unassigned_bytes);
+        if let Some(limited) = self.databases.get_mut(&database) {
+            limited.n_written_bytes += n_bytes;
+            limited.freshness = limited.freshness.max(Freshness::Written);
+        }
+    }
+
+    /// Records that the owned ranges have changed.
+    pub(crate) fn measure_again(&mut self) {
+        self.databases.values_mut().for_each(|it| it.freshness = Freshness::Outdated);
+    }
+
+    /// Starts over in the databases that have been flushed, so that their new keys stay.
+    pub(crate) fn record_flush(&mut self, is_flushed: impl Fn(u8) -> bool) {
+        for limited in self.databases.values_mut().filter(|it| is_flushed(it.quota.database)) {
+            limited.freshness = Freshness::Outdated;
+            limited.lap = None;
+            limited.n_excess_bytes = 0;
+        }
+    }
+
+    /// Picks the database that takes the next step, if any must. Also returns the last record that
+    /// its lap has passed, unless the step starts one.
+    pub(crate) fn next_step(&mut self, now: Duration) -> Option<(u8, Option<RecordKey>)> {
+        let turn = self.turn;
+        let due = self.databases.values_mut().filter(|it| it.needs_step(now));
+        let limited = due.min_by_key(|it| it.quota.database <= turn)?;
+        if limited.lap.is_none() {
+            limited.start_lap(now);
+        }
+        self.turn = limited.quota.database;
+        Some((self.turn, limited.lap.as_ref().and_then(|lap| lap.after.clone())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quota(database: u8) -> Quota {
+        Quota { database, max_bytes: 1 << 20, n_shards: 1, elsewhere: DatabaseSize::default() }
+    }
+
+    #[test]
+    fn a_limit_outlasts_the_polls_of_routers_that_lack_it_only_for_a_while() {
+        let mut quotas = Quotas::default();
+        quotas.update(&[quota(1)], Duration::ZERO);
+        quotas.update(&[], MAX_UNCONFIRMED_TIME / 2);
+        assert!(!quotas.is_empty());
+        quotas.update(&[], MAX_UNCONFIRMED_TIME);
+        assert!(quotas.is_empty());
+    }
+
+    #[test]
+    fn databases_take_turns_until_they_are_measured() {
+        let mut quotas = Quotas::default();
+        quotas.update(&[quota(1), quota(4)], Duration::ZERO);
+        let turns = [(); 3].map(|()| quotas.next_step(Duration::ZERO).unwrap().0);
+        assert_eq!(turns, [1, 4, 1]);
+        for database in [1, 4] {
+            quotas.get_mut(database).unwrap().end_step(0, None, Duration::ZERO);
+        }
+        assert!(quotas.next_step(Duration::from_secs(60)).is_none());
+    }
+}
