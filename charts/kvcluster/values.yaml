@@ -77,6 +77,9 @@ limits:
   maxUserClients: null
   # The users who have a limit of their own, such as [{user: shop, maxClients: 500}].
   users: []
+  # The databases whose size in the whole cluster is limited, such as
+  # [{database: 1, maxBytes: 10737418240}].
+  databases: []
 
 # Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use net::Tls;
 use resp::redis::{Announcement, DiscoveryConfig};
 use serde::{Deserialize, Serialize};
+use shard_api::quota::DatabaseLimits;
 use shard_api::{UsersFile, value_limit};
 
 use crate::Access;
@@ -87,6 +88,9 @@ pub struct Config {
     pub clients_max: usize,
     /// Maximum number of those for each user. It has no effect before cluster version 0.5.
     pub user_clients_max: UserLimits,
+    /// Maximum size of each database in the whole cluster, which the router passes on to the
+    /// shards. It has no effect before cluster version 0.5.
+    pub database_bytes_max: DatabaseLimits,
     /// Number of pending commands at which the router stops reading from a client.
     pub pipeline_commands_max: usize,
     /// Bytes of pending commands at which reading from a client stops. One command always fits.
@@ -158,6 +162,7 @@ impl Config {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
             clients_max: 10_000,
             user_clients_max: UserLimits::default(),
+            database_bytes_max: DatabaseLimits::default(),
             pipeline_commands_max: 4_096,
             pipeline_bytes_max: 32 * MIB,
             output_bytes_pause: 4 * MIB,

@@ -79,7 +79,7 @@ pub(crate) async fn run(
                 .busy_at
                 .retain(|address, _| table.shards.iter().any(|it| it.address == *address));
             table.busy_at.clone_from(&inputs.busy_at);
-            inputs.watch(&table, &sender, &config);
+            inputs.watch(&table, &sender, &config, &metrics);
             if **tables.borrow() != table {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
                 tracing::debug!(ring_epoch, ranges, "routing table changed");
@@ -220,13 +220,26 @@ impl Inputs {
 
     /// Keeps one watcher running for each shard in the table whose incarnation is known.
     #[inline]
-    fn watch(&mut self, table: &Table, sender: &mpsc::Sender<Update>, config: &Arc<Config>) {
+    fn watch(
+        &mut self,
+        table: &Table,
+        sender: &mpsc::Sender<Update>,
+        config: &Arc<Config>,
+        metrics: &Arc<Metrics>,
+    ) {
         self.watchers.retain(|(shard, _)| table.shards.contains(shard));
         for shard in table.shards.iter().filter(|shard| shard.incarnation.is_some()) {
             if !self.watchers.iter().any(|(known, _)| known == shard) {
                 let (cluster, config) = (Arc::clone(&table.cluster_id), Arc::clone(config));
                 let admin = table.admin_addresses.get(&*shard.name).cloned().unwrap_or_default();
-                let task = watcher::watch(shard.clone(), admin, cluster, sender.clone(), config);
+                let task = watcher::watch(
+                    shard.clone(),
+                    admin,
+                    cluster,
+                    sender.clone(),
+                    config,
+                    Arc::clone(metrics),
+                );
                 self.watchers.push((shard.clone(), AbortOnDropHandle::new(spawn_local(task))));
             }
         }

@@ -18,6 +18,7 @@ mod kubernetes;
 mod memory;
 mod metrics;
 mod peers;
+mod quotas;
 mod routing;
 mod shard_connection;
 #[cfg(feature = "simulation")]

@@ -39,6 +39,8 @@ limits:
   maxUserClients: 100
   users:
     - {user: shop, maxClients: 500}
+  databases:
+    - {database: 1, maxBytes: 10737418240}
 image: registry.example.com/ringkv:0.4.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:

@@ -9,6 +9,7 @@ use clap::{Arg, Args};
 use kvnode::LeaseDuration;
 use router::{PipelineOrder, UserLimits};
 use serde::{Deserialize, Serialize};
+use shard_api::quota::DatabaseLimits;
 
 use super::group::OptionGroup;
 use super::number::Unit;
@@ -75,6 +76,12 @@ pub(crate) struct RouterOptions {
     #[arg(long, value_name = "LIMITS")]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_user_clients: Option<UserLimits>,
+    /// Maximum size of database N in the whole cluster, at which it evicts keys if it has a policy,
+    /// and otherwise refuses to grow; takes a list such as 1=10GiB,2=500MiB; needs cluster version
+    /// 0.5 [default: none]
+    #[arg(long, value_name = "N=BYTES")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_database_bytes: Option<DatabaseLimits>,
 }
 
 /// The options of shards and their hosts.
@@ -118,6 +125,7 @@ impl RouterOptions {
             slowlog_log_slower_than,
             metrics_user_names,
             max_user_clients,
+            max_database_bytes,
         } = self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
@@ -127,6 +135,7 @@ impl RouterOptions {
                 .unwrap_or(defaults.slow_threshold_micros),
             exports_user_names: metrics_user_names.unwrap_or(defaults.exports_user_names),
             user_clients_max: max_user_clients.unwrap_or(defaults.user_clients_max),
+            database_bytes_max: max_database_bytes.unwrap_or(defaults.database_bytes_max),
             ..defaults
         }
     }
@@ -166,7 +175,8 @@ mod tests {
         for option in Line::augment_args(clap::Command::default()).get_arguments() {
             let name = option.get_long().unwrap();
             let words = option.get_possible_values();
-            let words = words.iter().map(|word| word.get_name()).chain(["1MiB", "500"]);
+            let words =
+                words.iter().map(|word| word.get_name()).chain(["1MiB", "500", "1=1MiB", "none"]);
             let parse = |value| Line::try_parse_from(["x", &format!("--{name}={value}")]).ok();
             let given: Vec<Line> = words.filter_map(parse).collect();
             assert!(!given.is_empty(), "add a valid value for --{name} to this test");

@@ -1,8 +1,8 @@
 //! Pure. Keeps each database that has a limit within it, across the cluster (ADR 66).
 //!
-//! Routers report the limit, and the database's size on the other shards. A scan measures it on this
-//! one, lap after lap. A lap starts when the writes since the last one could make a difference, and
-//! evicts what that one has found to be too much.
+//! Routers report the limit, and the database's size on the other shards. A scan measures it on
+//! this one, lap after lap. A lap starts when the writes since the last one could make a
+//! difference, and evicts what that one has found to be too much.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -65,6 +65,7 @@ fn variables(cluster: &ValidCluster) -> Vec<Value> {
         ("RINGKV_SLOWLOG_LOG_SLOWER_THAN", json!(spec.router.slowlog_log_slower_than)),
         ("RINGKV_METRICS_USER_NAMES", json!(spec.router.metrics_user_names)),
         ("RINGKV_MAX_USER_CLIENTS", json!(spec.limits.as_ref().and_then(user_limits))),
+        ("RINGKV_MAX_DATABASE_BYTES", json!(spec.limits.as_ref().and_then(database_limits))),
         ("RINGKV_MAX_VALUE_BYTES", json!(spec.max_value_bytes)),
     ];
     pod::variables(&spec.router.pod, &options)
@@ -75,6 +76,11 @@ fn user_limits(limits: &Limits) -> Option<String> {
     let general = limits.max_user_clients.map(|n_clients| n_clients.to_string());
     let named = limits.users.iter().map(|it| format!("{}={}", it.user, it.max_clients));
     list(general.into_iter().chain(named))
+}
+
+/// The value of `--max-database-bytes`.
+fn database_limits(limits: &Limits) -> Option<String> {
+    list(limits.databases.iter().map(|it| format!("{}={}", it.database, it.max_bytes)))
 }
 
 fn list(items: impl Iterator<Item = String>) -> Option<String> {

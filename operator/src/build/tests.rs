@@ -385,6 +385,7 @@ fn options_that_older_images_lack_become_variables() {
     });
     let limits = json!({
         "maxUserClients": 100,
+        "databases": [{ "database": 1, "maxBytes": 2_000_000 }],
         "users": [{ "user": "shop", "maxClients": 500 }],
     });
     let spec = json!({ "maxValueBytes": 2_000_000, "router": router, "limits": limits });
@@ -395,6 +396,7 @@ fn options_that_older_images_lack_become_variables() {
         ("Deployment", "demo-router", "RINGKV_SLOWLOG_LOG_SLOWER_THAN", "0"),
         ("Deployment", "demo-router", "RINGKV_METRICS_USER_NAMES", "true"),
         ("Deployment", "demo-router", "RINGKV_MAX_USER_CLIENTS", "100,shop=500"),
+        ("Deployment", "demo-router", "RINGKV_MAX_DATABASE_BYTES", "1=2000000"),
         ("Deployment", "demo-router", "RINGKV_THREADS", "4"),
         ("Deployment", "demo-router", "RINGKV_MAX_VALUE_BYTES", "2000000"),
         ("StatefulSet", "demo", "RINGKV_MAX_VALUE_BYTES", "2000000"),

@@ -7,6 +7,7 @@ use std::mem::take;
 use handoff::Incarnation;
 use router_protocol::workload::Workload;
 use serde::{Deserialize, Serialize};
+use shard_api::quota::DatabaseSize;
 use shard_api::view::{EvictionSettings, Lookups, Stored};
 use shard_api::{Activity, DatabaseActivity, KeyName, LargeKey, ShardView};
 
@@ -27,6 +28,8 @@ pub(crate) struct ShardStatistics {
     pub(crate) activity: Activity,
     /// `None` if the shard's release does not report it. The rates hold only while it is serving.
     pub(crate) databases: Option<BTreeMap<u8, DatabaseActivity>>,
+    /// The sizes of the databases that have a limit.
+    pub(crate) database_sizes: BTreeMap<u8, DatabaseSize>,
     pub(crate) large_keys: Vec<LargeKey>,
 }
 
@@ -94,6 +97,7 @@ impl Reports {
             eviction: take(&mut view.eviction),
             activity: take(&mut view.activity),
             databases: view.databases.take(),
+            database_sizes: take(&mut view.database_sizes),
             large_keys: take(&mut view.large_keys),
         };
         if view.admitted {

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use resp::{Limits, Value};
 use shard_api::delta::Revision;
-use shard_api::{ShardClient, ShardView};
+use shard_api::{ShardClient, ShardView, quota};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{BACKOFF, Update};
-use crate::Config;
+use crate::metrics::Metrics;
 use crate::routing::table::ShardInfo;
 use crate::shard_connection::{Dialer, unexpected_reply};
+use crate::{Config, quotas};
 
 /// How often a silent shard is asked whether it is busy. Longer than the pause between two views.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1_500);
@@ -81,13 +82,18 @@ pub(super) async fn watch(
     cluster: Arc<str>,
     updates: mpsc::Sender<Update>,
     config: Arc<Config>,
+    metrics: Arc<Metrics>,
 ) {
     let mut dialer = Dialer::new(&config, Limits::default(), BACKOFF);
+    let shard_timeout = ShardTimeout {
+        shard: &shard,
+        admin_address: &admin_address,
+        updates: &updates,
+        config: &config,
+    };
     while !updates.is_closed() {
         let mut has_view = false;
-        let end =
-            follow(&dialer, &shard, &admin_address, &cluster, &updates, &config, &mut has_view)
-                .await;
+        let end = follow(&dialer, &shard_timeout, &cluster, &metrics, &mut has_view).await;
         if has_view {
             dialer.reset();
         }
@@ -106,23 +112,22 @@ pub(super) async fn watch(
 /// Forwards views over one connection, until the channel closes or the shard asks for TLS.
 async fn follow(
     dialer: &Dialer<'_>,
-    shard: &ShardInfo,
-    admin_address: &str,
+    shard_timeout: &ShardTimeout<'_>,
     cluster: &str,
-    updates: &mpsc::Sender<Update>,
-    config: &Config,
+    metrics: &Metrics,
     has_view: &mut bool,
 ) -> io::Result<()> {
-    let has_reported_workload = Cell::new(false);
-    let shard_timeout =
-        ShardTimeout { shard, admin_address, updates, config, has_reported_workload };
+    let ShardTimeout { shard, updates, config, .. } = *shard_timeout;
     let connecting = dialer.dial_without_timeout(shard, cluster);
     let mut connection = shard_timeout.run(Box::pin(connecting)).await?;
     let mut known = Revision::default();
     let mut request = shard_api::view::watch(0);
     loop {
+        let quotas =
+            quotas::for_shard(&shard.name, &config.database_bytes_max, &metrics.statistics());
+        let poll = quota::attach(&request, &quotas);
         // The shard replies within a second even if nothing has changed.
-        let reply = shard_timeout.run(connection.call(&request)).await?;
+        let reply = shard_timeout.run(connection.call(&poll)).await?;
         if reply.starts_with(b">") {
             if connection.awaits_upgrade(&config.access.tls) {
                 return Ok(());

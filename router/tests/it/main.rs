@@ -32,6 +32,7 @@ mod memory;
 mod pipeline;
 mod pressure;
 mod publishing;
+mod quotas;
 mod receipts;
 mod restoring;
 mod scripts;

@@ -51,6 +51,8 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     });
     let auth = json!({ "existingSecret": "ours", "usersSecret": "ours", "allowRemoval": true });
     let eviction = json!({ "databases": [{ "database": 1, "policy": "allkeys-lru" }] });
+    let limits =
+        json!({ "maxUserClients": 100, "databases": [{ "database": 1, "maxBytes": 1 << 30 }] });
     let null = || Value::Null;
     let fields = vec![
         ("replicas", json!(4), json!(3)),
@@ -59,7 +61,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("hashTags", json!(true), json!(false)),
         ("colocatedDatabases", json!([2]), json!([])),
         ("eviction", eviction, null()),
-        ("limits", json!({ "maxUserClients": 100 }), null()),
+        ("limits", limits, null()),
         ("durability", json!("EverySec"), json!("Always")),
         ("pvcRetentionPolicy.whenScaled", json!("Retain"), json!("Delete")),
         ("pvcRetentionPolicy.whenDeleted", json!("Delete"), json!("Retain")),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 const MIN_LIMIT_BYTES: u64 = 64 << 10;
 /// Consumers and scripts may exceed a limit by half, and at least by this.
 const MIN_RESERVE_BYTES: u64 = 16 << 20;
-/// The number of arguments of [`watch_changes`](crate::view::watch_changes), with its name.
+/// The number of arguments of a long poll for changes, with its name.
 const WATCH_ARGUMENTS: usize = 3;
 /// The maximum size of the quotas in a long poll, which is enough for all databases.
 const MAX_JSON_BYTES: usize = 8 << 10;

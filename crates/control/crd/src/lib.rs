@@ -29,7 +29,7 @@ pub use cluster::{
 };
 pub use eviction::{EvictingDatabase, Eviction, EvictionPolicy};
 pub use exit_report::ExitReport;
-pub use limits::{Limits, UserLimit};
+pub use limits::{DatabaseLimit, Limits, UserLimit};
 pub use network::{ExternalTrafficPolicy, NetworkPolicySettings, ServiceSettings, ServiceType};
 pub use pods::*;
 pub use status::{

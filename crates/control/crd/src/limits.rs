@@ -17,6 +17,13 @@ pub struct Limits {
     #[schemars(length(max = 256))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["user"]))]
     pub users: Vec<UserLimit>,
+    /// The databases whose size is limited. At its limit, a database evicts keys if it has a policy
+    /// in `eviction`, and otherwise refuses to grow.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[schemars(extend("x-kubernetes-list-type" = "map"))]
+    #[schemars(extend("x-kubernetes-list-map-keys" = ["database"]))]
+    pub databases: Vec<DatabaseLimit>,
 }
 
 /// The limit of one user.
@@ -30,4 +37,17 @@ pub struct UserLimit {
     /// Maximum number of the user's connections to each router, or 0 for no limit.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub max_clients: i64,
+}
+
+/// The limit of one database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DatabaseLimit {
+    /// The number of the database.
+    #[schemars(range(min = 0, max = 15))]
+    pub database: i32,
+    /// Maximum size of its keys and values in the whole cluster, without replicas, in bytes (an
+    /// integer, not a quantity).
+    #[schemars(range(min = 1 << 20, max = 1_i64 << 50))]
+    pub max_bytes: i64,
 }

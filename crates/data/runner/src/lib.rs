@@ -27,7 +27,7 @@ pub use rehearsal::{
     Budget, Exchange, Fetch, Finished, Hints, Needs, Progress, Rehearsal, Responses, Scan, Scanned,
     Verdict,
 };
-pub use request::{Body, Request};
+pub use request::{Body, FullDatabase, Request};
 pub use script::Scripts;
 pub use supervisor::{Requester, Supervisor};
 pub use time_limit::TimeLimit;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use commands::CommandError;
+use commands::{CommandError, Growth};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
@@ -52,6 +52,17 @@ impl Body {
     }
 }
 
+/// A database that has reached its limit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FullDatabase {
+    /// Its number.
+    pub database: u8,
+    /// The most that a write may still add to it.
+    pub max_growth: Growth,
+    /// The error for any other write.
+    pub error: String,
+}
+
 /// A request that has been parsed and hashed, once for all its attempts.
 #[derive(Debug)]
 pub struct Request {
@@ -74,6 +85,8 @@ pub struct Request {
     pub requester: Requester,
     /// The nanoseconds that its rehearsals have taken so far.
     execution_nanos: AtomicU64,
+    /// The databases that the request may not grow.
+    pub full_databases: Vec<FullDatabase>,
 }
 
 impl Request {
@@ -93,6 +106,7 @@ impl Request {
             is_tracked: false,
             requester: Requester::default(),
             execution_nanos: AtomicU64::new(0),
+            full_databases: Vec::new(),
         };
         if let Err(error) = request.parse_commands() {
             request.keys.clear();
@@ -128,6 +142,13 @@ impl Request {
     pub fn with_catalog(self, catalog: impl FnOnce() -> Arc<Catalog>) -> Self {
         let catalog = self.body.commands().iter().any(is_function_call).then(catalog);
         Self { catalog, ..self }
+    }
+
+    /// The error for a write to `key` that would grow a full database.
+    #[inline]
+    pub(crate) fn refusal(&self, key: &RecordKey, growth: Growth) -> Option<&str> {
+        let full = self.full_databases.iter().find(|it| key.database() == Some(it.database))?;
+        (growth > full.max_growth).then_some(full.error.as_str())
     }
 
     pub(crate) fn library_source(&self) -> LibrarySource<'_> {

@@ -8,3 +8,5 @@ spec:
     maxUserClients: 100
     users:
       - {user: shop, maxClients: 500}
+    databases:
+      - {database: 1, maxBytes: 10737418240}

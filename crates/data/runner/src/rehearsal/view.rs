@@ -31,7 +31,7 @@ use crate::backend::Backend;
 use crate::call::{Call, INVALID};
 use crate::exec::{run_one, run_queued};
 use crate::libraries::LibrarySource;
-use crate::limits::{DISK_FULL, Limits, too_many_writes};
+use crate::limits::{Limits, too_many_writes};
 use crate::request::{Body, Request};
 use crate::script::Scripts;
 use crate::time_limit::TimeLimit;
@@ -68,7 +68,7 @@ pub(super) struct View<'a> {
     guess_limit: Option<GuessLimit>,
     /// Whether the next command comes from a script, and follows a write.
     script_has_written: bool,
-    command: CommandState,
+    command: CommandState<'a>,
 }
 
 /// What is known of a key, whether or not it has expired.
@@ -88,12 +88,13 @@ struct GuessLimit {
 }
 
 /// The state of the running command.
-struct CommandState {
+struct CommandState<'a> {
     sight: Sight,
     change: Change,
     growth: Growth,
     n_lookups: usize,
-    is_disk_full: bool,
+    /// The error for a write that the disk or its database has no room for.
+    refusal: Option<&'a str>,
     /// The shard's error for the last damaged record that was read.
     damage: Option<Bytes>,
 }
@@ -108,10 +109,10 @@ enum Sight {
     Nothing,
 }
 
-impl CommandState {
+impl CommandState<'_> {
     const fn new(change: Change, growth: Growth) -> Self {
         let sight = Sight::Everything;
-        Self { sight, change, growth, n_lookups: 0, is_disk_full: false, damage: None }
+        Self { sight, change, growth, n_lookups: 0, refusal: None, damage: None }
     }
 }
 
@@ -160,9 +161,11 @@ impl<'a> View<'a> {
             Body::Exec(_) => run_queued(request.calls(), self, scripts, request.limits),
             Body::Attempt(mode, _) => self.attempt(*mode, only_call()?),
         };
-        if self.command.is_disk_full && !request.has_script() {
+        if let Some(refusal) = self.command.refusal
+            && !request.has_script()
+        {
             // A shard refuses such a request before it starts.
-            return Err(DISK_FULL.into());
+            return Err(refusal.to_owned().into());
         }
         result.and_then(|reply| self.check_writes().map(|()| reply))
     }
@@ -306,7 +309,9 @@ impl Backend for View<'_> {
                 self.command.sight = Sight::Nothing;
                 call.run(self, Some(&resolve_key), limits)
             }
-            _ if self.command.is_disk_full => Err(CommandError::limit(DISK_FULL)),
+            _ if let Some(refusal) = self.command.refusal => {
+                Err(CommandError::limit(refusal.to_owned()))
+            }
             (Err(CommandError::Store(_)), Some(text)) => {
                 Err(CommandError::limit(String::from_utf8_lossy(&text).into_owned()))
             }

@@ -77,6 +77,27 @@ fn sort_fetches_the_keys_of_all_its_patterns_together() {
 }
 
 #[test]
+fn a_full_database_refuses_only_the_requests_that_add_data_to_it() {
+    let mut data = Fixture::new();
+    data.call("MSET a 1 b 2");
+    let with_full = |database, mut request: Request| {
+        let error = "ERR database full".to_owned();
+        let max_growth = Growth::Incidental;
+        request.full_databases.push(crate::FullDatabase { database, max_growth, error });
+        request
+    };
+    let replies = data.batch([
+        with_full(0, exec(&[], &["DEL a", "SET c 1"])),
+        with_full(0, script("call('SET', 'd', 1)")),
+        with_full(0, plain("DEL b")),
+        with_full(1, plain("SET e 1")),
+        plain("MGET a b c d e"),
+    ]);
+    assert!(replies[..2].iter().all(|it| it.starts_with("-ERR database full")), "{replies:?}");
+    assert_eq!(replies[4], "1 _ _ _ 1");
+}
+
+#[test]
 fn a_full_disk_refuses_only_the_requests_that_add_data() {
     let mut data = Fixture::new();
     data.call("MSET a 1 b 2");

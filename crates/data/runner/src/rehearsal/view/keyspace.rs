@@ -9,7 +9,7 @@ use store::{FieldExpiry, Kind, RecordHeader, RecordKey, StoreError};
 use transactions::{Extent, Fetched, Write};
 
 use super::{Lookup, NO_VERSION, Sight, View};
-use crate::limits::too_many_writes;
+use crate::limits::{DISK_FULL, too_many_writes};
 
 /// Stands for the version of a staged write, which its shard has yet to assign.
 const UNASSIGNED: u64 = u64::MAX;
@@ -144,9 +144,15 @@ impl View<'_> {
             return self.staging.write(key, write, Growth::None);
         }
         let growth = if write == Write::Remove { Growth::None } else { self.command.growth };
+        let request = self.request;
+        if let Some(refusal) = request.refusal(key, growth) {
+            self.command.refusal = Some(refusal);
+        }
         let copied = self.copies.records.get(key);
         if let Some(copied) = copied.filter(|copied| copied.is_exclusive) {
-            self.command.is_disk_full |= growth > copied.max_growth;
+            if growth > copied.max_growth {
+                self.command.refusal = Some(DISK_FULL);
+            }
         } else {
             self.misses.add_key(key, Extent::Nothing, copied.map(|_| 0));
             self.misses.written.insert(key.point());

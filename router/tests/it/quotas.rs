@@ -1,0 +1,38 @@
+//! Tests of the limits on the sizes of databases.
+
+use testkit::until;
+
+use crate::world::{World, key_in, keys_in, part};
+
+const FULL: &str = "-ERR database full: database 0 has reached its limit of 102400 bytes";
+
+#[test]
+fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
+    let world = World::start_with(2, |config| {
+        config.database_bytes_max = "0=100KiB".parse().expect("limits");
+    });
+    // The proxies answer the long polls themselves.
+    world.bypass_proxies();
+    let mut client = world.client();
+    let value = "v".repeat(10_000);
+    let mut keys = keys_in(part(0, 2));
+    until("the first shard refuses", || {
+        client.call_with(&["SET", &keys.next().expect("a key"), &value]).starts_with(FULL)
+    });
+    let first = key_in(part(0, 2));
+    let second = key_in(part(1, 2));
+    let writes = [format!("SET {second} 1"), format!("MSET {first} {value} {second} 1")];
+    for write in &writes {
+        until("the write is refused", || client.call(write).starts_with(FULL));
+    }
+    assert_eq!(client.call(&format!("STRLEN {first}")), "10000");
+
+    let mut other = world.client();
+    assert_eq!(other.call("SELECT 1"), "OK");
+    assert_eq!(other.call("MSET a 1 b 2 c 3 d 4"), "OK");
+
+    assert_eq!(client.call("FLUSHDB"), "OK");
+    for write in &writes {
+        until("there is room again", || client.call(write) == "OK");
+    }
+}
