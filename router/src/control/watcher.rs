@@ -90,6 +90,7 @@ pub(super) async fn watch(
         admin_address: &admin_address,
         updates: &updates,
         config: &config,
+        has_reported_workload: Cell::new(false),
     };
     while !updates.is_closed() {
         let mut has_view = false;
