@@ -15,7 +15,8 @@ const NO_USERS: &[u8] = b"# No users.\n";
 /// Returns the contents of the copy, if there should be one, and the condition `Users`.
 pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>) {
     let copy = |bytes: &[u8]| {
-        let bytes = if bytes.is_empty() { NO_USERS } else { bytes };
+        // Routers report a blank file as a mistake, unlike one with a comment.
+        let bytes = if bytes.is_empty() { b"\n" } else { bytes };
         Some(Data::from([(USERS.to_owned(), bytes.to_vec())]))
     };
     let stored = input.stored.get(&Kind::Users);

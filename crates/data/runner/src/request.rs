@@ -63,8 +63,18 @@ pub struct FullDatabase {
     pub error: String,
 }
 
+/// A time that the threads which share a request add to.
+#[derive(Debug, Default)]
+struct Nanos(AtomicU64);
+
+impl Clone for Nanos {
+    fn clone(&self) -> Self {
+        Self(self.0.load(Relaxed).into())
+    }
+}
+
 /// A request that has been parsed and hashed, once for all its attempts.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Request {
     hash: KeyHash,
     body: Body,
@@ -84,7 +94,7 @@ pub struct Request {
     /// Who has sent it.
     pub requester: Requester,
     /// The nanoseconds that its rehearsals have taken so far.
-    execution_nanos: AtomicU64,
+    execution_nanos: Nanos,
     /// The databases that the request may not grow.
     pub full_databases: Vec<FullDatabase>,
 }
@@ -105,7 +115,7 @@ impl Request {
             cluster_version: ClusterVersion::NEWEST,
             is_tracked: false,
             requester: Requester::default(),
-            execution_nanos: AtomicU64::new(0),
+            execution_nanos: Nanos::default(),
             full_databases: Vec::new(),
         };
         if let Err(error) = request.parse_commands() {
@@ -157,11 +167,11 @@ impl Request {
 
     /// The time that all its rehearsals have taken so far.
     pub fn execution_time(&self) -> Duration {
-        Duration::from_nanos(self.execution_nanos.load(Relaxed))
+        Duration::from_nanos(self.execution_nanos.0.load(Relaxed))
     }
 
     pub(crate) fn add_execution_time(&self, time: Duration) {
-        self.execution_nanos.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
+        self.execution_nanos.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
     }
 
     /// The hash function of the request's database.

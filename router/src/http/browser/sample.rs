@@ -175,7 +175,7 @@ impl Estimate {
         match self.prefixes.iter().position(|(known, _)| *known == prefix) {
             Some(index) => self.prefixes[index].1.large.push(n_bytes),
             None => {
-                self.prefixes.push((prefix, Group { large: vec![n_bytes], ..Group::default() }))
+                self.prefixes.push((prefix, Group { large: vec![n_bytes], ..Group::default() }));
             }
         }
     }
