@@ -564,6 +564,77 @@ spec:
                   rule: >-
                     self.all(secret, !has(secret.name) || self.exists_one(one, has(one.name) &&
                     one.name == secret.name))
+              limits:
+                description: |-
+                  Limits that keep one application from crowding out the others. They need cluster version
+                  0.5. A change restarts the routers.
+                nullable: true
+                properties:
+                  databases:
+                    description: |-
+                      The databases whose size is limited. At its limit, a database evicts keys if it has a policy
+                      in `eviction`, and otherwise refuses to grow.
+                    items:
+                      description: The limit of one database.
+                      properties:
+                        database:
+                          description: The number of the database.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                        maxBytes:
+                          description: |-
+                            Maximum size of its keys and values in the whole cluster, without replicas, in bytes (an
+                            integer, not a quantity).
+                          format: int64
+                          maximum: 1125899906842624.0
+                          minimum: 1048576.0
+                          type: integer
+                      required:
+                      - database
+                      - maxBytes
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - database
+                    x-kubernetes-list-type: map
+                  maxUserClients:
+                    description: |-
+                      Maximum number of connections to each router, for each user who is neither an admin nor
+                      listed in `users`.
+                    format: int64
+                    maximum: 1000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  users:
+                    description: The users who have a limit of their own.
+                    items:
+                      description: The limit of one user.
+                      properties:
+                        maxClients:
+                          description: Maximum number of the user's connections to each router, or 0 for no limit.
+                          format: int64
+                          maximum: 1000000.0
+                          minimum: 0.0
+                          type: integer
+                        user:
+                          description: The name of the user, which must not contain a comma.
+                          maxLength: 128
+                          pattern: "^[^,: ]+$"
+                          type: string
+                      required:
+                      - maxClients
+                      - user
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - user
+                    x-kubernetes-list-type: map
+                type: object
               maxValueBytes:
                 description: |-
                   Maximum size of a value, in bytes (an integer, not a quantity). If unset, it is between 16
@@ -2961,6 +3032,12 @@ spec:
                     minimum: 33554432.0
                     nullable: true
                     type: integer
+                  metricsUserNames:
+                    description: |-
+                      Exports figures for each user on /metrics, which shows their names without a login. Defaults
+                      to false.
+                    nullable: true
+                    type: boolean
                   nodeSelector:
                     additionalProperties:
                       maxLength: 63
@@ -2999,6 +3076,12 @@ spec:
                         priorityClassName must be the name of a PriorityClass, as listed by kubectl get
                         priorityclass; omit it to use the default
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  privateChannels:
+                    description: |-
+                      Lets users who are confined to databases share pub/sub channels only with those who have the
+                      same databases. Needs cluster version 0.5. Defaults to false.
+                    nullable: true
+                    type: boolean
                   replicas:
                     default: 2
                     description: Number of router pods.
@@ -3261,6 +3344,14 @@ spec:
                         self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' ||
                         has(self.loadBalancerClass) == has(oldSelf.loadBalancerClass) && (!has(self.loadBalancerClass)
                         || self.loadBalancerClass == oldSelf.loadBalancerClass)
+                  slowlogLogSlowerThan:
+                    description: |-
+                      Execution time from which a command enters the slow log, in microseconds. 0 logs every
+                      command, and -1 none. Defaults to 10000.
+                    format: int64
+                    minimum: -1.0
+                    nullable: true
+                    type: integer
                   splitMultiKey:
                     description: |-
                       Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
@@ -4439,6 +4530,12 @@ spec:
         - fieldPath: .spec.backup.schedule
           message: "a rollback to 0.4.0 needs backup.schedule: set it, or finalize the upgrade by setting clusterVersion to \"0.5\""
           rule: "[oldSelf.spec, self.spec].map(spec, has(spec.backup) && !has(spec.backup.schedule)) != [false, true] || has(self.spec.clusterVersion) || !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 16"
+        - fieldPath: .spec.clusterVersion
+          message: "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the upgrade by setting clusterVersion to \"0.5\""
+          rule: "!(has(self.spec.limits) || has(self.spec.router) && has(self.spec.router.privateChannels) && self.spec.router.privateChannels) || !has(self.spec.clusterVersion) || !(self.spec.clusterVersion in ['0.3', '0.4'])"
+        - fieldPath: .spec.clusterVersion
+          message: "a rollback to 0.4.0 would erase limits and router.privateChannels: to use them, finalize the upgrade by setting clusterVersion to \"0.5\""
+          rule: "[oldSelf.spec, self.spec].map(spec, has(spec.limits) || has(spec.router) && has(spec.router.privateChannels) && spec.router.privateChannels) != [false, true] || has(self.spec.clusterVersion) || !has(self.status) || !has(self.status.ring) || has(self.status.ring.format) && self.status.ring.format >= 16"
         - fieldPath: .spec.storage.class
           message: "storage.class cannot be changed, added or removed without replication, because each volume is rebuilt from other replicas: set copies to 3, or keep the old value"
           rule: "has(self.spec.storage.class) == has(oldSelf.spec.storage.class) && (!has(self.spec.storage.class) || self.spec.storage.class == oldSelf.spec.storage.class) || (has(self.spec.copies) ? self.spec.copies == 3 : has(self.status) && has(self.status.copies) && self.status.copies.endsWith('/3'))"

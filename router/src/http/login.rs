@@ -18,7 +18,7 @@ use super::{Api, HttpError};
 /// Maximum length of the Authorization header, which holds the encoded user and password.
 const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
 
-/// Middleware that authenticates the client if necessary, and adds its rights and ID to the request.
+/// Middleware that authenticates the client if necessary, and adds its user to the request.
 pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let accounts = &api.0.accounts;
     let user = if accounts.are_required() {

@@ -43,7 +43,11 @@ fn only_admins_get_in_beyond_the_client_limit() {
     assert!(world.client().call("HELLO 3 AUTH ops pw").contains("proto"));
     let mut admin = world.client();
     admin.send_all(["AUTH ops pw", "CLIENT KILL USER shop", "CLIENT KILL USER root"]);
-    admin.expect(["OK", "2", "4"]);
+    admin.expect(["OK"]);
+    // The router has no relay, so it cannot rule out clients of other routers.
+    for n_killed in [2, 4] {
+        assert!(admin.reply().contains(&format!("killed at least {n_killed} ")));
+    }
     until("there is room again", || world.client().call("AUTH blog pw") == "OK");
 }
 

@@ -49,6 +49,11 @@ fn endless_sha() -> String {
     script_sha(ENDLESS.as_bytes())
 }
 
+/// The router has no relay, so it cannot rule out clients of other routers.
+fn kill_app(admin: &mut Client) {
+    assert!(admin.call("CLIENT KILL USER app").contains("killed at least 1 "));
+}
+
 fn get_as(world: &World, user: &str, path: &str) -> Value {
     let credentials = match user {
         "ops" => "Basic b3BzOnB3",
@@ -99,7 +104,7 @@ fn a_blocked_shard_is_a_problem_whose_cause_only_an_admin_sees() {
         });
         assert!(!shown.contains("app") && !shown.contains(&endless_sha()), "{shown}");
     }
-    assert_eq!(ops.call("CLIENT KILL USER app"), "1");
+    kill_app(&mut ops);
     world.until_metrics("shard_blocked{server=\"kv-0\"} 0");
 }
 
@@ -115,7 +120,7 @@ fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
             app.reply();
             (0..3).for_each(|_| assert!(app.reply().contains("user removed")));
         } else {
-            assert_eq!(ops.call("CLIENT KILL USER app"), "1");
+            kill_app(&mut ops);
         }
         app.expect_closed();
         assert_eq!(ops.call("GET k"), "nil");

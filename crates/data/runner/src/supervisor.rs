@@ -208,7 +208,7 @@ impl RunningScript<'_> {
         short_limit: Option<Duration>,
         error: CommandError,
     ) -> CommandError {
-        // The limit of the whole request is measured separately, and may be reached a little earlier.
+        // The whole request has a timer of its own, which may expire a little earlier.
         let is_out_of_time = self.progress.used() >= max_time / 8 * 7;
         let is_killed = self.progress.is_killed();
         let State { scripts, penalties, .. } = &mut *self.supervisor.state.lock();
