@@ -6,7 +6,7 @@ use shard_api::UsersFile;
 use tempfile::TempDir;
 use testkit::{Client, until};
 
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, keys_in, part};
 
 /// Never ends, and has written by then.
 const ENDLESS: &str = "redis.call('set',KEYS[1],'x')while(true)do end";
@@ -72,18 +72,22 @@ fn problem(response: &Value, kind: &str) -> String {
 #[test]
 fn a_killed_script_changes_nothing_on_a_shard_or_in_a_router() {
     let (world, _dir) = start(2);
-    let [mut app, mut other, mut ops] = ["app", "other", "ops"].map(|user| log_in(&world, user));
+    let mut ops = log_in(&world, "ops");
     let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
     assert!(ops.call("SCRIPT KILL").starts_with("-NOTBUSY"));
-    for (keys, kill) in [(&[&*near][..], "SCRIPT KILL"), (&[&near, &far], "FUNCTION KILL")] {
-        send(&mut app, &[&endless(keys)]);
+    for (users, keys, kill) in [
+        (["app", "other"], &[&*near][..], "SCRIPT KILL"),
+        (["other", "app"], &[&near, &far], "FUNCTION KILL"),
+    ] {
+        let [mut caller, mut stranger] = users.map(|user| log_in(&world, user));
+        send(&mut caller, &[&endless(keys)]);
         until("the script is killed", || {
-            assert!(other.call("FUNCTION KILL").starts_with("-NOTBUSY"), "it is not this user's");
+            assert!(stranger.call("FUNCTION KILL").starts_with("-NOTBUSY"), "it is another user's");
             ops.call(kill) == "OK"
         });
-        let reply = app.reply();
+        let reply = caller.reply();
         assert!(reply.starts_with("-ERR Script killed by user"), "{reply}");
-        assert_eq!(app.call(&format!("GET {near}")), "nil");
+        assert_eq!(caller.call(&format!("GET {near}")), "nil");
     }
 }
 
@@ -110,10 +114,14 @@ fn a_blocked_shard_is_a_problem_whose_cause_only_an_admin_sees() {
 
 #[test]
 fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
-    for is_removed in [false, true] {
-        let (world, dir) = start(1);
+    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+    let [increment, mset] = [format!("INCR|{near}"), format!("MSET|{near}|1|{far}|1")];
+    let second = keys_in(part(0, 2)).nth(1).unwrap();
+    for (is_removed, keys) in [(false, &[&*near, &second][..]), (true, &[&near])] {
+        let (world, dir) = start(2);
         let [mut app, mut ops] = ["app", "ops"].map(|user| log_in(&world, user));
-        send(&mut app, &[&endless(&["k"]), "INCR|k", &endless(&["k"]), "INCR|k"]);
+        until("no earlier script counts", || !shell::busy::is_busy());
+        send(&mut app, &[&endless(keys), &increment, &endless(keys), &mset]);
         until("the script runs", shell::busy::is_busy);
         if is_removed {
             write_users(&dir, "ops admin pw\n");
@@ -123,7 +131,7 @@ fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
             kill_app(&mut ops);
         }
         app.expect_closed();
-        assert_eq!(ops.call("GET k"), "nil");
+        assert_eq!(ops.call(&format!("MGET {near} {far}")), "[nil nil]");
     }
 }
 

@@ -177,8 +177,7 @@ impl Kind {
     /// How serious a problem of this kind is.
     pub const fn severity(self) -> Severity {
         match self {
-            Self::ShardBlocked
-            | Self::DataUnreadable
+            Self::DataUnreadable
             | Self::ReplicaDiverged
             | Self::CertificateExpired
             | Self::ClusterDeleted => Severity::Critical,

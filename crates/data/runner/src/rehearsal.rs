@@ -341,9 +341,9 @@ impl Rehearsal {
         if let Some(fetch) = fetch {
             view.wait_with(fetch);
         }
-        scripts.requester = request.requester;
+        scripts.start_request(request.requester);
         let started = since_boot();
-        let result = view.execute(scripts);
+        let result = scripts.check_client().and_then(|()| view.execute(scripts));
         request.add_execution_time(since_boot().saturating_sub(started));
         let View { misses, time, tracked, .. } = view;
         let time = result.is_ok().then_some(time);

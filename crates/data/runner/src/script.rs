@@ -35,8 +35,10 @@ pub struct Scripts {
     interpreter: LocalInterpreter,
     libraries: LibraryCache,
     supervisor: Arc<Supervisor>,
-    /// Who has sent the next script.
-    pub requester: Requester,
+    /// Who has sent the current request.
+    requester: Requester,
+    /// The time that its earlier scripts have used.
+    used: Duration,
 }
 
 /// The state of one script invocation.
@@ -45,7 +47,7 @@ struct Run<'a, B> {
     declared_keys: &'a [RecordKey],
     limits: Limits,
     read_only: bool,
-    /// The limit of a script that has recently run out of time.
+    /// What is left of the short limit, if the script has a penalty.
     short_limit: Option<Duration>,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
@@ -59,7 +61,19 @@ impl Scripts {
             libraries: LibraryCache::default(),
             supervisor,
             requester: Requester::default(),
+            used: Duration::ZERO,
         }
+    }
+
+    /// Starts a request, whose scripts share a time limit.
+    pub const fn start_request(&mut self, requester: Requester) {
+        self.requester = requester;
+        self.used = Duration::ZERO;
+    }
+
+    /// Fails if the request's client has been cancelled.
+    pub(crate) fn check_client(&self) -> Result<(), CommandError> {
+        self.supervisor.check_client(self.requester.client)
     }
 
     /// Runs an EVAL or an FCALL. If an error [aborts](CommandError::aborts), staged writes must be
@@ -112,7 +126,7 @@ impl Scripts {
         let script =
             self.supervisor.start_script(self.requester, source, &self.interpreter.progress)?;
         let short_limit = script.short_limit.filter(|limit| *limit < max_time);
-        let max_time = short_limit.unwrap_or(max_time);
+        let short_limit = short_limit.map(|limit| limit.saturating_sub(self.used));
         let heap_bytes = limits.max_script_bytes();
         // A reply exists beside the heap, whether it is converted to Lua values or from them.
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
@@ -126,13 +140,14 @@ impl Scripts {
             aborted: None,
         };
         let outcome = self.interpreter.with(|interpreter| {
-            interpreter.set_time_limit(max_time);
+            interpreter.set_time_limit(short_limit.unwrap_or(max_time));
             interpreter.set_memory_limit(heap_bytes);
             if let Some(seed) = run.backend.script_seed() {
                 interpreter.seed(seed);
             }
             body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run)
         });
+        self.used += self.interpreter.progress.used();
         match outcome {
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
@@ -140,7 +155,7 @@ impl Scripts {
             }
             Ok(reply) => Ok(reply),
             Err(text) => match run.aborted.unwrap_or_else(|| CommandError::limit(text)) {
-                error @ CommandError::Limit(_) => Err(script.abort(max_time, short_limit, error)),
+                error @ CommandError::Limit(_) => Err(script.abort(error, self.used, max_time)),
                 error => Err(error),
             },
         }

@@ -199,25 +199,28 @@ pub(crate) struct RunningScript<'a> {
 }
 
 impl RunningScript<'_> {
-    /// Records that the script has ended with `error`, and returns the error for its client.
-    /// `short_limit` is set if that was its limit, `max_time`.
+    /// Records that the script has ended with `error`, after its request has `used` this much of
+    /// the usual `max_time` in scripts. Returns the error for its client.
     #[cold]
     pub(crate) fn abort(
         self,
-        max_time: Duration,
-        short_limit: Option<Duration>,
         error: CommandError,
+        used: Duration,
+        max_time: Duration,
     ) -> CommandError {
-        // The whole request has a timer of its own, which may expire a little earlier.
-        let is_out_of_time = self.progress.used() >= max_time / 8 * 7;
+        let limit = self.short_limit.map_or(max_time, |limit| limit.min(max_time));
         let is_killed = self.progress.is_killed();
-        let State { scripts, penalties, .. } = &mut *self.supervisor.state.lock();
-        if (is_out_of_time || is_killed)
+        let State { scripts, penalties, cancelled, .. } = &mut *self.supervisor.state.lock();
+        // The other commands of a transaction may have used the rest of the time.
+        if (used >= limit / 2 || is_killed)
             && let Some((requester, source, _)) = scripts.iter().find(|it| self.is(&it.2))
+            && !cancelled.contains_key(&requester.client)
         {
-            penalties.record(*requester, source.describe(), since_boot());
+            // A killed script may have been a rehearsal, whose real run is about to follow.
+            let may_retry = !is_killed;
+            penalties.record(*requester, source.describe(), may_retry, since_boot());
         }
-        let is_cut_short = is_out_of_time && !is_killed && short_limit.is_some();
+        let is_cut_short = limit < max_time && used >= limit && !is_killed;
         if is_cut_short { penalty_error("was aborted") } else { error }
     }
 

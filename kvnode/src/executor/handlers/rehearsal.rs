@@ -89,7 +89,8 @@ impl Executor {
 
     /// Rehearses any command. This changes nothing.
     pub(crate) fn rehearse(&mut self, header: &Header, command: &Command) -> ReadPlan {
-        let commands = match lookup(command.name()).map(|spec| spec.id) {
+        let spec = lookup(command.name());
+        let commands = match spec.map(|spec| spec.id) {
             Some(Id::RingkvExec) => parse_exec(command).map_or_else(Vec::new, |transaction| {
                 let watch = |key: &[u8]| Command::new(&[b"EXISTS", key]);
                 let watched = transaction.watched.iter().map(|watched| watch(&watched.key));
@@ -104,6 +105,8 @@ impl Executor {
         let limits = self.limits.per_request(header.caller.databases);
         let mut may_need_more = false;
         let requester = Requester { user: header.caller.user, client: header.client };
+        let name = spec.map_or("", |spec| spec.name);
+        let started = self.metrics.supervisor.start_command(requester.user, name);
         let outcome = self.transact(
             Effects::Discarded,
             Invocation { requester, ..Invocation::new(header.database, Prefetch::NotStarted) },
@@ -114,6 +117,7 @@ impl Executor {
                 Ok(())
             },
         );
+        self.metrics.supervisor.finish_command(started);
         let mut cold_reads =
             if let Err(NotRun::Cold(reads)) = outcome { reads } else { Vec::new() };
         cold_reads.sort_unstable();

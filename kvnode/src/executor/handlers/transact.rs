@@ -110,7 +110,7 @@ impl Executor {
         transaction.is_no_touch = is_no_touch;
         if effects != Effects::Direct {
             transaction.stage(limits.max_atomic_bytes);
-            scripts.requester = requester;
+            scripts.start_request(requester);
         }
 
         let mut result = body(&mut transaction, guards, scripts);

@@ -192,6 +192,19 @@ fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
 }
 
 #[test]
+fn scripts_that_together_keep_overrunning_a_transaction_get_a_penalty() {
+    let mut fixture = Fixture::new();
+    fixture.limits().max_transaction_time = Duration::from_millis(300);
+    let script = "EVAL for\ti=1,5e6\tdo\tend\treturn(redis.call('get',KEYS[1])) 1 a";
+    let has_penalty = (0..10).any(|_| {
+        check(&mut fixture, &[("MULTI", "OK")]);
+        check(&mut fixture, &[(script, "QUEUED"); 100]);
+        fixture.call("EXEC").contains("keep reaching the time limit")
+    });
+    assert!(has_penalty);
+}
+
+#[test]
 fn the_time_limit_covers_work_on_collections_that_reads_no_record() {
     let mut fixture = Fixture::new();
     check(&mut fixture, &[("RPUSH l 1 2 3", "3"), ("SADD {t}a 1", "1")]);

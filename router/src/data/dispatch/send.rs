@@ -197,7 +197,7 @@ impl<'a> Sender<'a> {
     pub(super) fn offer_to_shard(&mut self, entry: &mut PipelineEntry, request: &Request) -> bool {
         let &DispatchContext { client, worker, .. } = self.ctx;
         let is_cached_script = entry.is_cached_script();
-        let header = entry.header();
+        let header = Header { client: self.client_id, ..entry.header() };
         let Work::Spanning(spanning) = &mut entry.work else { return false };
         let points = || request.keys().iter().map(|key| key.point());
         if spanning.stage != Stage::New

@@ -16,9 +16,9 @@ pub(super) const SHORT_LIMIT: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_secs(1);
 /// A penalty ends after this long without an overrun.
 const QUIET_TIME: Duration = Duration::from_mins(1);
-/// A penalty ends after this long in any case, or a script that needs more than the short limit
-/// would never succeed again.
-const MAX_DURATION: Duration = Duration::from_mins(10);
+/// After this long, the usual limit applies until the next overrun. Otherwise a script that needs
+/// more than the short limit would never succeed again.
+const TRIAL_INTERVAL: Duration = Duration::from_mins(10);
 /// With this many scripts at fault, all scripts of the user get the short limit.
 const SCRIPTS_TO_LIMIT_ALL: usize = 2;
 /// With this many, as when each call has another text, the pause applies to all of them too.
@@ -38,16 +38,10 @@ pub(super) enum Verdict {
 struct Penalty {
     scripts: BTreeSet<String>,
     latest_script: String,
-    started_at: Duration,
+    trial_at: Duration,
     overrun_at: Duration,
     /// The client of the first overrun, until there is a second. Its retry may have less work.
     spared_client: Option<u64>,
-}
-
-impl Penalty {
-    fn is_over(&self, now: Duration) -> bool {
-        now >= (self.overrun_at + QUIET_TIME).min(self.started_at + MAX_DURATION)
-    }
 }
 
 /// The penalties by user.
@@ -64,10 +58,12 @@ impl Penalties {
     ) -> Verdict {
         let Some(penalty) = self.0.get(&requester.user) else { return Verdict::Usual };
         let now = now();
-        if penalty.is_over(now) || penalty.spared_client == Some(requester.client) {
+        let is_over = now >= penalty.trial_at.min(penalty.overrun_at + QUIET_TIME);
+        if is_over || penalty.spared_client == Some(requester.client) {
             return Verdict::Usual;
         }
-        let n_scripts = penalty.scripts.len();
+        // The requests of unknown users may come from any application.
+        let n_scripts = if requester.user == 0 { 0 } else { penalty.scripts.len() };
         let is_at_fault = n_scripts >= MAX_SCRIPTS || penalty.scripts.contains(&script());
         if is_at_fault && now < penalty.overrun_at + PAUSE {
             Verdict::Refused
@@ -78,17 +74,28 @@ impl Penalties {
         }
     }
 
-    /// Records that a script has used up its time, or was killed.
-    pub(super) fn record(&mut self, requester: Requester, script: String, now: Duration) {
+    /// Records that a script has used up its time, or was killed. With `may_retry`, a first overrun
+    /// does not affect its own client.
+    pub(super) fn record(
+        &mut self,
+        requester: Requester,
+        script: String,
+        may_retry: bool,
+        now: Duration,
+    ) {
         self.expire(now);
         let penalty = self.0.entry(requester.user).or_insert_with(|| Penalty {
             scripts: BTreeSet::new(),
             latest_script: String::new(),
-            started_at: now,
+            trial_at: now,
             overrun_at: now,
             spared_client: None,
         });
-        penalty.spared_client = penalty.scripts.is_empty().then_some(requester.client);
+        penalty.spared_client =
+            (may_retry && penalty.scripts.is_empty()).then_some(requester.client);
+        if now >= penalty.trial_at {
+            penalty.trial_at = now + TRIAL_INTERVAL;
+        }
         penalty.overrun_at = now;
         if penalty.scripts.len() < MAX_SCRIPTS {
             penalty.scripts.insert(script.clone());
@@ -97,10 +104,10 @@ impl Penalties {
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, penalty| !penalty.is_over(now));
+        self.0.retain(|_, penalty| now < penalty.overrun_at + QUIET_TIME);
     }
 
-    /// The users that have had more than one overrun, each with the latest script.
+    /// The users whose penalties spare nobody, each with the latest script.
     pub(super) fn culprits(&self) -> Vec<Culprit> {
         let repeated = self.0.iter().filter(|(_, penalty)| penalty.spared_client.is_none());
         let culprits = repeated
@@ -124,7 +131,7 @@ mod tests {
     #[test]
     fn one_overrun_affects_only_other_clients_of_the_same_user_and_script() {
         let mut penalties = Penalties::default();
-        penalties.record(FIRST, "a".into(), Duration::ZERO);
+        penalties.record(FIRST, "a".into(), true, Duration::ZERO);
         for (requester, script, now, verdict) in [
             (FIRST, "a", Duration::ZERO, Usual),
             (SECOND, "a", Duration::ZERO, Refused),
@@ -136,7 +143,7 @@ mod tests {
             assert_eq!(judge(&penalties, requester, script, now), verdict, "{requester:?} {now:?}");
         }
         assert_eq!(penalties.culprits(), []);
-        penalties.record(FIRST, "a".into(), PAUSE);
+        penalties.record(FIRST, "a".into(), true, PAUSE);
         assert_eq!(judge(&penalties, FIRST, "a", PAUSE), Refused);
         assert_eq!(penalties.culprits(), [Culprit { user: 7, request: "a".into() }]);
     }
@@ -145,7 +152,7 @@ mod tests {
     fn a_penalty_spreads_with_the_number_of_scripts_at_fault() {
         let mut penalties = Penalties::default();
         for number in 1..=2 * MAX_SCRIPTS {
-            penalties.record(FIRST, number.to_string(), Duration::ZERO);
+            penalties.record(FIRST, number.to_string(), true, Duration::ZERO);
             let expected = match number {
                 ..SCRIPTS_TO_LIMIT_ALL => Usual,
                 SCRIPTS_TO_LIMIT_ALL..MAX_SCRIPTS => ShortLimit,
@@ -160,11 +167,24 @@ mod tests {
     fn a_script_that_needs_more_than_the_short_limit_gets_the_usual_one_again() {
         let mut penalties = Penalties::default();
         let mut now = Duration::ZERO;
-        while now < MAX_DURATION {
-            penalties.record(FIRST, "a".into(), now);
+        while now < TRIAL_INTERVAL {
+            penalties.record(FIRST, "a".into(), true, now);
             now += PAUSE;
-            let expected = if now < MAX_DURATION { ShortLimit } else { Usual };
+            let expected = if now < TRIAL_INTERVAL { ShortLimit } else { Usual };
             assert_eq!(judge(&penalties, SECOND, "a", now), expected);
         }
+        penalties.record(FIRST, "a".into(), true, now);
+        assert_eq!(judge(&penalties, FIRST, "a", now), Refused, "there is only one trial");
+    }
+
+    #[test]
+    fn a_killed_script_gets_no_retry_and_unknown_users_share_no_penalty() {
+        let mut penalties = Penalties::default();
+        let unknown = Requester::default();
+        for script in ["a", "b"] {
+            penalties.record(unknown, script.into(), false, Duration::ZERO);
+            assert_eq!(judge(&penalties, unknown, script, Duration::ZERO), Refused);
+        }
+        assert_eq!(judge(&penalties, unknown, "other", Duration::ZERO), Usual);
     }
 }
