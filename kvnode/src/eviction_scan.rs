@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use commands::collection::PageExtent;
 use planted::Bug;
 use resp::redis::DATABASES;
 use ring::{PageRange, Point, RangeSet};
@@ -162,17 +163,19 @@ impl EvictionScan {
             let (key, header) = entry?;
             *after = Some(key.clone());
             let point = key.point();
-            let n_bytes = header.as_ref().map_or(0, |header| {
-                record_bytes(&key, header.value_bytes, header.expiry_ms.is_some())
-            });
+            let n_bytes = header.as_ref().map_or(0, |header| bytes_of(&key, header));
             let header = header.ok().filter(|it| it.is_live(now_ms));
             match (header, key.as_page()) {
-                (Some(_), Some((range, _))) => {
+                (Some(_), Some((range, number))) => {
                     if collection.is_none_or(|(current, _)| current != range) {
                         let owner = self.owner_of(range, &flushes)?;
                         let owner = owner.filter(|(key, _)| self.covers(step, key.database()));
                         collection = Some((range, owner.is_some()));
-                        found.extend(owner.map(|(key, header)| self.found(key, header, point, 0)));
+                        let has_head = step.database.is_some() && number == OWNER_PAGE;
+                        found.extend(owner.map(|(key, header)| {
+                            let n_bytes = if has_head { bytes_of(&key, &header) } else { 0 };
+                            self.found(key, header, point, n_bytes)
+                        }));
                     }
                     if let (Some((_, true)), Some(pages)) = (collection, found.last_mut()) {
                         pages.point = point;
@@ -181,10 +184,12 @@ impl EvictionScan {
                 }
                 (Some(header), None) if !flushes.hides(&key, header.version) => {
                     collection = None;
-                    found.push(match self.covers(step, key.database()) {
-                        true => self.found(key, header, point, n_bytes),
-                        false => Found { point, n_bytes: 0, candidate: None },
-                    });
+                    if !self.covers(step, key.database()) {
+                        found.push(Found { point, n_bytes: 0, candidate: None });
+                    } else if step.database.is_none() || !self.has_pages(&key, &header)? {
+                        // A database's limit counts a head with its pages, to judge the key once.
+                        found.push(self.found(key, header, point, n_bytes));
+                    }
                 }
                 _ => {}
             }
@@ -228,6 +233,12 @@ impl EvictionScan {
         Found { point, n_bytes, candidate: order.map(|order| Candidate { key, header, order }) }
     }
 
+    fn has_pages(&self, key: &RecordKey, header: &RecordHeader) -> Result<bool, StoreError> {
+        let record = if header.kind.is_tree() { self.store.get(key)? } else { None };
+        let head = record.filter(|it| it.kind.is_tree()).and_then(|it| it.value);
+        Ok(head.is_some_and(|head| matches!(PageExtent::decode(&head), Ok(Some(_)))))
+    }
+
     /// The key that has the pages in `range`, or `None` if they are garbage.
     fn owner_of(
         &self,
@@ -242,4 +253,8 @@ impl EvictionScan {
         let header = self.store.header(&key, ReadMode::Blocking)?;
         Ok(header.filter(|it| !flushes.hides(&key, it.version)).map(|header| (key, header)))
     }
+}
+
+fn bytes_of(key: &RecordKey, header: &RecordHeader) -> u64 {
+    record_bytes(key, header.value_bytes, header.expiry_ms.is_some())
 }

@@ -36,7 +36,7 @@ fn size<'a>(database: u8, shards: impl Iterator<Item = &'a ShardStatistics>) -> 
     let sizes = shards.map(|shard| {
         shard.database_sizes.get(&database).copied().unwrap_or_else(|| {
             let n_bytes = shard.stored.database_bytes.get(&database).copied().unwrap_or(0);
-            DatabaseSize::of(n_bytes, shard.eviction.policies.contains_key(&database))
+            DatabaseSize::of(n_bytes, shard.eviction.policies.contains_key(&database)).unconfirmed()
         })
     });
     sizes.fold(DatabaseSize::default(), DatabaseSize::plus)
@@ -59,5 +59,13 @@ mod tests {
         assert_eq!(["a", "b", "new"].map(elsewhere), [70_000, 30_000, 100_000]);
         let full = full_databases(&limits, &shards);
         assert_eq!(full.iter().map(|it| it.database).collect::<Vec<_>>(), [1]);
+    }
+
+    #[test]
+    fn a_count_causes_no_eviction() {
+        let mut counted = ShardStatistics::default();
+        counted.stored.database_bytes.insert(1, 30_000);
+        counted.eviction.policies.insert(1, "allkeys-lru".to_owned());
+        assert_eq!(size(1, std::iter::once(&counted)).discounted_bytes, 30_000);
     }
 }

@@ -14,10 +14,12 @@ use shell::rng::SplitMix64;
 use store::{Op, RecordKey};
 
 use super::ranks::Ranks;
-use super::{Candidate, Evictor, Order, record_bytes};
+use super::{Candidate, Evictor, Found, Order, record_bytes};
 
 /// A limit ends if no router has mentioned it for this long, although routers are polling.
 const MAX_UNCONFIRMED_TIME: Duration = Duration::from_secs(5);
+/// After a handoff, both shards may count the range until routers have passed on their new views.
+const SETTLING_TIME: Duration = Duration::from_secs(2);
 /// Eviction starts above this fraction of the limit.
 const HIGH_FILL: f64 = 0.95;
 /// It then frees what exceeds this fraction.
@@ -26,6 +28,8 @@ const TARGET_FILL: f64 = 0.9;
 const MAX_EVICTED_SHARE: f64 = 0.99;
 /// The unmeasured writes that start a lap may always reach the measured size divided by this.
 const SLACK_DIVISOR: u64 = 16;
+/// Fewer unmeasured writes delay no writer, however small the limit is.
+const MIN_PACED_BYTES: u64 = 4 << 20;
 /// Writers that are ahead of the scan may add the bytes that it passes, divided by this.
 const PACE_DIVISOR: u64 = 8;
 /// Routers learn at once of a change by a shard's even share of the limit, divided by this.
@@ -54,6 +58,8 @@ struct Lap {
     after: Option<RecordKey>,
     /// The keys that it has left in place.
     found: DatabaseSize,
+    /// The last evictable key of the last step, whose pages may continue in the next.
+    unfinished: Option<Found>,
     n_planned_bytes: u64,
     n_evicted_bytes: u64,
 }
@@ -65,6 +71,10 @@ pub(crate) struct LimitedDatabase {
     confirmed_at: Duration,
     /// What the last complete lap has left in place.
     measured: Option<DatabaseSize>,
+    /// The permanent bytes according to the key counts, which stand in for that in refusals.
+    n_counted_bytes: u64,
+    /// After a handoff, nothing is evicted until the end of a lap that starts after this time.
+    settles_at: Option<Duration>,
     lap: Option<Lap>,
     freshness: Freshness,
     /// When the last lap ended, and how long it took.
@@ -77,6 +87,8 @@ pub(crate) struct LimitedDatabase {
     n_admitted_bytes: u64,
     /// What the next lap is to evict.
     n_excess_bytes: u64,
+    /// The highest excess since the last lap ended. The other shards leave that much to this one.
+    n_promised_bytes: u64,
     /// Whether the last lap has freed too little, because the keys are in constant use.
     is_stalled: bool,
     ranks: Ranks,
@@ -89,6 +101,8 @@ impl LimitedDatabase {
             quota,
             confirmed_at: now,
             measured: None,
+            n_counted_bytes: 0,
+            settles_at: None,
             lap: None,
             freshness: Freshness::Outdated,
             ended_at: now,
@@ -97,6 +111,7 @@ impl LimitedDatabase {
             n_measured_bytes: 0,
             n_admitted_bytes: 0,
             n_excess_bytes: 0,
+            n_promised_bytes: 0,
             is_stalled: false,
             ranks: Ranks::default(),
             random: SplitMix64::new(0),
@@ -107,10 +122,12 @@ impl LimitedDatabase {
     fn size(&self) -> DatabaseSize {
         let measured = self.measured.unwrap_or_default();
         let found = self.lap.as_ref().map(|lap| lap.found).unwrap_or_default();
-        DatabaseSize {
+        let size = DatabaseSize {
             bytes: measured.bytes.max(found.bytes),
             permanent_bytes: measured.permanent_bytes.max(found.permanent_bytes),
-        }
+            discounted_bytes: self.n_promised_bytes,
+        };
+        if self.settles_at.is_some() { size.unconfirmed() } else { size }
     }
 
     fn total(&self) -> DatabaseSize {
@@ -121,15 +138,21 @@ impl LimitedDatabase {
         self.total().bytes as f64 > HIGH_FILL * self.quota.max_bytes as f64
     }
 
-    /// This shard's part of what the cluster must evict, in proportion to what it can.
+    /// This shard's part of what the cluster must evict, in proportion to what it can. It never
+    /// includes what slower shards have promised.
     fn excess(&self) -> u64 {
-        if !self.is_nearly_full() {
+        if self.settles_at.is_some() || !self.is_nearly_full() {
             return 0;
         }
         let total = self.total();
         let excess = total.bytes as f64 - TARGET_FILL * self.quota.max_bytes as f64;
         let share = (excess / total.evictable_bytes().max(1) as f64).min(1.0);
-        (share * self.size().evictable_bytes() as f64).ceil() as u64
+        let unclaimed = (excess - self.quota.elsewhere.discounted_bytes as f64).max(0.0);
+        (share * self.size().evictable_bytes() as f64).min(unclaimed).ceil() as u64
+    }
+
+    fn promise_excess(&mut self) {
+        self.n_promised_bytes = self.n_promised_bytes.max(self.excess());
     }
 
     /// The unmeasured writes that need no lap. All shards together get half of the free room.
@@ -149,7 +172,8 @@ impl LimitedDatabase {
             || self.freshness == Freshness::Outdated
             || self.freshness == Freshness::Written && now >= self.ended_at + self.lap_time * factor
             || self.unmeasured() > self.slack()
-            || self.excess() > 0
+            || self.n_promised_bytes > 0
+            || self.settles_at.is_some_and(|settles_at| now >= settles_at)
     }
 
     fn start_lap(&mut self, now: Duration) {
@@ -160,9 +184,27 @@ impl LimitedDatabase {
             n_written_bytes: self.n_written_bytes,
             after: None,
             found: DatabaseSize::default(),
+            unfinished: None,
             n_planned_bytes,
             n_evicted_bytes: 0,
         });
+    }
+
+    /// Takes what a step has found, and returns the keys to judge now. An evictable collection is
+    /// judged once, at its whole size, because the scan cannot measure it after its eviction.
+    pub(crate) fn whole_keys(&mut self, mut found: Vec<Found>, ends_lap: bool) -> Vec<Found> {
+        let Some(lap) = &mut self.lap else { return Vec::new() };
+        if let Some(last) = lap.unfinished.take() {
+            let key = last.candidate.as_ref().map(|it| &it.key);
+            match found.first_mut() {
+                Some(first) if first.candidate.as_ref().map(|it| &it.key) == key => {
+                    first.n_bytes += last.n_bytes;
+                }
+                _ => found.insert(0, last),
+            }
+        }
+        lap.unfinished = found.pop_if(|last| !ends_lap && last.candidate.is_some());
+        found
     }
 
     /// Whether a key is evicted even if it has been written since the scan.
@@ -179,7 +221,7 @@ impl LimitedDatabase {
         };
         let evictable_bytes = self.measured.unwrap_or_default().evictable_bytes();
         let share = lap.n_planned_bytes as f64 / evictable_bytes.max(1) as f64;
-        let is_selected = lap.n_evicted_bytes < lap.n_planned_bytes
+        let is_selected = lap.n_evicted_bytes < lap.n_planned_bytes.min(self.excess())
             && (self.is_stalled || self.ranks.is_among_lowest(rank, share.min(MAX_EVICTED_SHARE)));
         if !is_selected {
             // The next lap chooses among the keys that stay.
@@ -203,14 +245,18 @@ impl LimitedDatabase {
         let Some(lap) = self.lap.take() else { return };
         if after.is_some() {
             self.lap = Some(Lap { after, ..lap });
+            self.promise_excess();
             return;
         }
+        let n_planned_bytes = lap.n_planned_bytes.min(self.excess());
+        self.settles_at.take_if(|settles_at| *settles_at <= lap.started_at);
         self.measured = Some(lap.found);
         self.n_measured_bytes = lap.n_written_bytes;
         self.ended_at = now;
         self.lap_time = now.saturating_sub(lap.started_at);
         self.n_excess_bytes = self.excess();
-        self.is_stalled = lap.n_evicted_bytes < lap.n_planned_bytes.div_ceil(2)
+        self.n_promised_bytes = self.n_excess_bytes;
+        self.is_stalled = lap.n_evicted_bytes < n_planned_bytes.div_ceil(2)
             && self.total().bytes > self.quota.max_bytes;
         self.ranks.end_lap();
     }
@@ -222,6 +268,7 @@ impl LimitedDatabase {
         reported.map_or(self.measured.is_some(), |reported| {
             size.bytes.abs_diff(reported.bytes) > tolerance
                 || size.permanent_bytes.abs_diff(reported.permanent_bytes) > tolerance
+                || size.discounted_bytes.abs_diff(reported.discounted_bytes) > tolerance
         })
     }
 }
@@ -249,13 +296,20 @@ impl Quotas {
     }
 
     /// Takes what a router's poll has reported. While the routers restart with new options, only
-    /// some of them mention a limit.
-    pub(crate) fn update(&mut self, quotas: &[Quota], now: Duration) {
+    /// some of them mention a limit. `counted` gives a database's size according to the key counts.
+    pub(crate) fn update(
+        &mut self,
+        quotas: &[Quota],
+        counted: impl Fn(u8) -> DatabaseSize,
+        now: Duration,
+    ) {
         for quota in quotas {
             let known = self.databases.entry(quota.database);
             let limited = known.or_insert_with(|| LimitedDatabase::new(*quota, now));
             limited.quota = *quota;
             limited.confirmed_at = now;
+            limited.n_counted_bytes = counted(quota.database).permanent_bytes;
+            limited.promise_excess();
         }
         self.databases.retain(|_, it| now < it.confirmed_at + MAX_UNCONFIRMED_TIME);
     }
@@ -270,15 +324,20 @@ impl Quotas {
     /// which for COPY and MOVE is the destination.
     pub(crate) fn refusal(&self, keys: &[RecordKey], growth: Growth) -> Option<String> {
         let limited = self.databases.get(&keys.last()?.database()?)?;
-        let Quota { database, max_bytes, .. } = limited.quota;
-        (growth > limited.total().max_growth(max_bytes))
+        let Quota { database, max_bytes, elsewhere, .. } = limited.quota;
+        let mut size = limited.size();
+        if limited.measured.is_none() {
+            size.permanent_bytes = size.permanent_bytes.max(limited.n_counted_bytes);
+        }
+        (growth > size.plus(elsewhere).max_growth(max_bytes))
             .then(|| quota::refusal(database, max_bytes))
     }
 
     /// Whether a write that adds data must wait for the next step of the scan.
     pub(crate) fn delays_write(&self, database: u8) -> bool {
         self.databases.get(&database).is_some_and(|it| {
-            it.n_written_bytes > it.n_admitted_bytes && it.unmeasured() / 2 > it.slack()
+            it.n_written_bytes > it.n_admitted_bytes
+                && it.unmeasured() > it.slack().saturating_mul(2).max(MIN_PACED_BYTES)
         })
     }
 
@@ -301,8 +360,11 @@ impl Quotas {
     }
 
     /// Records that the owned ranges have changed.
-    pub(crate) fn measure_again(&mut self) {
-        self.databases.values_mut().for_each(|it| it.freshness = Freshness::Outdated);
+    pub(crate) fn measure_again(&mut self, now: Duration) {
+        for limited in self.databases.values_mut() {
+            limited.freshness = Freshness::Outdated;
+            limited.settles_at = Some(now + SETTLING_TIME);
+        }
     }
 
     /// Starts over in the databases that have been flushed, so that their new keys stay.
@@ -329,32 +391,4 @@ impl Quotas {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn quota(database: u8) -> Quota {
-        Quota { database, max_bytes: 1 << 20, n_shards: 1, elsewhere: DatabaseSize::default() }
-    }
-
-    #[test]
-    fn a_limit_outlasts_the_polls_of_routers_that_lack_it_only_for_a_while() {
-        let mut quotas = Quotas::default();
-        quotas.update(&[quota(1)], Duration::ZERO);
-        quotas.update(&[], MAX_UNCONFIRMED_TIME / 2);
-        assert!(!quotas.is_empty());
-        quotas.update(&[], MAX_UNCONFIRMED_TIME);
-        assert!(quotas.is_empty());
-    }
-
-    #[test]
-    fn databases_take_turns_until_they_are_measured() {
-        let mut quotas = Quotas::default();
-        quotas.update(&[quota(1), quota(4)], Duration::ZERO);
-        let turns = [(); 3].map(|()| quotas.next_step(Duration::ZERO).unwrap().0);
-        assert_eq!(turns, [1, 4, 1]);
-        for database in [1, 4] {
-            quotas.get_mut(database).unwrap().end_step(0, None, Duration::ZERO);
-        }
-        assert!(quotas.next_step(Duration::from_secs(60)).is_none());
-    }
-}
+mod tests;

@@ -162,7 +162,8 @@ impl Executor {
             self.data.watched_streams.clear();
             self.load_renames();
             self.data.evictor.measure_again();
-            self.data.quotas.measure_again();
+            self.data.quotas.measure_again(since_boot());
+            self.data.stats.database_sizes = self.data.quotas.sizes();
             self.resume_quota_scan();
             self.metrics.set_eviction(self.data.evictor.usage());
             self.traffic.recent.ownership_changed();

@@ -105,12 +105,12 @@ impl EvictionDriver {
     }
 }
 
-/// Holds a write that may add data while eviction, compaction or the measurement of its database is
+/// Stops a write that may add data while eviction, compaction or the measurement of its database is
 /// behind. `database` is `None` if it may be any.
 #[inline]
 pub(super) fn check_room(data: &mut ShardData, database: Option<u8>) -> Result<(), NotRun> {
     if !data.quotas.is_empty() && database.is_some_and(|it| data.quotas.delays_write(it)) {
-        return Err(NotRun::Eviction);
+        return Err(NotRun::Paced);
     }
     if !data.evictor.is_enabled() {
         return Ok(());

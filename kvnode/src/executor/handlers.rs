@@ -176,14 +176,21 @@ impl Executor {
         command: &Command,
         reason: NotRun,
     ) -> CommandOutcome {
+        let slot = || {
+            let key = routing_key(command).unwrap_or_default();
+            self.range_table.key_hash(invocation.database).point(&key).slot()
+        };
         let reason = match (invocation.reach, reason) {
-            (Reach::Shard, NotRun::Refused(_) | NotRun::Locked(_) | NotRun::CaptureFull(..)) => {
-                NotRun::Escaped
-            }
+            (
+                Reach::Shard,
+                NotRun::Refused(_) | NotRun::Locked(_) | NotRun::CaptureFull(..) | NotRun::Paced,
+            ) => NotRun::Escaped,
             (Reach::SlotOrEscape, NotRun::Escaped) => {
-                let key = routing_key(command).unwrap_or_default();
-                let point = self.range_table.key_hash(invocation.database).point(&key);
-                NotRun::Refused(RangeRefusal::Escaped(point.slot()))
+                NotRun::Refused(RangeRefusal::Escaped(slot()))
+            }
+            // A held command would keep the router's other clients waiting.
+            (_, NotRun::Paced) if session.is_router => {
+                NotRun::Refused(RangeRefusal::Frozen(slot()))
             }
             (_, reason) => reason,
         };
@@ -286,7 +293,7 @@ impl Executor {
             NotRun::Failed(error) => return error_reply(error.into_text()),
             NotRun::Escaped => return error_reply(alone::DECLINED),
             NotRun::Backlog => return CommandOutcome::Hold(Hold::Backlog),
-            NotRun::Eviction => return CommandOutcome::Hold(Hold::Eviction),
+            NotRun::Eviction | NotRun::Paced => return CommandOutcome::Hold(Hold::Eviction),
             NotRun::Memory => return CommandOutcome::Hold(Hold::Memory),
             NotRun::Cold(_) => return CommandOutcome::Hold(Hold::Read),
             NotRun::Barrier(deadline) => return CommandOutcome::Hold(Hold::Barrier(deadline)),

@@ -112,6 +112,8 @@ pub(super) enum NotRun {
     Backlog,
     /// Eviction or compaction has yet to make room.
     Eviction,
+    /// The database has a limit, and its writers are ahead of the scan that measures it.
+    Paced,
     /// Earlier replies have filled the memory budget.
     Memory,
     /// These records are not in memory.

@@ -34,8 +34,15 @@ pub(crate) struct QuotaScan {
 impl Executor {
     /// Takes the quotas from a router's long poll.
     pub(super) fn update_quotas(&mut self, watch: &Command) {
-        if self.range_table.version.allows(Feature::Isolation) {
-            self.data.quotas.update(&quota::parse(watch), since_boot());
+        if self.range_table.version.allows(Feature::Isolation)
+            && let Some(quotas) = quota::parse(watch)
+        {
+            let stats = &self.data.stats;
+            let counted = |database: u8| {
+                let n_bytes = stats.stored.database_bytes.get(&database).copied().unwrap_or(0);
+                DatabaseSize::of(n_bytes, stats.eviction.policies.contains_key(&database))
+            };
+            self.data.quotas.update(&quotas, counted, since_boot());
             self.resume_quota_scan();
         }
     }
@@ -61,10 +68,13 @@ impl Executor {
     /// could not be written.
     pub(super) fn end_quota_step(&mut self, scan: QuotaScan) -> bool {
         let QuotaScan { database, scanned, after } = scan;
+        let n_bytes: u64 = scanned.found.iter().map(|it| it.n_bytes).sum();
+        let Some(limited) = self.data.quotas.get_mut(database) else { return false };
+        let keys = limited.whole_keys(scanned.found, after.is_none());
         let now_ms = self.now_ms();
         let mut context = self.task_context();
         let mut is_blocked = false;
-        for found in &scanned.found {
+        for found in &keys {
             let Some(limited) = context.data.quotas.get_mut(database) else { break };
             let candidate = found.candidate.as_ref();
             let selected = candidate.filter(|key| limited.selects(key, &context.data.evictor));
@@ -77,7 +87,7 @@ impl Executor {
             }
         }
         if let Some(limited) = self.data.quotas.get_mut(database) {
-            limited.end_step(scanned.found.iter().map(|it| it.n_bytes).sum(), after, since_boot());
+            limited.end_step(n_bytes, after, since_boot());
             if limited.differs_from(self.data.stats.database_sizes.get(&database)) {
                 self.data.stats.database_sizes = self.data.quotas.sizes();
                 self.publish_view();

@@ -7,7 +7,7 @@ use router_protocol::RangeRefusal;
 /// Why a command is waiting. No waiting request has modified any data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// The range is frozen until a handoff or a rename is decided.
+    /// The range is frozen until a handoff or a rename is decided, or its writes are throttled.
     Frozen,
     /// A transaction has locked a key in the slot.
     Locked,
@@ -53,7 +53,9 @@ impl WaitReason {
         let seconds = waited.as_secs_f64();
         let cause = match self {
             Self::Frozen => {
-                "the key's range is being handed off, or the key is being renamed".to_owned()
+                "the key's range is being handed off, the key is being renamed, or its \
+                database's size limit is throttling writes"
+                    .to_owned()
             }
             Self::Locked => "a transaction has locked the key".to_owned(),
             Self::Escaped => {

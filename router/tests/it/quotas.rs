@@ -36,3 +36,29 @@ fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
         until("there is room again", || client.call(write) == "OK");
     }
 }
+
+#[test]
+fn a_full_database_is_handed_off_whole() {
+    let world = World::start_with(2, |config| {
+        config.database_bytes_max = "0=100KiB".parse().expect("limits");
+    });
+    world.bypass_proxies();
+    let mut client = world.client();
+    let value = "v".repeat(10_000);
+    let mut keys = keys_in(part(0, 2));
+    let mut written = Vec::new();
+    until("the database is full", || {
+        let key = keys.next().expect("a key");
+        let reply = client.call_with(&["SET", &key, &value]);
+        written.extend((reply == "OK").then_some(key));
+        reply.starts_with(FULL)
+    });
+
+    world.hand_off(0, 1, part(0, 2), 2);
+    assert_eq!(world.shards[1].shard.count(part(0, 2)), written.len() as u64);
+    for key in &written {
+        assert_eq!(client.call(&format!("GET {key}")), value, "{key}");
+    }
+    let overwrite = format!("SET {} {value}", key_in(part(0, 2)));
+    until("the new owner refuses", || client.call(&overwrite).starts_with(FULL));
+}

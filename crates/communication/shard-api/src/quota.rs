@@ -90,12 +90,21 @@ pub struct DatabaseSize {
     pub bytes: u64,
     /// The part of that which its policy may not evict.
     pub permanent_bytes: u64,
+    /// The evictable part that must cause no eviction on other shards, because its own shard is
+    /// about to evict it, or may not have it.
+    pub discounted_bytes: u64,
 }
 
 impl DatabaseSize {
     /// The size of keys that are all evictable, or all permanent.
     pub const fn of(bytes: u64, is_evictable: bool) -> Self {
-        Self { bytes, permanent_bytes: if is_evictable { 0 } else { bytes } }
+        Self { bytes, permanent_bytes: if is_evictable { 0 } else { bytes }, discounted_bytes: 0 }
+    }
+
+    /// The same size as an estimate, which may cause refusals but no evictions.
+    #[must_use]
+    pub const fn unconfirmed(self) -> Self {
+        Self { discounted_bytes: self.evictable_bytes(), ..self }
     }
 
     /// The sum of two sizes.
@@ -104,6 +113,7 @@ impl DatabaseSize {
         Self {
             bytes: self.bytes.saturating_add(other.bytes),
             permanent_bytes: self.permanent_bytes.saturating_add(other.permanent_bytes),
+            discounted_bytes: self.discounted_bytes.saturating_add(other.discounted_bytes),
         }
     }
 
@@ -157,13 +167,14 @@ pub fn attach(watch: &Command, quotas: &[Quota]) -> Command {
     Command::new(&arguments)
 }
 
-/// The quotas in a long poll. There are none if they are malformed.
-pub fn parse(watch: &Command) -> Vec<Quota> {
+/// The quotas in a long poll. There are none if they are malformed. Returns `None` for a poll that
+/// cannot carry any, such as the first on a connection.
+pub fn parse(watch: &Command) -> Option<Vec<Quota>> {
     let json = watch.arg(WATCH_ARGUMENTS).filter(|json| json.len() <= MAX_JSON_BYTES);
     let mut quotas: Vec<Quota> =
         json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();
     quotas.retain(|quota| quota.database < DATABASES && quota.n_shards > 0);
-    quotas
+    (watch.len() >= WATCH_ARGUMENTS).then_some(quotas)
 }
 
 #[cfg(test)]
@@ -187,13 +198,14 @@ mod tests {
 
     #[test]
     fn the_largest_quotas_fit_into_a_long_poll() {
-        let elsewhere = DatabaseSize::of(u64::MAX, false);
+        let elsewhere =
+            DatabaseSize { discounted_bytes: u64::MAX, ..DatabaseSize::of(u64::MAX, false) };
         let quota = |database| Quota { database, max_bytes: u64::MAX, n_shards: 256, elsewhere };
         let quotas: Vec<Quota> = (0..=DATABASES).map(quota).collect();
         let poll = watch_changes(1, Tag::default());
-        assert_eq!(parse(&attach(&poll, &quotas)), quotas[..usize::from(DATABASES)]);
-        assert!(parse(&attach(&poll, &quotas.repeat(10))).is_empty());
-        assert!(parse(&attach(&watch(0), &quotas)).is_empty());
+        assert_eq!(parse(&attach(&poll, &quotas)).unwrap(), quotas[..usize::from(DATABASES)]);
+        assert_eq!(parse(&attach(&poll, &quotas.repeat(10))), Some(Vec::new()));
+        assert_eq!(parse(&attach(&watch(0), &quotas)), None);
     }
 
     #[test]

@@ -63,15 +63,6 @@ impl Executor {
         let (id, request) = decode(command).filter(|_| session.is_router).ok_or(MALFORMED)?;
         if request.growth() == Growth::Data {
             check_room(&mut self.data, None)?;
-            if !self.data.quotas.is_empty()
-                && let Request::Prepare { writes, .. } | Request::Commit { writes, .. } = &request
-                && writes
-                    .iter()
-                    .filter_map(|(key, _)| key.database())
-                    .any(|database| self.data.quotas.delays_write(database))
-            {
-                return Err(NotRun::Eviction);
-            }
         }
         self.check_step(&request)?;
         // Reading the time may correct TTLs, and those writes revoke read locks too.
@@ -145,6 +136,18 @@ impl Executor {
         Ok(database)
     }
 
+    /// Refuses an attempt that may write to a database whose writers must wait. At the first lock,
+    /// the router can still run the rest of its batch without the requests for that slot.
+    fn check_pace(&self, lock: &Lock) -> Result<(), NotRun> {
+        let quotas = &self.data.quotas;
+        if quotas.is_empty() || lock.mode != LockMode::Exclusive || lock.ticket.is_some() {
+            return Ok(());
+        }
+        let mut keys = lock.keys.iter().map(|(key, _)| key);
+        let paced = keys.find(|key| key.database().is_some_and(|it| quotas.delays_write(it)));
+        paced.map_or(Ok(()), |key| Err(NotRun::Refused(RangeRefusal::Frozen(key.point().slot()))))
+    }
+
     fn lock(
         &mut self,
         session: &Session,
@@ -160,6 +163,7 @@ impl Executor {
         let keys = lock.keys.iter().map(|(key, _)| key);
         let databases = keys.clone().chain(&lock.watched).map(|key| self.check_lockable(key));
         let databases = databases.collect::<Result<Vec<_>, _>>()?;
+        self.check_pace(lock)?;
         let answers = lock.queries.iter().map(|query| self.answer(query));
         let answers = answers.collect::<Result<_, _>>()?;
         let fresh = Ticket(self.data.random.next_u64());

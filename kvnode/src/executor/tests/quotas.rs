@@ -1,7 +1,10 @@
+use ::transactions::{Lock, LockMode, Request};
+use router_protocol::RangeRefusal;
 use shard_api::delta::Tag;
 use shard_api::quota::{self, DatabaseSize, Quota};
 use shard_api::view::watch_changes;
 
+use super::transactions::lock_of;
 use super::*;
 use crate::eviction_scan::EvictionScan;
 
@@ -12,6 +15,7 @@ const FULL: &str = "database 0 has reached its limit of 100000 bytes";
 struct Limited {
     shard: Fixture,
     scan: EvictionScan,
+    max_bytes: u64,
 }
 
 impl Limited {
@@ -24,27 +28,31 @@ impl Limited {
         let clock = shard.executor.data.clock.clone();
         let requests = tokio::sync::mpsc::unbounded_channel().0;
         let scan = EvictionScan { policies, store: shard.store.clone(), clock, requests };
-        let mut limited = Self { shard, scan };
+        let mut limited = Self { shard, scan, max_bytes: LIMIT_BYTES };
         limited.poll(DatabaseSize::default());
         limited
     }
 
     fn poll(&mut self, elsewhere: DatabaseSize) {
-        let quotas = [Quota { database: 0, max_bytes: LIMIT_BYTES, n_shards: 2, elsewhere }];
+        let quotas = [Quota { database: 0, max_bytes: self.max_bytes, n_shards: 2, elsewhere }];
         let watch = quota::attach(&watch_changes(1, Tag::default()), &quotas);
         let Fixture { executor, router, .. } = &mut self.shard;
         let outcome = executor.execute(router, &watch, Prefetch::NotStarted, ServerInfo::default);
         assert!(matches!(outcome, CommandOutcome::WatchView(..)));
     }
 
-    /// Takes a step of the scan, and returns whether the shard has needed one.
-    fn step(&mut self) -> bool {
+    fn next_step(&mut self) -> Option<QuotaStep> {
         self.shard.sync();
         let (sender, mut step) = oneshot::channel();
         let request = EvictionRequest::NextQuotaStep(sender);
         self.shard.executor.control(ControlRequest::Eviction(request));
         self.shard.executor.idle_quota_scan = None;
-        let Ok(step) = step.try_recv() else { return false };
+        step.try_recv().ok()
+    }
+
+    /// Takes a step of the scan, and returns whether the shard has needed one.
+    fn step(&mut self) -> bool {
+        let Some(step) = self.next_step() else { return false };
         self.shard.executor.end_quota_step(self.scan.quota_step(step).0);
         true
     }
@@ -59,6 +67,16 @@ impl Limited {
     /// Writes until the database is full, and returns the number of successful writes.
     fn fill(&mut self, start: impl Fn(u64) -> String) -> u64 {
         (0..200).find(|number| self.write(&start(*number)).contains(FULL)).expect("a refusal")
+    }
+
+    /// Overwrites a key until the writer must wait, and returns the number of successful writes.
+    fn outrun_scan(&mut self) -> u64 {
+        let set = format!("SET large {}", "v".repeat(50_000));
+        let is_held = |_: &u64| {
+            self.shard.sync();
+            matches!(self.shard.run(&set), CommandOutcome::Hold(Hold::Eviction))
+        };
+        (0..100).find(is_held).expect("a hold")
     }
 
     fn n_evicted(&self) -> u64 {
@@ -126,14 +144,95 @@ fn a_cache_evicts_its_own_least_recently_used_keys() {
 }
 
 #[test]
+fn an_evicted_collection_counts_whole() {
+    let mut limited = Limited::new("allkeys-lru");
+    limited.shard.executor.data.quotas = Quotas::default();
+    // Each list takes more than one step of the scan, and together they exceed the limit.
+    let elements = format!(" {}", "v".repeat(1_000)).repeat(700);
+    for number in 0..12 {
+        limited.shard.time.advance(2);
+        assert_eq!(limited.shard.call(&format!("RPUSH {number}{elements}")), "700");
+        limited.shard.sync();
+    }
+    limited.max_bytes = 7_700_000;
+    limited.poll(DatabaseSize::default());
+    while limited.step() {}
+    assert!((2..=4).contains(&limited.n_evicted()), "{}", limited.n_evicted());
+    let size = limited.shard.executor.data.quotas.sizes()[&0];
+    assert!(size.bytes >= (12 - limited.n_evicted()) * 700_000, "{size:?}");
+}
+
+#[test]
+fn a_collection_is_judged_once_at_its_whole_size() {
+    let mut limited = Limited::new("allkeys-lru");
+    limited.shard.call(&format!("RPUSH list{}", " 0123456789".repeat(1_000)));
+    let step = limited.next_step().expect("a step");
+    let found = limited.scan.quota_step(step).0.scanned.found;
+    let sizes: Vec<u64> = found.iter().map(|it| it.n_bytes).collect();
+    assert!(sizes.len() == 1 && sizes[0] > 10_000, "{sizes:?}");
+}
+
+#[test]
 fn a_writer_that_outruns_the_scan_waits_for_it() {
     let mut limited = Limited::new("noeviction");
-    let set = |number| format!("SET {number} {}", "v".repeat(1_000));
-    let is_held = |outcome| matches!(outcome, CommandOutcome::Hold(Hold::Eviction));
-    let n_writes = (0..100).find(|number: &u64| is_held(limited.shard.run(&set(*number))));
-    assert!(n_writes.is_some_and(|n_writes| (40..55).contains(&n_writes)), "{n_writes:?}");
+    let n_writes = limited.outrun_scan();
+    assert!((80..90).contains(&n_writes), "{n_writes}");
     assert!(limited.step());
-    assert_eq!(limited.shard.reply(&set(100)), Reply::Ok);
+    assert_eq!(limited.shard.reply("SET k 1"), Reply::Ok);
+}
+
+#[test]
+fn a_router_is_refused_one_slot_instead_of_being_held() {
+    let mut limited = Limited::new("noeviction");
+    limited.outrun_scan();
+    let slot = RecordKey::of(serving().key_hash(0), b"k").point().slot();
+    let refusal = RangeRefusal::Frozen(slot).text_for_router();
+    assert_eq!(limited.shard.call_as_router("SET k 1"), refusal);
+    assert_eq!(limited.shard.call_as_router("GET k"), refusal, "it must not overtake");
+    assert_eq!(limited.shard.call_as_router("GET other"), "(nil)");
+    assert!(limited.step());
+    limited.shard.call_as_router(&format!("RINGKV.RESUME {}", range_text(slot)));
+    assert_eq!(reply_of(limited.shard.run_as_router("SET k 1")).0, Reply::Ok);
+}
+
+#[test]
+fn a_transaction_is_paced_before_it_has_locks() {
+    let mut limited = Limited::new("noeviction");
+    limited.shard.router.version = Version::Transactions;
+    limited.outrun_scan();
+    let key = |database| RecordKey::of(serving().key_hash(database), b"k");
+    let refusal = RangeRefusal::Frozen(key(0).point().slot()).text_for_router();
+    limited.shard.expect_step_error(1, &Request::Lock(lock_of([key(1), key(0)])), &refusal);
+    limited.shard.grant(2, lock_of([key(1)]));
+    limited.shard.grant(3, Lock { mode: LockMode::Soft, ..lock_of([key(0)]) });
+}
+
+#[test]
+fn the_first_poll_of_a_connection_keeps_the_limits() {
+    let mut limited = Limited::new("noeviction");
+    let quota =
+        Quota { database: 2, max_bytes: 1, n_shards: 1, elsewhere: DatabaseSize::of(1, false) };
+    // This limit was last confirmed when the machine started.
+    limited.shard.executor.data.quotas.update(
+        &[quota],
+        |_| DatabaseSize::default(),
+        Duration::ZERO,
+    );
+    limited.shard.run_as_router("RINGKV.WATCH 0");
+    limited.shard.call("SELECT 2");
+    assert!(limited.shard.call("SET k 1").contains("database full"));
+}
+
+#[test]
+fn the_key_counts_fill_a_database_until_it_is_measured() {
+    for (policy, is_full) in [("noeviction", true), ("allkeys-lru", false)] {
+        let mut limited = Limited::new(policy);
+        limited.shard.executor.data.stats.stored.database_bytes.insert(0, LIMIT_BYTES);
+        limited.poll(DatabaseSize::default());
+        assert_eq!(limited.shard.call("SET k 1").contains(FULL), is_full, "{policy}");
+        assert!(!limited.write("SET k").contains(FULL));
+        assert_eq!(limited.n_evicted(), 0);
+    }
 }
 
 #[test]

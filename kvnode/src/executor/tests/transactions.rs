@@ -35,7 +35,7 @@ fn put(name: &str, value: &'static str) -> (RecordKey, Write) {
 }
 
 /// All attempts have the same priority, so the lower ID wins.
-fn lock_of(keys: impl IntoIterator<Item = RecordKey>) -> Lock {
+pub(super) fn lock_of(keys: impl IntoIterator<Item = RecordKey>) -> Lock {
     Lock {
         ticket: None,
         priority: Priority { started_micros: 0, nonce: 0 },
@@ -97,12 +97,12 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn expect_step_error(&mut self, id: u64, request: &Request, start: &str) {
+    pub(super) fn expect_step_error(&mut self, id: u64, request: &Request, start: &str) {
         let reply = show(&reply_of(self.run_step(id, request)).0);
         assert!(reply.starts_with(start), "{reply}");
     }
 
-    fn grant(&mut self, id: u64, lock: Lock) -> Grant {
+    pub(super) fn grant(&mut self, id: u64, lock: Lock) -> Grant {
         match self.step(id, &Request::Lock(lock)) {
             Response::Granted(grant) => grant,
             other => panic!("not a grant: {other:?}"),
