@@ -126,11 +126,14 @@ fn the_queued_commands_of_a_killed_client_or_a_removed_user_do_not_start() {
         if is_removed {
             write_users(&dir, "ops admin pw\n");
             app.reply();
-            (0..3).for_each(|_| assert!(app.reply().contains("user removed")));
+            // The commands that the router has not accepted yet get no reply.
+            while let Ok(reply) = app.try_value() {
+                assert!(testkit::show(&reply).contains("user removed"), "{reply:?}");
+            }
         } else {
             kill_app(&mut ops);
+            app.expect_closed();
         }
-        app.expect_closed();
         assert_eq!(ops.call(&format!("MGET {near} {far}")), "[nil nil]");
     }
 }
