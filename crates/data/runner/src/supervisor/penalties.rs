@@ -40,7 +40,8 @@ struct Penalty {
     latest_script: String,
     trial_at: Duration,
     overrun_at: Duration,
-    /// The client of the first overrun, until there is a second. Its retry may have less work.
+    /// The client of the first overrun, whose retry may have less work. A second overrun ends that,
+    /// as does another client's call of the script.
     spared_client: Option<u64>,
 }
 
@@ -51,12 +52,12 @@ pub(super) struct Penalties(BTreeMap<u32, Penalty>);
 impl Penalties {
     /// Decides on a call. The script's name and the time are needed only if its user has a penalty.
     pub(super) fn judge(
-        &self,
+        &mut self,
         requester: Requester,
         script: impl FnOnce() -> String,
         now: impl FnOnce() -> Duration,
     ) -> Verdict {
-        let Some(penalty) = self.0.get(&requester.user) else { return Verdict::Usual };
+        let Some(penalty) = self.0.get_mut(&requester.user) else { return Verdict::Usual };
         let now = now();
         let is_over = now >= penalty.trial_at.min(penalty.overrun_at + QUIET_TIME);
         if is_over || penalty.spared_client == Some(requester.client) {
@@ -65,6 +66,7 @@ impl Penalties {
         // The requests of unknown users may come from any application.
         let n_scripts = if requester.user == 0 { 0 } else { penalty.scripts.len() };
         let is_at_fault = n_scripts >= MAX_SCRIPTS || penalty.scripts.contains(&script());
+        penalty.spared_client.take_if(|_| is_at_fault);
         if is_at_fault && now < penalty.overrun_at + PAUSE {
             Verdict::Refused
         } else if is_at_fault || n_scripts >= SCRIPTS_TO_LIMIT_ALL {
@@ -124,27 +126,32 @@ mod tests {
     const FIRST: Requester = Requester { user: 7, client: 1 };
     const SECOND: Requester = Requester { user: 7, client: 2 };
 
-    fn judge(penalties: &Penalties, requester: Requester, script: &str, now: Duration) -> Verdict {
+    fn judge(
+        penalties: &mut Penalties,
+        requester: Requester,
+        script: &str,
+        now: Duration,
+    ) -> Verdict {
         penalties.judge(requester, || script.to_owned(), || now)
     }
 
     #[test]
-    fn one_overrun_affects_only_other_clients_of_the_same_user_and_script() {
+    fn one_overrun_affects_only_its_script_and_spares_a_lone_retry() {
         let mut penalties = Penalties::default();
         penalties.record(FIRST, "a".into(), true, Duration::ZERO);
+        assert_eq!(penalties.culprits(), []);
         for (requester, script, now, verdict) in [
-            (FIRST, "a", Duration::ZERO, Usual),
-            (SECOND, "a", Duration::ZERO, Refused),
-            (SECOND, "a", PAUSE, ShortLimit),
-            (SECOND, "a", QUIET_TIME, Usual),
             (SECOND, "b", Duration::ZERO, Usual),
             (Requester { user: 8, client: 3 }, "a", Duration::ZERO, Usual),
+            (FIRST, "a", Duration::ZERO, Usual),
+            (SECOND, "a", Duration::ZERO, Refused),
+            (FIRST, "a", Duration::ZERO, Refused),
+            (SECOND, "a", PAUSE, ShortLimit),
+            (SECOND, "a", QUIET_TIME, Usual),
         ] {
-            assert_eq!(judge(&penalties, requester, script, now), verdict, "{requester:?} {now:?}");
+            let judged = judge(&mut penalties, requester, script, now);
+            assert_eq!(judged, verdict, "{requester:?} {script} {now:?}");
         }
-        assert_eq!(penalties.culprits(), []);
-        penalties.record(FIRST, "a".into(), true, PAUSE);
-        assert_eq!(judge(&penalties, FIRST, "a", PAUSE), Refused);
         assert_eq!(penalties.culprits(), [Culprit { user: 7, request: "a".into() }]);
     }
 
@@ -158,7 +165,7 @@ mod tests {
                 SCRIPTS_TO_LIMIT_ALL..MAX_SCRIPTS => ShortLimit,
                 _ => Refused,
             };
-            assert_eq!(judge(&penalties, SECOND, "other", Duration::ZERO), expected);
+            assert_eq!(judge(&mut penalties, SECOND, "other", Duration::ZERO), expected);
         }
         assert_eq!(penalties.0[&7].scripts.len(), MAX_SCRIPTS);
     }
@@ -171,10 +178,10 @@ mod tests {
             penalties.record(FIRST, "a".into(), true, now);
             now += PAUSE;
             let expected = if now < TRIAL_INTERVAL { ShortLimit } else { Usual };
-            assert_eq!(judge(&penalties, SECOND, "a", now), expected);
+            assert_eq!(judge(&mut penalties, SECOND, "a", now), expected);
         }
         penalties.record(FIRST, "a".into(), true, now);
-        assert_eq!(judge(&penalties, FIRST, "a", now), Refused, "there is only one trial");
+        assert_eq!(judge(&mut penalties, FIRST, "a", now), Refused, "there is only one trial");
     }
 
     #[test]
@@ -183,8 +190,8 @@ mod tests {
         let unknown = Requester::default();
         for script in ["a", "b"] {
             penalties.record(unknown, script.into(), false, Duration::ZERO);
-            assert_eq!(judge(&penalties, unknown, script, Duration::ZERO), Refused);
+            assert_eq!(judge(&mut penalties, unknown, script, Duration::ZERO), Refused);
         }
-        assert_eq!(judge(&penalties, unknown, "other", Duration::ZERO), Usual);
+        assert_eq!(judge(&mut penalties, unknown, "other", Duration::ZERO), Usual);
     }
 }
