@@ -27,7 +27,7 @@ before(async () => {
 after(() => Promise.all([browser?.close(), cluster.remove()]));
 
 async function logIn(page, user, password) {
-  await page.getByLabel("User").fill(user);
+  await page.getByLabel("User", { exact: true }).fill(user);
   await page.getByLabel("Password").fill(password);
   await page.keyboard.press("Enter");
 }
