@@ -17,6 +17,7 @@ use net::{StdListener, TcpListener};
 use resp::Command;
 use resp::commands::Role;
 use ring::ClusterVersion;
+use shard_api::quota::DatabaseLimits;
 use shard_api::{Problem, ShardClient};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -82,6 +83,7 @@ struct Inner {
     access: Access,
     accounts: Accounts,
     exports_user_names: bool,
+    database_bytes_max: DatabaseLimits,
     value_limit: ValueLimit,
     request_bytes_max: usize,
     security: Security,
@@ -129,6 +131,7 @@ impl Api {
             access: config.access.clone(),
             accounts: Accounts::new(config),
             exports_user_names: config.exports_user_names,
+            database_bytes_max: config.database_bytes_max.clone(),
             memory: status::Memory::new(config),
             value_limit: ValueLimit::of(config),
             request_bytes_max: config.request_bytes_max(),

@@ -36,6 +36,12 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
             format!("Writes that add data fail, but reads and deletions work. {add_space}");
         problems.push(Problem::new(Kind::DiskFull, summary, remedy));
     }
+    for (database, max_bytes) in &facts.service.full_databases {
+        let summary = format!("Database {database} has reached its limit of {max_bytes} bytes.");
+        let setting = facts.either("--max-database-bytes", "spec.limits.databases");
+        let remedy = format!("Writes that add data to it fail. Delete keys, or raise {setting}.");
+        problems.push(Problem::new(Kind::DatabaseFull, summary, remedy).with_topic(TOPIC));
+    }
     let data_bytes = shards.iter().map(|shard| shard.bytes).fold(0, u64::saturating_add);
     let is_low = |usage: Usage| {
         usage.disk_used_share() >= ALMOST_FULL

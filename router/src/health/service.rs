@@ -30,6 +30,8 @@ pub(crate) struct Service {
     pub(crate) most_contended: Option<ContendedKey>,
     pub(crate) memory: Option<MemoryUsage>,
     pub(crate) workloads: Workloads,
+    /// The databases that refuse writes, each with its limit in bytes.
+    pub(crate) full_databases: Vec<(u8, u64)>,
 }
 
 /// The part of the marker of an import or a restore that the router needs.

@@ -46,7 +46,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     limited.sort_unstable();
     limited.dedup();
     if !limited.is_empty() {
-        let summary = "Scripts keep reaching the time limit, and have a shorter one for now.";
+        let summary = "Scripts that timed out or were killed have a shorter time limit for now.";
         let remedy = format!(
             "The cause is {}. Fix the script, or stop the application that calls it.",
             super::list(&Vec::from_iter(limited.iter().map(String::as_str)))

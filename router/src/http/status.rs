@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rebalance::Status;
 use resp::commands::{Rights, Role};
 use resp::redis::{DATABASES, DiscoveryMode};
-use ring::DatabaseSet;
+use ring::{DatabaseSet, Feature};
 use router_protocol::MARKER_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -27,12 +27,12 @@ use super::routes::Routes;
 use super::transactions::TransactionStatus;
 use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError};
-use crate::Config;
 use crate::console::databases;
 use crate::console::statistics::unreachable;
 use crate::health::{
-    Certificate, Credentials, Facts, Marker, Problem, Service, Tracker, Workloads,
+    Certificate, Credentials, Facts, Kind, Marker, Problem, Service, Tracker, Workloads,
 };
+use crate::{Config, quotas};
 
 mod figures;
 mod record;
@@ -290,6 +290,7 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
                 .cloned(),
             memory: shard_api::memory_usage(),
             workloads: workloads(api),
+            full_databases: full_databases(api),
         },
         url: &memory.url,
         uptime: memory.started_at.elapsed(),
@@ -298,12 +299,19 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
     let problems = memory.problems.lock().update(&facts);
     let kinds = problems.iter().map(|problem| problem.kind).collect();
     let earlier = std::mem::replace(&mut *api.0.router.metrics.problems.lock(), kinds);
-    // Shards know no names, so the cause of these is in no other log.
-    for problem in problems.iter().filter(|it| it.kind.names_user() && !earlier.contains(&it.kind))
-    {
+    // No shard can log these: it knows neither the users' names nor the other shards' data.
+    let is_logged = |kind: Kind| kind.names_user() || kind == Kind::DatabaseFull;
+    for problem in problems.iter().filter(|it| is_logged(it.kind) && !earlier.contains(&it.kind)) {
         tracing::warn!("{} {}", problem.summary, problem.remedy);
     }
     problems
+}
+
+fn full_databases(api: &Api) -> Vec<(u8, u64)> {
+    let limits = &api.0.database_bytes_max;
+    let mut full = quotas::full_databases(limits, &api.statistics());
+    full.retain(|_| api.version().allows(Feature::Isolation));
+    limits.iter().filter(|(database, _)| full.iter().any(|it| it.database == *database)).collect()
 }
 
 fn workloads(api: &Api) -> Workloads {

@@ -26,6 +26,7 @@ fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
         until("the write is refused", || client.call(write).starts_with(FULL));
     }
     assert_eq!(client.call(&format!("STRLEN {first}")), "10000");
+    until("it is a problem", || world.get("/health").body.contains("Database 0 has reached"));
 
     let mut other = world.client();
     assert_eq!(other.call("SELECT 1"), "OK");

@@ -152,7 +152,7 @@ fn functions_can_be_called_but_not_replaced() {
     confined.check(&[
         ("FUNCTION DELETE l", "-NOPERM"),
         ("FUNCTION RESTORE payload FLUSH", "-NOPERM"),
-        ("FUNCTION KILL", "-NOPERM"),
+        ("FUNCTION KILL", "-NOTBUSY"),
         ("FCALL f 0", ":1"),
     ]);
     owner.check(&[("FCALL f 0", ":1")]);

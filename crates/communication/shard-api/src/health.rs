@@ -68,8 +68,10 @@ pub enum Kind {
     CommandsFailing,
     /// Long scripts or commands keep a shard from serving others.
     ShardBlocked,
-    /// A user's scripts keep reaching the time limit, and have a shorter one for now.
+    /// Scripts that have reached the time limit, or were killed, have a shorter one for now.
     ScriptsLimited,
+    /// A database refuses writes, because it has reached its limit.
+    DatabaseFull,
     /// A shard cannot read some of its files.
     DataUnreadable,
     /// A replica's data differs from its leader's.
@@ -121,7 +123,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -131,6 +133,7 @@ impl Kind {
         Self::CommandsFailing,
         Self::ShardBlocked,
         Self::ScriptsLimited,
+        Self::DatabaseFull,
         Self::DataUnreadable,
         Self::ReplicaDiverged,
         Self::CertificateExpired,
@@ -229,6 +232,7 @@ impl Problem {
         let remedy = match self.kind {
             Kind::ShardUnreachable
             | Kind::DiskFull
+            | Kind::DatabaseFull
             | Kind::CommandsFailing
             | Kind::SlowDisk
             | Kind::LeaderMoved

@@ -65,8 +65,10 @@ impl CommandSpec {
             }
             Confinement::Channels if self.has_own_channels(command, own) => Ok(()),
             Confinement::Channels => Err(FOREIGN_CHANNEL.to_owned()),
-            // Whether a load changes anything is decided when it runs.
-            Confinement::Functions if command.arg_is(1, "LOAD") => Ok(()),
+            // Whether a load changes anything is decided when it runs. KILL spares other users.
+            Confinement::Functions if command.arg_is(1, "LOAD") || command.arg_is(1, "KILL") => {
+                Ok(())
+            }
             Confinement::Functions | Confinement::Denied => {
                 self.check_subcommand(command, &format!("{} for all databases", self.role))
             }

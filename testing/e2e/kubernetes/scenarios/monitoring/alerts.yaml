@@ -220,6 +220,7 @@ tests:
       - series: ringkv_router_shard_blocked{namespace="shop", kvcluster="shop/demo", pod="a", server="demo-1"}
         values: 0 1 0 1 0
     alert_rule_test:
+      - {alertname: RingkvShardBlocked, eval_time: 0m, exp_alerts: []}
       - alertname: RingkvShardBlocked
         eval_time: 3m
         exp_alerts:
