@@ -2,6 +2,7 @@
 //! objects, which every S3-compatible service implements alike.
 
 mod client;
+mod hedge;
 mod problem;
 
 use std::sync::OnceLock;
@@ -14,6 +15,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::time::{Instant, sleep};
 
+use self::hedge::{hedged, patience};
 use self::problem::classify;
 use super::{Files, MAX_LISTED_FILES, StorageOptions};
 use crate::error::{Error, StorageProblem};
@@ -62,11 +64,23 @@ impl Bucket {
     }
 
     pub(super) async fn put(&self, path: &str, data: Bytes) -> Result<()> {
+        let result = self.upload(path, &data).await;
+        // A write-once bucket refuses to repeat an upload whose response was lost.
+        if matches!(result, Err(StorageProblem::Denied(_) | StorageProblem::Other(_)))
+            && self.get(path, data.len() as u64).await.is_ok_and(|stored| stored[..] == data[..])
+        {
+            return Ok(());
+        }
+        result
+    }
+
+    async fn upload(&self, path: &str, data: &Bytes) -> Result<()> {
         let path = &self.path(path)?;
-        let put = || async {
+        let send = || async {
             let store = self.checksumming.get().unwrap_or(&self.store);
             store.put(path, data.clone().into()).await.map(drop).map_err(classify)
         };
+        let put = || hedged(patience(data.len()), send);
         match self.retry(put).await {
             Err(StorageProblem::ChecksumRequired) => {
                 self.send_checksums()?;
@@ -90,7 +104,7 @@ impl Bucket {
     pub(super) async fn get(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         let path = &self.path(path)?;
         self.retry(|| async {
-            let object = self.store.get(path).await.map_err(classify)?;
+            let object = hedged(patience(0), || self.store.get(path)).await.map_err(classify)?;
             let mut data = Vec::with_capacity(object.meta.size.min(max_bytes) as usize);
             let mut body = object.into_stream();
             while let Some(part) = body.try_next().await.map_err(classify)? {
