@@ -19,7 +19,7 @@ use crate::output::terminal::Terminal;
 const POINT_LINE_INTERVAL: Duration = Duration::from_secs(60);
 const BASE_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until Ctrl-C or SIGTERM.
+/// Runs until Ctrl-C or SIGTERM, and then stores a last point.
 pub(super) async fn run(
     cluster: &ClusterOptions,
     storage: &Storage,
@@ -40,17 +40,18 @@ pub(super) async fn run(
             if is_json { document(&event).map(|it| it.to_string()) } else { lines.of(&event) };
         line.into_iter().for_each(|line| Terminal::print(&format!("{line}\n")));
     };
-    let work = Box::pin(archive::follow(connect()?, &reconnect, storage, options, &report));
+    let stop = async || {
+        shutdown.recv().await;
+        terminal.eprintln("stopping");
+    };
+    let work = Box::pin(archive::follow(connect()?, &reconnect, storage, options, &report, stop));
     let kept = match (options.retention.keep_days, options.retention.keep_last) {
         (Some(1..), _) => "",
         (_, Some(1..)) => "; --keep-last counts ordinary backups, so schedule those too",
         _ => "; without --keep-days, all restore points are kept",
     };
     terminal.eprintln(&format!("archiving to {} until interrupted{kept}", storage.location()));
-    tokio::select! {
-        ended = work => match ended? {},
-        _ = shutdown.recv() => Ok(()),
-    }
+    Ok(work.await?)
 }
 
 fn document(event: &Event) -> Option<Value> {

@@ -42,6 +42,13 @@ pub enum Error {
         /// The nearest points that do not need the file.
         advice: String,
     },
+    /// The archiver was stopped, and could not store the writes after this time.
+    #[error(
+        "stopped without a last restore point, so the period after {0} cannot be restored; start \
+         the archiver again while the cluster runs: its next point has all writes, but the moments \
+         in between are lost"
+    )]
+    Unarchived(String),
     /// A restore point cannot be rebuilt on the local disk.
     #[error(
         "cannot rebuild the restore point: {0}; nothing was restored; check --scratch-dir, or \

@@ -119,6 +119,19 @@ fn a_lost_log_is_reported_as_a_gap_between_two_good_points() -> anyhow::Result<(
     })
 }
 
+#[test]
+fn a_stopped_archiver_stores_the_last_writes() -> anyhow::Result<()> {
+    scenario(async {
+        let archive = Archive::new()?;
+        let cluster = LocalCluster::start(Options::shards(2)).await?;
+        let archiver = archive.follow(&cluster)?;
+        archiver.next_point(&cluster).await?;
+        set_all(&cluster, 0, "last").await?;
+        let last = archiver.stop().await?.pop().context("no point")?;
+        require_point(&archive, &cluster, &last.id, "last").await
+    })
+}
+
 /// Checks that all keys have this value in a point, by restoring it over the cluster's data.
 async fn require_point(
     archive: &Archive,

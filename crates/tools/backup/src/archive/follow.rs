@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use self::chain::Cut;
 use self::writer::Writer;
 use super::catalog::Archive;
+use super::moment::format_time;
 use super::names::PointName;
 use super::prune::prune_one;
 use super::timeline::MAX_DISTANCE_MS;
@@ -41,6 +42,8 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Failures are reported once they have lasted for this long, which a failover does not.
 const QUIET_FAILURE: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the last point may take. Kubernetes kills a pod 30 seconds after SIGTERM.
+const MAX_STOP_TIME: Duration = Duration::from_secs(20);
 
 /// The settings of an archiver.
 #[derive(Clone, Debug)]
@@ -93,19 +96,26 @@ pub enum Event {
     Warning(String),
 }
 
-/// Archives the cluster until the future is dropped, which is safe at any time. After failures, it
-/// calls `reconnect` for a client with current credentials.
+/// Archives the cluster until `stop_request` returns, and then stores a last point, unless it
+/// returns again. Dropping the future is safe at any time. After failures, this calls `reconnect`
+/// for a client with current credentials.
 ///
 /// # Errors
-/// At the start, the cluster, the storage or the key is misconfigured. Outages are waited out.
+/// At the start, the cluster, the storage or the key is misconfigured. At the end, the last point
+/// was not stored in time. Other outages are waited out.
 pub async fn follow(
     cluster: Cluster,
     reconnect: &dyn Fn() -> Option<Cluster>,
     storage: &Storage,
     options: &FollowOptions,
     report: &dyn Fn(Event),
-) -> Result<Infallible, Error> {
-    storage.prepare().await?;
+    mut stop_request: impl AsyncFnMut(),
+) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        prepared = storage.prepare() => prepared?,
+        () = stop_request() => return Err(unarchived(0)),
+    }
     let max_pause_ms = u64::try_from(options.max_pause.as_millis()).unwrap_or(u64::MAX);
     let request = CutRequest { barrier: SnapshotRequest { max_pause_ms }, ..CutRequest::default() };
     let archiver = Archiver {
@@ -119,16 +129,28 @@ pub async fn follow(
         newest_cut: RefCell::default(),
         writer: RefCell::default(),
         cut_closed: Notify::new(),
+        cut_wanted: Notify::new(),
+        restorable_cut: Cell::new(0),
     };
     let (sender, receiver) = mpsc::channel(MAX_WAITING_CUTS);
     let bases = (0..MAX_CONCURRENT_BASES).map(|_| Box::pin(archiver.copy_bases()));
-    tokio::select! {
+    let ended = tokio::select! {
         biased;
+        stopped = Box::pin(archiver.stop(stop_request)) => return stopped,
         ended = Box::pin(cuts::take_all(&archiver, reconnect, sender)) => ended,
         ended = Box::pin(archiver.publish_all(receiver)) => ended,
         (ended, ..) = select_all(bases) => ended,
         never = Box::pin(archiver.maintain()) => match never {},
-    }
+    };
+    ended.map(|never| match never {})
+}
+
+/// The error for a stop without a last point. `restorable_ms` is 0 if it is unknown.
+fn unarchived(restorable_ms: u64) -> Error {
+    Error::Unarchived(match restorable_ms {
+        0 => "the newest point in `ringkv backup list`".to_owned(),
+        unix_ms => format_time(unix_ms),
+    })
 }
 
 struct Archiver<'a> {
@@ -145,6 +167,10 @@ struct Archiver<'a> {
     newest_cut: RefCell<Option<Cut>>,
     writer: RefCell<Option<Rc<Writer<'a>>>>,
     cut_closed: Notify,
+    /// Brings the next cut forward.
+    cut_wanted: Notify,
+    /// The number of the newest cut whose state can be restored.
+    restorable_cut: Cell<u64>,
 }
 
 /// Consecutive failures of one task.
@@ -191,6 +217,25 @@ impl<'a> Archiver<'a> {
                 Err(error) => self.back_off(&mut failures, error).await?,
             }
         }
+    }
+
+    /// Waits for a request to stop, and then until a cut after that request can be restored.
+    async fn stop(&self, mut request: impl AsyncFnMut()) -> Result<(), Error> {
+        request().await;
+        let n_cuts = self.n_cuts.get();
+        self.cut_wanted.notify_one();
+        let stored = async {
+            while self.restorable_cut.get() <= n_cuts {
+                self.cut_closed.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stored => return Ok(()),
+            () = request() => {}
+            () = sleep(MAX_STOP_TIME) => {}
+        }
+        Err(unarchived(self.request.borrow().restorable_ms))
     }
 
     async fn publish_all(&self, mut cuts: mpsc::Receiver<Cut>) -> Result<Infallible, Error> {
@@ -251,7 +296,11 @@ impl<'a> Archiver<'a> {
             let gap_after = previous.filter(|_| follows_gap);
             (self.report)(Event::Point { id, n_bytes, flushed, gap_after });
         }
-        self.request.borrow_mut().restorable_ms = writer.chain.borrow().restorable_ms;
+        let restorable_ms = writer.chain.borrow().restorable_ms;
+        self.request.borrow_mut().restorable_ms = restorable_ms;
+        if restorable_ms == cut.id.unix_ms() {
+            self.restorable_cut.set(cut.number);
+        }
         Ok(())
     }
 

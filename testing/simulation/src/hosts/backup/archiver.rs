@@ -138,8 +138,16 @@ impl Archiver<'_> {
         let reconnect = || Some(self.connect());
         let report = |event: Event| self.on_event(&event, on_point);
         loop {
-            let Err(error) =
-                archive::follow(self.connect(), &reconnect, &self.storage, &options, &report).await;
+            let never = async || std::future::pending::<()>().await;
+            let work = archive::follow(
+                self.connect(),
+                &reconnect,
+                &self.storage,
+                &options,
+                &report,
+                never,
+            );
+            let error = work.await.expect_err("nothing stops the archiver");
             self.client.log(&format!("archiver exits: {error}"));
             match error {
                 Error::Cluster(bulk::Error::Unreachable { .. } | bulk::Error::Refused(_)) => {

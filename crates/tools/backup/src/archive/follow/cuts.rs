@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bulk::{Cluster, Progress};
 use shard_api::{ClusterCut, Problem, ShardSnapshot};
 use tokio::sync::mpsc::Sender;
-use tokio::time::{Duration, Instant, sleep_until};
+use tokio::time::{Duration, Instant, sleep_until, timeout_at};
 
 use super::chain::{Cut, ShardCut};
 use super::{Archiver, Event, Failures};
@@ -23,6 +23,8 @@ const CUTS_PER_WARNING: usize = 12;
 /// The cluster knows to within this time when it was last archived. A successor on its volumes can
 /// thus tell its own past from the points of a twin.
 const HORIZON_MS: u64 = 60_000;
+/// The least time before a cut that is brought forward. Shards allow one a second.
+const MIN_REST: Duration = Duration::from_millis(1_100);
 
 pub(super) async fn take_all(
     archiver: &Archiver<'_>,
@@ -46,7 +48,9 @@ pub(super) async fn take_all(
                 let _ = queue.try_send(taken.0.clone());
                 archiver.newest_cut.replace(Some(taken.0.clone()));
                 previous = Some(taken);
-                sleep_until(started + archiver.options.interval).await;
+                let due = started + archiver.options.interval;
+                sleep_until(due.min(Instant::now() + MIN_REST)).await;
+                let _ = timeout_at(due, archiver.cut_wanted.notified()).await;
             }
             Err(error) if archiver.n_cuts.get() == 1 && !may_pass(&error) => return Err(error),
             Err(error) => {
