@@ -132,6 +132,26 @@ fn a_stopped_archiver_stores_the_last_writes() -> anyhow::Result<()> {
     })
 }
 
+#[test]
+fn the_archiver_takes_new_bases_after_it_has_reread_a_damaged_segment() -> anyhow::Result<()> {
+    scenario(async {
+        let archive = Archive::new()?;
+        let cluster = LocalCluster::start(Options::shards(1)).await?;
+        set_all(&cluster, 0, "kept").await?;
+        let archiver = archive.follow(&cluster)?;
+        archiver.next_point(&cluster).await?;
+        archiver.stop().await?;
+        let segment = archive.segments().await?.into_iter().min().context("no segment")?;
+        fs::write(&segment, flip_a_bit(&fs::read(&segment)?, &mut Random::new(1))?)?;
+
+        let archiver = archive.follow(&cluster)?;
+        archiver.next_event("base").await?;
+        let point = archiver.next_point(&cluster).await?;
+        archiver.stop().await?;
+        require_point(&archive, &cluster, &point.id, "kept").await
+    })
+}
+
 /// Checks that all keys have this value in a point, by restoring it over the cluster's data.
 async fn require_point(
     archive: &Archive,

@@ -142,7 +142,7 @@ impl<'a> Archive<'a> {
     }
 
     /// Adds advice to the error for a file that points need from this Unix time on.
-    fn explain(&self, error: Error, needed_ms: u64) -> Error {
+    pub(super) fn explain(&self, error: Error, needed_ms: u64) -> Error {
         let problem = match error {
             Error::Unusable { path, defect: Defect::Missing } => format!("{path} is missing"),
             Error::Unusable { path, defect: Defect::Corrupt(reason) } => {

@@ -1,8 +1,9 @@
 //! Shell. The archiver. One task takes [`cuts`], another has the [`writer`] store the logs up to
-//! each cut and publish its point, others copy bases, and the last checks and prunes the archive.
+//! each cut and publish its point, others copy bases, and the last does the [`maintenance`].
 
 mod chain;
 mod cuts;
+mod maintenance;
 mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -14,17 +15,14 @@ use bulk::Cluster;
 use futures_util::future::select_all;
 use ring::DatabaseSet;
 use shard_api::{CutRequest, SnapshotId, SnapshotRequest};
-use shell::clock::{Clock as _, SystemClock};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
 
 use self::chain::Cut;
 use self::writer::Writer;
-use super::catalog::Archive;
 use super::moment::format_time;
 use super::names::PointName;
-use super::prune::prune_one;
 use super::timeline::MAX_DISTANCE_MS;
 use crate::crypto::Key;
 use crate::error::{Defect, Error, StorageProblem};
@@ -38,7 +36,6 @@ pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_WAITING_CUTS: usize = 4_096;
 const MAX_CONCURRENT_BASES: usize = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Failures are reported once they have lasted for this long, which a failover does not.
 const QUIET_FAILURE: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -140,7 +137,7 @@ pub async fn follow(
         ended = Box::pin(cuts::take_all(&archiver, reconnect, sender)) => ended,
         ended = Box::pin(archiver.publish_all(receiver)) => ended,
         (ended, ..) = select_all(bases) => ended,
-        never = Box::pin(archiver.maintain()) => match never {},
+        never = Box::pin(maintenance::run(&archiver)) => match never {},
     };
     ended.map(|never| match never {})
 }
@@ -327,30 +324,5 @@ impl<'a> Archiver<'a> {
                 }
             }
         }
-    }
-
-    async fn maintain(&self) -> Infallible {
-        loop {
-            self.cut_closed.notified().await;
-            let Some(writer) = self.writer() else { continue };
-            let Some(newest) = writer.stored.get() else { continue };
-            match self.check_and_prune(&writer, newest).await {
-                Ok(0) => {}
-                Ok(n_points) => (self.report)(Event::Pruned(n_points)),
-                Err(error @ Error::BrokenArchive { .. }) => writer.damage.set(Some(error)),
-                Err(error) => self.warn(format!("old restore points were not pruned: {error}")),
-            }
-            drop(writer);
-            sleep(MAINTENANCE_INTERVAL).await;
-        }
-    }
-
-    /// Prunes only if the newest point has all its files.
-    async fn check_and_prune(&self, writer: &Writer<'_>, newest: PointName) -> Result<u64, Error> {
-        let archive = Archive::open(self.storage, writer.path.clone(), newest.since_ms).await?;
-        archive.recipe(newest.id, self.options.key.as_ref()).await?;
-        // One clock that has jumped ahead, the router's or this machine's, must not expire all.
-        let now_ms = newest.unix_ms().min(SystemClock::new().unix_ms());
-        prune_one(self.storage, archive.path, self.options.retention, now_ms, false).await
     }
 }

@@ -16,7 +16,7 @@ use crate::archive::point::RestorePoint;
 use crate::archive::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
 use crate::create::random;
 use crate::crypto::{Cipher, Hex256, Key};
-use crate::error::Error;
+use crate::error::{Defect, Error};
 use crate::layout::BackupId;
 use crate::manifest::{Encryption, seal};
 use crate::storage::Storage;
@@ -82,6 +82,18 @@ impl<'a> Writer<'a> {
             (None, Some(name)) => peek(self.storage, &self.path, name).await.map(drop),
             (None, None) => Ok(()),
         }
+    }
+
+    /// Reads a stored segment, and compares its checksum.
+    pub(super) async fn reread(&self, segment: Segment) -> Result<(), Error> {
+        let is_large = segment.bytes > MAX_ORDINARY_PAGE_BYTES as u64;
+        let _permit = if is_large { Some(self.large_base_page.lock().await) } else { None };
+        let path = self.path.segment(segment.id);
+        let file = self.storage.get(&path, segment.bytes).await?;
+        if shell::blocking::run(move || Hex256::sha256(&file)).await? == segment.sha256 {
+            return Ok(());
+        }
+        Err(self.storage.unusable(&path, Defect::corrupt("its checksum does not match")))
     }
 
     /// Stores all logs up to `cut`. After a failure, another call continues with the rest.
