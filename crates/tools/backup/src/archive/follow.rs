@@ -315,6 +315,9 @@ impl<'a> Archiver<'a> {
                 Ok((segment, next)) => {
                     failures = Failures::default();
                     writer.chain.borrow_mut().on_base_page(&task, segment, next, self.n_cuts.get());
+                    if writer.chain.borrow().awaits_cut() {
+                        self.cut_wanted.notify_one();
+                    }
                     let share = next.map_or(1.0, |next| next.0 as f64 / u128::MAX as f64);
                     (self.report)(Event::Base { shard: task.shard, share });
                 }

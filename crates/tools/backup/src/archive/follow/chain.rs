@@ -257,6 +257,13 @@ impl Chain {
         }
     }
 
+    /// Whether points have stopped for lack of a base, and now need only another cut.
+    pub(super) fn awaits_cut(&self) -> bool {
+        let mut lacking = self.tracks.values().filter(|track| track.base.is_none()).peekable();
+        lacking.peek().is_some()
+            && lacking.all(|it| matches!(it.draft, Some(Draft { step: Step::Stored(_), .. })))
+    }
+
     pub(super) fn on_base_page_failed(&mut self, task: &BaseTask) {
         if let Some(draft) = self.draft_of(task) {
             draft.unseen.remove(&task.query.marker.0);

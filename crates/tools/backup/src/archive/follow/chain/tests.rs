@@ -170,8 +170,11 @@ fn a_joining_shard_needs_a_base_even_if_it_has_had_one() {
     fixture.cut(3, WRITES).unwrap();
     fixture.shards.push("b");
     assert_eq!(fixture.cut(4, WRITES), None);
+    assert!(!fixture.chain.awaits_cut());
     assert_eq!(fixture.copy_bases(4), ["b"]);
+    assert!(fixture.chain.awaits_cut());
     assert!(!fixture.cut(5, WRITES).unwrap().follows_gap);
+    assert!(!fixture.chain.awaits_cut());
     assert_eq!(fixture.replayed(), [1, 2, 3, 4, 5]);
 }
 
