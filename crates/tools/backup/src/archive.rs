@@ -6,6 +6,7 @@
 //! so the [`timeline`] of an archive follows from a listing.
 
 mod catalog;
+mod damage;
 mod follow;
 #[cfg(feature = "testing")]
 mod fuzzing;

@@ -204,6 +204,21 @@ async fn the_error_for_a_missing_or_damaged_file_names_the_nearest_good_points()
 }
 
 #[tokio::test]
+async fn verifying_reports_every_broken_period() {
+    let (dir, storage, _) = six_days().await;
+    let files = [2, 3, 6].map(|day| source().archive().segment(id(day * DAY_MS)));
+    for file in &files {
+        fs::remove_file(dir.path().join(file)).unwrap();
+    }
+    let error = verify(&storage, Selector::Latest, None, &Progress::new()).await.unwrap_err();
+    let text = error.to_string();
+    let (old, new) = text.split_once('\n').unwrap();
+    assert!(old.contains(&files[0]) && old.contains(&files[1]), "{text}");
+    assert!(old.ends_with(&format!("--id {} and --id {}", id(DAY_MS), id(4 * DAY_MS))), "{text}");
+    assert!(new.contains(&files[2]) && new.contains(&id(5 * DAY_MS).to_string()), "{text}");
+}
+
+#[tokio::test]
 async fn pruning_deletes_old_points_and_leftovers_but_no_foreign_file() {
     let (dir, storage, _) = six_days().await;
     let old = dir.path().join(source().archive().segment(id(DAY_MS)));

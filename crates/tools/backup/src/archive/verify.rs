@@ -7,6 +7,7 @@ use bulk::Progress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::catalog::{Archive, MAX_CONCURRENT_FILES, paths};
+use super::damage::{self, Fault};
 use super::names::{ArchivePath, PointName};
 use super::segment::Segment;
 use super::select::find;
@@ -30,7 +31,8 @@ pub struct Verified {
 /// Checks the point with the selected ID, if there is one, or else all points of all archives.
 ///
 /// # Errors
-/// A file is missing or damaged, the key is not that of the newest point, or the storage failed.
+/// Files are missing or damaged, in which case the error names every broken period. Or the key is
+/// not that of the newest point, or the storage failed.
 pub async fn verify(
     storage: &Storage,
     selector: Selector,
@@ -49,17 +51,35 @@ pub async fn verify(
         archives.push(Archive::open(storage, path, 0).await?);
     }
     let heads = archives.iter().filter_map(|it| Some((it, it.timeline.points().last()?.id)));
+    let mut broken = Vec::new();
     if let Some((archive, id)) = heads.max_by_key(|(_, id)| *id) {
-        archive.point(archive.restorable(id)?, key).await?;
+        match archive.restorable(id) {
+            Ok(name) => match archive.point(name, key).await {
+                // Damage is reported below, with any other.
+                Ok(_) | Err(Error::BrokenArchive { .. }) => {}
+                Err(error) => return Err(error),
+            },
+            Err(error) => broken.push(error.to_string()),
+        }
     }
-    stream::iter(&archives).then(|it| verify_archive(it, key, progress)).try_collect().await
+    let mut all = Vec::new();
+    for archive in &archives {
+        let (verified, faults) = verify_archive(archive, key, progress).await?;
+        broken.extend(damage::describe(&archive.timeline, &faults));
+        all.push(verified);
+    }
+    if broken.is_empty() {
+        return Ok(all);
+    }
+    let advice = "restore only points outside the broken periods".to_owned();
+    Err(Error::BrokenArchive { problem: broken.join("\n"), advice })
 }
 
 async fn verify_archive(
     archive: &Archive<'_>,
     key: Option<&Key>,
     progress: &Progress,
-) -> Result<Verified, Error> {
+) -> Result<(Verified, Vec<Fault>), Error> {
     let timeline = &archive.timeline;
     if let n_gaps @ 1.. = timeline.intervals().len().saturating_sub(1) {
         progress.warn(format!("gaps in {}: {n_gaps}; see `ringkv backup list`", archive.path));
@@ -71,6 +91,7 @@ async fn verify_archive(
         .map(|name| async move { (name.id, read_new(archive, *name, needed, key, progress).await) })
         .buffered(MAX_CONCURRENT_FILES);
     let mut verified = Verified { path: archive.path.clone(), n_points: 0, n_bytes: 0 };
+    let mut faults = Vec::new();
     while let Some((id, result)) = checks.next().await {
         progress.advance(1);
         match result {
@@ -80,26 +101,46 @@ async fn verify_archive(
             }) => progress.warn(
                 "skipped older points whose encryption differs; to verify one, pass its --id",
             ),
+            Err(Error::BrokenArchive { problem, .. }) => {
+                faults.push(Fault { needed_ms: id.unix_ms(), problem });
+            }
             result => {
-                verified.n_bytes += result?;
+                let (n_bytes, found) = result?;
+                faults.extend(found);
+                verified.n_bytes += n_bytes;
                 verified.n_points += u64::from(timeline.is_restorable(id));
             }
         }
     }
-    Ok(verified)
+    Ok((verified, faults))
 }
 
-/// Reads a manifest, and those of its new segments that are needed.
+/// Reads a manifest, and those of its new segments that are needed. Returns the stored size of the
+/// good segments, and the faults of the others.
 async fn read_new(
     archive: &Archive<'_>,
     name: PointName,
     needed: &Periods,
     key: Option<&Key>,
     progress: &Progress,
-) -> Result<u64, Error> {
+) -> Result<(u64, Vec<Fault>), Error> {
+    let needed_ms = name.unix_ms();
     let (point, cipher) = archive.point(name, key).await?;
     let segments = point.segments().filter(|segment| needed.contains(segment.id.unix_ms()));
-    read(archive, segments.map(|it| (name.unix_ms(), it)), cipher.as_ref(), progress).await
+    let mut reads = pin!(archive.read_all(segments.map(|it| (needed_ms, it)), cipher.as_ref()));
+    let mut n_bytes = 0;
+    let mut faults = Vec::new();
+    while let Some(result) = reads.next().await {
+        match result {
+            Ok(loaded) => {
+                progress.add(0, loaded.segment.raw_bytes);
+                n_bytes += loaded.segment.bytes;
+            }
+            Err(Error::BrokenArchive { problem, .. }) => faults.push(Fault { needed_ms, problem }),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((n_bytes, faults))
 }
 
 /// Returns the stored size of the segments.
