@@ -10,6 +10,7 @@ mod damage;
 mod follow;
 #[cfg(feature = "testing")]
 mod fuzzing;
+mod incomplete;
 mod moment;
 mod names;
 mod point;

@@ -36,8 +36,8 @@ fn a_bad_segment_fails_the_restore_before_any_write_and_names_a_good_point() -> 
         let advice = format!("the nearest good point is --id {}", good.id);
 
         let target = LocalCluster::start(Options::shards(1)).await?;
-        let require_detection = async |fault: &str| {
-            for command in [verify(archive.path()), archive.restore(&target).arg("--at=latest")] {
+        let require_detection = async |fault: &str, selection: &str| {
+            for command in [verify(archive.path()), archive.restore(&target).arg(selection)] {
                 require_failure(command, &[fault, &name, &advice]).await?;
             }
             ensure!(entries(archive.scratch.path()).is_empty(), "the scratch files remain");
@@ -46,13 +46,15 @@ fn a_bad_segment_fails_the_restore_before_any_write_and_names_a_good_point() -> 
         let intact = fs::read(&segment)?;
         for damaged in [flip_a_bit(&intact, &mut Random::new(1))?, intact[1..].to_vec()] {
             fs::write(&segment, damaged)?;
-            require_detection("damaged").await?;
+            require_detection("damaged", "--at=latest").await?;
         }
         fs::remove_file(&segment)?;
-        require_detection("missing").await?;
+        require_detection("missing", &format!("--id={}", next.id)).await?;
 
         verify(archive.path()).args(["--id", &good.id]).json().await?;
-        archive.restore(&target).args(["--id", &good.id]).json().await?;
+        let restored = archive.restore(&target).arg("--at=latest").json().await?;
+        let has_warned = restored["warnings"].to_string().contains("are missing");
+        ensure!(restored["id"] == good.id && has_warned, "{restored}");
         require_all(&target, 0, "good").await
     })
 }

@@ -6,6 +6,7 @@ use shell::clock::{Clock as _, SystemClock};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::catalog::{Archive, newest, paths, peek};
+use super::incomplete::newest_complete;
 use super::moment::{Moment, format_time};
 use super::names::{ArchivePath, PointName};
 use super::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS};
@@ -186,11 +187,22 @@ impl<'a> Search<'a, '_> {
     }
 
     async fn latest(&self) -> Result<Option<Selected<'a>>, Error> {
-        if self.heads.last().map(|(_, point)| point.id) <= self.newest_backup().await? {
+        let backup = self.newest_backup().await?;
+        if self.heads.last().map(|(_, point)| point.id) <= backup {
             return Ok(None);
         }
         let (path, point) = self.newest_head().await?;
-        Ok(Some((self.open(path).await?, point.id)))
+        let archive = self.open(path).await?;
+        let id = newest_complete(&archive, *point).await?;
+        if id != point.id {
+            self.progress.warn(format!(
+                "files of the newest point, {}, are missing, so the writes after {} are not \
+                 restored; if the location is a replica, those files may still arrive",
+                point.id,
+                format_time(backup.map_or(id, |backup| backup.max(id)).unix_ms())
+            ));
+        }
+        Ok((Some(id) > backup).then_some((archive, id)))
     }
 
     /// The archive with the newest point, if that passes the checks of lineage for a latest backup.

@@ -13,6 +13,8 @@ use shard_api::SnapshotId;
 use store::MetaKey;
 use tempfile::TempDir;
 
+use super::catalog::Archive;
+use super::incomplete::newest_complete;
 use super::names::PointName;
 use super::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
 use super::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
@@ -216,6 +218,19 @@ async fn verifying_reports_every_broken_period() {
     assert!(old.contains(&files[0]) && old.contains(&files[1]), "{text}");
     assert!(old.ends_with(&format!("--id {} and --id {}", id(DAY_MS), id(4 * DAY_MS))), "{text}");
     assert!(new.contains(&files[2]) && new.contains(&id(5 * DAY_MS).to_string()), "{text}");
+}
+
+#[tokio::test]
+async fn the_latest_point_goes_back_only_over_an_incomplete_end() {
+    let (dir, storage, points) = six_days().await;
+    let archive = Archive::open(&storage, source().archive(), 0).await.unwrap();
+    // The point of day 4 is intact, but too old to be chosen.
+    for (missing_day, chosen_day) in [(1, 6), (6, 5), (5, 6)] {
+        let file = source().archive().segment(id(missing_day * DAY_MS));
+        fs::remove_file(dir.path().join(file)).unwrap();
+        let chosen = newest_complete(&archive, points[5].name).await.unwrap();
+        assert_eq!(chosen, id(chosen_day * DAY_MS));
+    }
 }
 
 #[tokio::test]
