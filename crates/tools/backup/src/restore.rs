@@ -2,6 +2,7 @@
 
 mod adopt;
 mod check;
+mod compare;
 mod target;
 
 use std::cell::{Cell, RefCell};

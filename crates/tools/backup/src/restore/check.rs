@@ -1,14 +1,14 @@
 //! Shell. Compares a cluster with a backup: its colocation before a restore, and its keys after.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bulk::{Cluster, Digest, Progress, Write};
-use rdb::Part;
 use resp::{Command, Value};
 use ring::DatabaseSet;
 
+use super::compare::{Differences, Expected, Piece};
 use super::{RestoreOptions, Run};
 use crate::error::Error;
 use crate::policy::is_sharp_drop;
@@ -19,6 +19,8 @@ const MAX_CLOCK_SKEW_MS: u64 = 30_000;
 const MAX_COMPARISON_RESTARTS: u32 = 3;
 /// A shard serves nobody else while it looks up the keys of one command.
 const MAX_LOOKUP_KEYS: usize = 64;
+/// A request that compares values ends at this size, which every router accepts.
+const MAX_PROBE_BYTES: usize = 256 << 10;
 
 /// How many of a backup's keys a database should have, and how many of those it has.
 #[derive(Default)]
@@ -96,12 +98,78 @@ impl Run<'_> {
     /// Looks up every selected key in a cluster that is in use, and returns their number. Clients
     /// may change any value and delete some keys, so only the loss of most of a database fails.
     pub(super) async fn check_presence(&self) -> Result<u64, Error> {
-        let counts = RefCell::default();
-        let look_up = async |batch: &[Write]| self.look_up(batch, &counts).await;
+        let has_kept_keys = self.written.get().skipped_existing > 0;
+        let counts = self.survey(has_kept_keys).await?;
+        self.judge_presence(counts)
+    }
+
+    /// Counts the selected keys by database. With `compares_values`, warns of those that differ.
+    async fn survey(&self, compares_values: bool) -> Result<BTreeMap<u8, Presence>, Error> {
+        let counts = RefCell::new(BTreeMap::new());
+        let differences = RefCell::new(Differences::default());
+        let look_up = async |batch: &[Write]| {
+            if compares_values {
+                Box::pin(self.compare(batch, &differences)).await?;
+            }
+            self.look_up(batch, &counts).await
+        };
         let read = async |rdb, ()| self.for_each_batch(rdb, &look_up).await;
         self.backup.for_each_chunk("comparing", self.progress, |(), _| {}, (), read).await?;
+        let warning = differences.into_inner().warning(self.source().id, &self.options.databases);
+        if let Some(warning) = warning {
+            self.progress.warn(warning);
+        }
+        Ok(counts.into_inner())
+    }
+
+    async fn compare(
+        &self,
+        batch: &[Write],
+        differences: &RefCell<Differences>,
+    ) -> Result<(), Error> {
+        let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
+        let pieces = Vec::from_iter(batch.iter().filter_map(Piece::of));
+        let mut probes = BTreeMap::<u8, Vec<(usize, (Command, Expected))>>::new();
+        for (index, piece) in pieces.iter().enumerate() {
+            if let Ok(database) = u8::try_from(piece.entry.database) {
+                let numbered = piece.probes(end_ms).into_iter().map(|probe| (index, probe));
+                probes.entry(database).or_default().extend(numbered);
+            }
+        }
+        let mut differing = BTreeSet::<usize>::new();
+        for (database, probes) in probes {
+            let mut probes = probes.into_iter().peekable();
+            while probes.peek().is_some() {
+                let mut commands = Vec::new();
+                let mut expectations = Vec::new();
+                let mut n_bytes = 0;
+                while n_bytes < MAX_PROBE_BYTES
+                    && let Some((index, (command, expected))) = probes.next()
+                {
+                    n_bytes += command.raw().len();
+                    commands.push(command);
+                    expectations.push((index, expected));
+                }
+                // The keys have been restored, so a report that fails must not fail the restore.
+                let replies = self.cluster.pipeline(database, &commands).await;
+                let replies = replies.unwrap_or_else(|error| {
+                    self.progress.warn(format!("not all values could be compared: {error}"));
+                    Vec::new()
+                });
+                for ((index, expected), reply) in expectations.into_iter().zip(replies) {
+                    differing.extend((!expected.matches(&reply)).then_some(index));
+                }
+            }
+        }
+        for (index, piece) in pieces.into_iter().enumerate() {
+            differences.borrow_mut().add(piece, differing.contains(&index));
+        }
+        Ok(())
+    }
+
+    fn judge_presence(&self, counts: BTreeMap<u8, Presence>) -> Result<u64, Error> {
         let mut total = Presence::default();
-        for (database, Presence { expected, found }) in counts.into_inner() {
+        for (database, Presence { expected, found }) in counts {
             if is_sharp_drop(expected, found) {
                 let id = self.source().id.to_string();
                 let missing = expected - found;
@@ -132,14 +200,12 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
         let mut keys = BTreeMap::<u8, Vec<&[u8]>>::new();
-        for write in batch {
-            if let Write::Insert(entry)
-            | Write::Reset(entry)
-            | Write::Part { part: Part { entry, is_last: true, .. }, .. } = write
-                && entry.end_ms().is_none_or(|expiry_ms| expiry_ms > end_ms)
-                && let Ok(database) = u8::try_from(entry.database)
+        for piece in batch.iter().filter_map(Piece::of) {
+            if piece.is_last
+                && piece.outlasts(end_ms)
+                && let Ok(database) = u8::try_from(piece.entry.database)
             {
-                keys.entry(database).or_default().push(&entry.key);
+                keys.entry(database).or_default().push(&piece.entry.key);
             }
         }
         for (database, keys) in keys {

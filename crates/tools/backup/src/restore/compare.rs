@@ -1,0 +1,268 @@
+//! Pure. Compares live keys with a backup through read commands, and names those that differ.
+//!
+//! Each command asks only for what the backup has, so a key that has grown costs no more.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bulk::{DatabaseMap, Write, escape_key};
+use bytes::Bytes;
+use rdb::{Entry, StreamItem, Value};
+use resp::{Command, Value as Reply};
+
+use crate::layout::BackupId;
+
+/// The warning names this many keys.
+const MAX_NAMED_KEYS: usize = 50;
+/// A shard serves nobody else while it looks up the elements of one command.
+const MAX_PROBED_ELEMENTS: usize = 256;
+/// Of a longer string, only the length and this prefix are compared.
+const MAX_PROBED_STRING_BYTES: usize = 4 << 20;
+
+/// A whole key of a backup, or a part of one.
+#[derive(Clone, Copy)]
+pub(super) struct Piece<'a> {
+    pub(super) entry: &'a Entry,
+    /// The number of elements in the earlier parts.
+    offset: u64,
+    pub(super) is_last: bool,
+}
+
+/// The reply of a key that equals the backup's.
+pub(super) enum Expected {
+    Count(u64),
+    /// All strings in the reply, however it nests them.
+    Strings(Vec<Bytes>),
+    Scores(Vec<f64>),
+    AllMembers,
+}
+
+impl<'a> Piece<'a> {
+    pub(super) fn of(write: &'a Write) -> Option<Self> {
+        match write {
+            Write::Insert(entry) | Write::Replace(entry) | Write::Reset(entry) => {
+                Some(Self { entry, offset: 0, is_last: true })
+            }
+            Write::Part { part, .. } => {
+                Some(Self { entry: &part.entry, offset: part.offset, is_last: part.is_last })
+            }
+            Write::Delete { .. } | Write::Script(_) => None,
+        }
+    }
+
+    /// Whether this is still alive at a Unix time in milliseconds.
+    pub(super) fn outlasts(self, end_ms: u64) -> bool {
+        self.entry.end_ms().is_none_or(|expiry_ms| expiry_ms > end_ms)
+    }
+
+    /// The commands that compare what outlasts `end_ms`, apart from TTLs and consumer groups.
+    pub(super) fn probes(self, end_ms: u64) -> Vec<(Command, Expected)> {
+        let mut probes = Vec::new();
+        if !self.outlasts(end_ms) {
+            return probes;
+        }
+        let mut ask = |name: &str, args: Vec<Bytes>, expected: Expected| {
+            let head = [name.as_bytes(), &self.entry.key[..]];
+            let words = Vec::from_iter(head.into_iter().chain(args.iter().map(|it| &it[..])));
+            probes.push((Command::new(&words), expected));
+        };
+        let length_command = match &self.entry.value {
+            Value::String(string) => {
+                if string.is_empty() || string.len() > MAX_PROBED_STRING_BYTES {
+                    ask("STRLEN", Vec::new(), Expected::Count(string.len() as u64));
+                }
+                // The end is inclusive, so a longer string returns one byte more.
+                let last = string.len().min(MAX_PROBED_STRING_BYTES);
+                let prefix = string.slice(..string.len().min(last + 1));
+                ask("GETRANGE", vec![text(0), text(last)], Expected::Strings(vec![prefix]));
+                None
+            }
+            Value::Hash(fields) => {
+                for fields in fields.chunks(MAX_PROBED_ELEMENTS) {
+                    let (names, values) = fields.iter().cloned().unzip();
+                    ask("HMGET", names, Expected::Strings(values));
+                }
+                Some("HLEN")
+            }
+            Value::ExpiringHash(fields) => {
+                let lasting = fields.iter().filter(|it| it.expiry_ms.is_none_or(|ms| ms > end_ms));
+                for fields in Vec::from_iter(lasting).chunks(MAX_PROBED_ELEMENTS) {
+                    let pairs = fields.iter().map(|it| (it.name.clone(), it.value.clone()));
+                    let (names, values) = pairs.unzip();
+                    ask("HMGET", names, Expected::Strings(values));
+                }
+                None
+            }
+            Value::List(elements) => {
+                let mut start = self.offset;
+                for elements in elements.chunks(MAX_PROBED_ELEMENTS) {
+                    let end = start.saturating_add(elements.len() as u64);
+                    let range = vec![text(start), text(end - 1)];
+                    ask("LRANGE", range, Expected::Strings(elements.to_vec()));
+                    start = end;
+                }
+                Some("LLEN")
+            }
+            Value::Set(members) => {
+                for members in members.chunks(MAX_PROBED_ELEMENTS) {
+                    ask("SMISMEMBER", members.to_vec(), Expected::AllMembers);
+                }
+                Some("SCARD")
+            }
+            Value::SortedSet(members) => {
+                for members in members.chunks(MAX_PROBED_ELEMENTS) {
+                    let (names, scores) = members.iter().cloned().unzip();
+                    ask("ZMSCORE", names, Expected::Scores(scores));
+                }
+                Some("ZCARD")
+            }
+            Value::Stream(items) => {
+                for (range, strings) in items.chunks(MAX_PROBED_ELEMENTS).filter_map(stream_range) {
+                    ask("XRANGE", range, Expected::Strings(strings));
+                }
+                // The metadata follows the last entry.
+                let end = items.iter().position(|it| matches!(it, StreamItem::Metadata { .. }));
+                if let Some(end) = end {
+                    let length = self.offset.saturating_add(end as u64);
+                    ask("XLEN", Vec::new(), Expected::Count(length));
+                }
+                None
+            }
+        };
+        if let Some(name) = length_command.filter(|_| self.is_last) {
+            let length = self.offset.saturating_add(self.entry.value.n_elements() as u64);
+            ask(name, Vec::new(), Expected::Count(length));
+        }
+        probes
+    }
+}
+
+fn text(value: impl std::fmt::Display) -> Bytes {
+    Bytes::from(value.to_string())
+}
+
+/// The arguments of an XRANGE for the entries among `items`, and the strings of its reply.
+fn stream_range(items: &[StreamItem]) -> Option<(Vec<Bytes>, Vec<Bytes>)> {
+    let mut ids = Vec::new();
+    let mut strings = Vec::new();
+    for item in items {
+        if let StreamItem::Entry { id, fields } = item {
+            ids.push(*id);
+            strings.push(text(id));
+            strings.extend(fields.iter().flat_map(|(name, value)| [name.clone(), value.clone()]));
+        }
+    }
+    Some((vec![text(ids.first()?), text(ids.last()?), text("COUNT"), text(ids.len())], strings))
+}
+
+impl Expected {
+    pub(super) fn matches(&self, reply: &Reply) -> bool {
+        match self {
+            Self::Count(count) => reply.as_integer() == i64::try_from(*count).ok(),
+            Self::Strings(strings) => leaves(reply).into_iter().eq(strings.iter().map(Some)),
+            Self::Scores(scores) => {
+                let found = leaves(reply).into_iter().map(parse_score);
+                found.eq(scores.iter().copied().map(Some))
+            }
+            Self::AllMembers => {
+                reply.as_slice().is_some_and(|all| all.iter().all(|it| it.as_integer() == Some(1)))
+            }
+        }
+    }
+}
+
+/// The strings of a reply in order, with `None` for anything else, such as an error.
+fn leaves(reply: &Reply) -> Vec<Option<&Bytes>> {
+    match reply.as_slice() {
+        Some(elements) => elements.iter().flat_map(leaves).collect(),
+        None => vec![reply.as_bytes()],
+    }
+}
+
+fn parse_score(string: Option<&Bytes>) -> Option<f64> {
+    std::str::from_utf8(string?).ok()?.parse().ok()
+}
+
+/// The keys that differ from a backup.
+#[derive(Default)]
+pub(super) struct Differences {
+    count: u64,
+    /// The size in the backup, the database and the escaped name of the largest.
+    largest: BTreeSet<(Reverse<usize>, u32, String)>,
+    /// For each key with further parts, its size so far and whether it differs.
+    unfinished: BTreeMap<(u32, Vec<u8>), (usize, bool)>,
+}
+
+impl Differences {
+    /// Records the result for a piece. Those of one key must come in order.
+    pub(super) fn add(&mut self, piece: Piece<'_>, differs: bool) {
+        let Entry { database, key, value, .. } = piece.entry;
+        let name = (*database, key.to_vec());
+        let earlier = self.unfinished.remove(&name).unwrap_or_default();
+        let n_bytes = earlier.0.saturating_add(value.n_bytes());
+        let differs = differs || earlier.1;
+        if !piece.is_last {
+            self.unfinished.insert(name, (n_bytes, differs));
+        } else if differs {
+            self.count += 1;
+            self.largest.insert((Reverse(n_bytes), *database, escape_key(key)));
+            if self.largest.len() > MAX_NAMED_KEYS {
+                self.largest.pop_last();
+            }
+        }
+    }
+
+    /// Names the keys and the ways to get their old values, unless none differs.
+    pub(super) fn warning(&self, id: BackupId, databases: &DatabaseMap) -> Option<String> {
+        let source = databases.source(self.largest.first()?.1)?;
+        let names = self.largest.iter().map(|(_, database, key)| format!("{key} (db {database})"));
+        let names = Vec::from_iter(names).join(", ");
+        let rest = match self.count - self.largest.len() as u64 {
+            0 => String::new(),
+            n_unnamed => format!(" and {n_unnamed} more"),
+        };
+        Some(format!(
+            "these keys differ from the backup and were left as they are, largest first: \
+             {names}{rest}; to get an old value, restore it into an empty database N with --id \
+             {id} --db {source}:N --only KEY; --overwrite would discard what clients have written"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(key: &str, n_bytes: usize) -> Entry {
+        let value = Value::String(vec![0; n_bytes].into());
+        Entry { database: 0, key: text(key), expiry_ms: None, value }
+    }
+
+    #[test]
+    fn the_largest_keys_are_named_once_and_the_others_are_counted() {
+        let id = BackupId::new(1, 1).unwrap();
+        let mut differences = Differences::default();
+        differences.add(Piece { entry: &entry("equal", 999), offset: 0, is_last: true }, false);
+        assert_eq!(differences.warning(id, &DatabaseMap::default()), None);
+
+        let part = entry("parts", MAX_NAMED_KEYS - 1);
+        differences.add(Piece { entry: &part, offset: 0, is_last: false }, true);
+        for size in 1..=MAX_NAMED_KEYS {
+            let entry = entry(&format!("k{size}"), size);
+            differences.add(Piece { entry: &entry, offset: 0, is_last: true }, true);
+        }
+        differences.add(Piece { entry: &part, offset: 1, is_last: true }, false);
+        let warning = differences.warning(id, &DatabaseMap::default()).unwrap();
+        assert!(warning.contains(r#"first: "parts" (db 0), "k50""#), "{warning}");
+        assert!(warning.contains(r#""k2" (db 0) and 1 more"#), "{warning}");
+    }
+
+    #[test]
+    fn a_long_string_is_compared_by_its_length_and_a_prefix() {
+        let entry = entry("long", 2 * MAX_PROBED_STRING_BYTES);
+        let probes = Piece { entry: &entry, offset: 0, is_last: true }.probes(0);
+        let prefix = Bytes::from(vec![0; MAX_PROBED_STRING_BYTES + 1]);
+        assert!(probes[0].1.matches(&Reply::Integer(2 * MAX_PROBED_STRING_BYTES as i64)));
+        assert!(probes[1].1.matches(&Reply::Bulk(Some(prefix))));
+    }
+}
