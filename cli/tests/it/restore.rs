@@ -3,7 +3,7 @@
 use axum::http::Method;
 use backup::archive::Scratch;
 use backup::{Error, Location, RestoreOptions, Restored, Selector, Storage, StorageOptions};
-use bulk::{Progress, Write};
+use bulk::{Marker, MarkerState, Operation, Progress, Write};
 use serde_json::Value;
 use testkit::TIMEOUT;
 
@@ -75,10 +75,25 @@ async fn a_restore_that_another_has_overtaken_sends_no_further_batch() {
 }
 
 #[tokio::test]
-async fn a_restore_that_a_client_has_disturbed_can_be_completed_without_losing_its_write() {
+async fn a_restore_that_a_client_has_disturbed_keeps_its_write_and_allows_backups() {
     let cluster = start(KEYS).await;
-    let error = restore_with(&cluster, || drop(cluster.send_commands("SET k1 new"))).await;
-    assert!(matches!(error, Err(Error::Mismatch { .. })), "{error:?}");
+    restore_with(&cluster, || drop(cluster.send_commands("MSET k1 new other 1"))).await.unwrap();
+    assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
+    assert_eq!(count_keys(&cluster), KEYS + 1);
+    cluster.run("backup backups");
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn an_interrupted_restore_blocks_backups_until_all_keys_are_restored() {
+    let cluster = Cluster::start("--nodes 1");
+    cluster.send_commands("MSET k1 v k2 v");
+    let created: Value = serde_json::from_str(&cluster.run("backup backups --json")).unwrap();
+    cluster.send_commands("FLUSHALL");
+    let source = created["id"].as_str().unwrap().to_owned();
+    let marker = Marker { operation: Operation::Restore, source, state: MarkerState::Running };
+    assert!(client(&cluster).set_marker(None, &marker).await.unwrap());
+    cluster.send_commands("SET k1 new");
     cluster.run("restore backups --only k1*");
     let refusal = client(&cluster).snapshot(std::time::Duration::from_secs(2)).await.unwrap_err();
     assert!(matches!(refusal, bulk::Error::RestoreUnfinished { .. }), "{refusal}");

@@ -65,7 +65,8 @@ pub enum Error {
     #[error(
         "the restored cluster differs from the backup: it has {found} keys, and should have \
          {expected} with the backup's values{remark}; if clients wrote to it, keep their writes \
-         by restoring with --id {id} --only '*', or restore into a new cluster"
+         by restoring with --id {id} --only '*', or restore into a new cluster; a cluster \
+         that was empty is not backed up until its restore has finished"
     )]
     Mismatch {
         /// The ID of the backup, followed by any `--db` options.

@@ -273,8 +273,7 @@ impl Run<'_> {
         self.load_libraries().await?;
         self.adopt_notifications(occupancy).await?;
         self.check_presence().await?;
-        // This also completes a restore that clients have disturbed. Its comparison can never
-        // succeed, so the cluster could otherwise not be backed up again without FLUSHALL.
+        // This also completes an unfinished restore, after which the cluster is backed up again.
         if !self.has_left_out_keys.get()
             && (self.options.databases.is_all() || self.has_marker(MarkerState::Running).await?)
         {
@@ -329,6 +328,8 @@ impl Run<'_> {
         let running = self.source().marker(MarkerState::Running);
         require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
         self.write_and_compare(Some(&running), MAX_PAUSE).await?;
+        // FLUSHALL during the comparison must not leave the record of a restore.
+        self.check_claim(Some(&running)).await?;
         require_claim(self.finish().await?)
     }
 

@@ -64,7 +64,8 @@ impl Run<'_> {
         colocation(self.cluster, sources, self.options, max_pause, self.progress).await
     }
 
-    /// Checks that the target databases have exactly the `expected` contents.
+    /// Checks that the target databases have exactly the `expected` contents, after all keys have
+    /// been written. A difference that clients can have caused gets only a warning.
     pub(super) async fn check_equality(
         &self,
         expected: &Digest,
@@ -73,8 +74,10 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let databases = self.options.databases.targets();
         let mut restarts = 0;
+        let mut is_closed;
         let found = loop {
             let snapshot = self.cluster.snapshot_for_restore(max_pause).await?;
+            is_closed = snapshot.info().restoring;
             let digest = snapshot.digest_of(databases, start_ms, self.progress).await;
             snapshot.close().await;
             match digest {
@@ -92,7 +95,25 @@ impl Run<'_> {
         }
         let id = self.source().to_string();
         let remark = self.cluster.eviction_remark(databases).await;
-        Err(Error::Mismatch { id, expected: expected.keys, found: found.keys, remark })
+        let may_evict = !remark.is_empty();
+        let mismatch = Error::Mismatch { id, expected: expected.keys, found: found.keys, remark };
+        if is_closed {
+            return Err(mismatch);
+        }
+        let counts = Box::pin(self.survey(true)).await?;
+        let is_incomplete = |it: &Presence| {
+            is_sharp_drop(it.expected, it.found) || may_evict && it.found < it.expected
+        };
+        if counts.values().any(is_incomplete) {
+            return Err(mismatch);
+        }
+        self.progress.warn(format!(
+            "every key was restored, but the cluster differs from the backup, as it does if \
+             clients write meanwhile: it has {} keys, and the backup has {}; for an exact copy, \
+             restore into a cluster without clients",
+            found.keys, expected.keys
+        ));
+        self.judge_presence(counts).map(drop)
     }
 
     /// Looks up every selected key in a cluster that is in use, and returns their number. Clients
