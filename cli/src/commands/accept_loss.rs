@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backup::archive::format_time;
 use clap::Args;
 use rebalance::{LostVolume, SurvivingReplica};
 use shard_api::Accepted;
@@ -13,6 +14,9 @@ use crate::failure::Failure;
 use crate::options::ClusterOptions;
 use crate::output::humanize;
 use crate::output::terminal::Terminal;
+
+/// How long to wait for the router's clock, before this machine's is used instead.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Recover a shard that has lost two of its three replicas, or all of its data
 #[derive(Debug, Args)]
@@ -53,12 +57,18 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
         let survivor = shard
             .and_then(|shard| shard.replication?.survivor)
             .filter(|survivor| survivor.has_data);
+        let mut advice = String::new();
         let Accepted {} = if let Some(survivor) = survivor {
             confirm(quorum_loss_warning(name, &survivor, SystemClock::new().unix_ms()))?;
             let request = AcceptLostReplicasRequest { name: name.clone(), host: survivor.host };
             client.post(ACCEPT_LOST_REPLICAS_PATH, &request).await?
         } else if let Some(lost) = lost {
             confirm(volume_loss_warning(&lost))?;
+            // Points are dated by the routers, and any before this time still has the shard's keys.
+            let cluster = client.bulk();
+            let time = tokio::time::timeout(CLOCK_TIMEOUT, cluster.now_ms()).await;
+            let now_ms = time.ok().and_then(Result::ok);
+            advice = restore_advice(name, now_ms.unwrap_or_else(|| SystemClock::new().unix_ms()));
             client.post("/accept-data-loss", &lost.shard).await?
         } else {
             return Err(Failure::other(format!(
@@ -66,8 +76,18 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
             )));
         };
         Terminal::print(&format!("loss accepted; `ringkv status` shows the recovery of {name}\n"));
+        Terminal::print(&advice);
         Ok(())
     })
+}
+
+fn restore_advice(shard: &str, now_ms: u64) -> String {
+    format!(
+        "Once it serves again, restore its keys from a continuous backup with:\n  \
+         ringkv restore LOCATION --shard {shard} --at {}\n\
+         For an ordinary backup, replace --at with the --id of the last one before the loss.\n",
+        format_time(now_ms)
+    )
 }
 
 fn volume_loss_warning(lost: &LostVolume) -> String {

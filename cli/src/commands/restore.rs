@@ -45,6 +45,9 @@ pub(crate) struct RestoreArgs {
     /// Restore only keys that match this glob pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     only: Vec<OsString>,
+    /// Restore only the keys that this shard held; a time in a gap then means the point before it
+    #[arg(long, value_name = "NAME")]
+    shard: Option<String>,
     /// Replace keys that exist in the cluster
     #[arg(long)]
     overwrite: bool,
@@ -74,18 +77,26 @@ Examples:
   ringkv restore /mnt/backups --db 0:5                       restore database 0 as database 5
   ringkv restore /mnt/backups --at '2026-03-14 14:02 UTC'    needs `ringkv backup --follow`
   ringkv restore /mnt/backups --before-flush --db 0 --only '*'
+  ringkv restore /mnt/backups --shard kv-1 --at '2026-03-14 14:02 UTC'
 
-Without --only or --overwrite, the target databases must be empty, and are compared with the backup
-at the end, so keep clients away until then. If a restore is interrupted, run it again. It never
-deletes keys, and skips those that have expired. `ringkv backup --help` explains the credentials.";
+Without --only, --shard or --overwrite, the target databases must be empty, and are compared with
+the backup at the end, so keep clients away until then. If a restore is interrupted, run it again.
+It never deletes keys, and skips those that have expired. `ringkv backup --help` explains the
+credentials.";
 
 impl RestoreArgs {
     fn options(&self) -> Result<RestoreOptions, Failure> {
         // /tmp is often in memory.
         let temporary = || std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into()).into();
         let directory = self.scratch_dir.clone().unwrap_or_else(temporary);
+        let at = match self.at {
+            // There are no points while a shard is lost.
+            Some(Moment::At(unix_ms)) if self.shard.is_some() => Some(Moment::Until(unix_ms)),
+            at => at,
+        };
         Ok(RestoreOptions {
-            moment: self.at.or(self.before_flush.then_some(Moment::BeforeFlush)),
+            moment: at.or(self.before_flush.then_some(Moment::BeforeFlush)),
+            shard: self.shard.clone(),
             scratch: Scratch { directory, cache: self.cache_dir.clone() },
             selector: self.id,
             key: self.key.read()?,

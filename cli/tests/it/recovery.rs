@@ -96,6 +96,24 @@ fn a_restore_names_the_keys_of_any_type_that_it_leaves_different() {
 }
 
 #[test]
+fn a_shard_is_restored_without_the_keys_of_the_others() {
+    let cluster = Cluster::start("--shards 2");
+    cluster.converged();
+    let pairs: String = (0..100).map(|n| format!("SET k{n} 1\r\n")).collect();
+    cluster.send_commands(pairs.trim_end());
+    run(&cluster, "backup saved");
+    cluster.send_commands("FLUSHALL\r\nSET session 1");
+    assert_fails(&cluster, "restore saved --shard kv-9", "choose one of kv-");
+    let written = ["kv-0", "kv-1"].map(|shard| {
+        let restored = run(&cluster, &format!("restore saved --shard {shard}"));
+        assert_eq!(restored["existing"], 0);
+        restored["written"].as_u64().unwrap()
+    });
+    assert!(!written.contains(&0) && written.iter().sum::<u64>() == 100, "{written:?}");
+    cluster.stop();
+}
+
+#[test]
 fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
     let cluster = Cluster::start("--nodes 1");
     assert_eq!(run(&cluster, "restore saved --if-exists")["no_backup"], true);

@@ -45,6 +45,7 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
         scratch: Scratch { directory: cluster.dir.path().to_owned(), cache: None },
         key: None,
         only: Vec::new(),
+        shard: None,
         overwrite: false,
         replace_libraries: false,
         databases: bulk::DatabaseMap::default(),

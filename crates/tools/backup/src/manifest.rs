@@ -197,6 +197,20 @@ impl Manifest {
         Ok(())
     }
 
+    /// Drops all shards but one. The result is for reading chunks, and must not be stored.
+    pub(crate) fn keep_shard(&mut self, name: &str) -> Result<(), Error> {
+        if !self.shards.iter().any(|shard| shard.name == name) {
+            let names = Vec::from_iter(self.shards.iter().map(|shard| shard.name.as_str()));
+            return Err(Error::Usage(format!(
+                "--shard: {} has no shard {name:?}; choose one of {}",
+                self.path.id,
+                names.join(", ")
+            )));
+        }
+        self.shards.retain(|shard| shard.name == name);
+        Ok(())
+    }
+
     /// All chunks with their file names.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = (String, Chunk)> {
         self.sequences().flatten()

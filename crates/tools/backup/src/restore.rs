@@ -40,7 +40,7 @@ const MEMORY_PER_BATCH_BYTE: u64 = 4;
 const MAX_PAUSE: Duration = Duration::from_millis(shard_api::MAX_PAUSE_MS);
 const MAX_PAUSE_IN_USE: Duration = Duration::from_millis(shard_api::DEFAULT_PAUSE_MS);
 
-/// What to restore. With `only` or `overwrite`, the target databases may be in use.
+/// What to restore. With `only`, `shard` or `overwrite`, the target databases may be in use.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
     /// Which backup or restore point to restore.
@@ -53,6 +53,8 @@ pub struct RestoreOptions {
     pub key: Option<Key>,
     /// Glob patterns. If there are any, only keys that match one are restored, and no scripts.
     pub only: Vec<Vec<u8>>,
+    /// Restores only what the shard with this name held at the time of the backup.
+    pub shard: Option<String>,
     /// Whether the backup's keys replace existing ones.
     pub overwrite: bool,
     /// Whether the backup's function libraries replace existing ones, whatever else is selected.
@@ -65,7 +67,7 @@ pub struct RestoreOptions {
 
 impl RestoreOptions {
     const fn is_merge(&self) -> bool {
-        self.overwrite || !self.only.is_empty()
+        self.overwrite || !self.only.is_empty() || self.shard.is_some()
     }
 }
 
@@ -171,7 +173,10 @@ async fn load(
     options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Restored, Error> {
-    let backup = Backup::open(storage, path, options.key.as_ref()).await?;
+    let mut backup = Backup::open(storage, path, options.key.as_ref()).await?;
+    if let Some(name) = &options.shard {
+        backup.manifest.keep_shard(name)?;
+    }
     catalog::check_files(storage, &backup.manifest).await?;
     if backup.manifest.during_import {
         progress.warn(Snapshot::IMPORT_WARNING);
@@ -185,7 +190,7 @@ async fn load(
         written: Cell::default(),
         libraries: RefCell::default(),
         hash_expiries: RefCell::default(),
-        has_left_out_keys: Cell::new(false),
+        has_left_out_keys: Cell::new(options.shard.is_some()),
         nonce: OsRng.next_u64(),
     };
     match target {
@@ -250,7 +255,7 @@ struct Run<'a> {
     /// The selected libraries, which are loaded after the keys.
     libraries: RefCell<Libraries>,
     hash_expiries: RefCell<HashExpiries>,
-    /// Whether a key in a selected database has matched no pattern.
+    /// Whether a key in a selected database has matched no pattern, or may be on another shard.
     has_left_out_keys: Cell<bool>,
     /// Separates the parts of this run from those that other runs have staged.
     nonce: u64,

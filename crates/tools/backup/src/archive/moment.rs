@@ -21,6 +21,8 @@ pub enum Moment {
     At(u64),
     /// The same for the time this many milliseconds ago.
     Ago(u64),
+    /// Like [`Self::At`], but the time may be in a gap or after the end of the archive.
+    Until(u64),
     /// The last point before the newest flush of a selected database.
     BeforeFlush,
 }

@@ -9,7 +9,7 @@ use super::catalog::{Archive, newest, paths, peek};
 use super::incomplete::newest_complete;
 use super::moment::{Moment, format_time};
 use super::names::{ArchivePath, PointName};
-use super::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS};
+use super::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS, Timeline};
 use crate::catalog::{self, Selector};
 use crate::error::Error;
 use crate::layout::{BackupId, BackupPath};
@@ -80,8 +80,9 @@ pub(crate) async fn select<'a>(
     match wanted.moment {
         None => search.mention_newer_point().await.map(|()| None),
         Some(Moment::Latest) => search.latest().await,
-        Some(Moment::At(unix_ms)) => search.at(unix_ms).await.map(Some),
-        Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms)).await.map(Some),
+        Some(Moment::At(unix_ms)) => search.at(unix_ms, Timeline::at).await.map(Some),
+        Some(Moment::Until(unix_ms)) => search.at(unix_ms, Timeline::until).await.map(Some),
+        Some(Moment::Ago(ms)) => search.at(now_ms.saturating_sub(ms), Timeline::at).await.map(Some),
         Some(Moment::BeforeFlush) => search.before_flush(&wanted).await.map(Some),
     }
 }
@@ -225,13 +226,17 @@ impl<'a> Search<'a, '_> {
         Ok(self.heads.iter().find(|(path, _)| Some(&path.lineage) == lineage.as_ref()))
     }
 
-    async fn at(&self, unix_ms: u64) -> Result<Selected<'a>, Error> {
+    async fn at(
+        &self,
+        unix_ms: u64,
+        point_for: fn(&Timeline, u64) -> Option<BackupId>,
+    ) -> Result<Selected<'a>, Error> {
         let own = self.own_head().await?.map(|(path, _)| path);
         let mut found = Vec::new();
         let mut advice = Vec::new();
         for (path, _) in &self.heads {
             let archive = self.open(path).await?;
-            match archive.timeline.at(unix_ms) {
+            match point_for(&archive.timeline, unix_ms) {
                 Some(id) if own == Some(path) => return Ok((archive, id)),
                 Some(id) => found.push((archive, id)),
                 None => {

@@ -123,6 +123,11 @@ impl Timeline {
         (is_current || self.intervals().iter().any(is_inside)).then_some(point.id)
     }
 
+    /// The newest restorable point at or before a time, however long before.
+    pub(super) fn until(&self, unix_ms: u64) -> Option<BackupId> {
+        self.restorable().rfind(|point| point.unix_ms() <= unix_ms).map(|point| point.id)
+    }
+
     /// Names the restorable points on both sides of a time. With `is_lost`, the later one must not
     /// need a file of that time.
     pub(super) fn advice(&self, unix_ms: u64, is_lost: bool) -> String {

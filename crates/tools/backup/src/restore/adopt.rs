@@ -89,7 +89,8 @@ impl Run<'_> {
     }
 
     fn selects_all_keys(&self) -> bool {
-        self.options.only.is_empty() || self.options.only.iter().any(|pattern| pattern == b"*")
+        let only = &self.options.only;
+        self.options.shard.is_none() && (only.is_empty() || only.iter().any(|it| it == b"*"))
     }
 
     async fn empty_among(&self, databases: DatabaseSet) -> Result<DatabaseSet, Error> {

@@ -22,6 +22,7 @@ fn a_time_in_a_gap_is_refused_unless_another_archiver_covers_it() {
     let end_ms = 60 + IDLE_INTERVAL_MS + MAX_DISTANCE_MS;
     assert_eq!([19, 20, 50, end_ms].map(|ms| alone.at(ms).unwrap().unix_ms()), [10, 20, 50, 60]);
     assert_eq!([9, 21, 49, end_ms + 1].map(|ms| alone.at(ms)), [None; 4]);
+    assert_eq!([9, 49, end_ms + 1].map(|ms| alone.until(ms)), [None, Some(id(20)), Some(id(60))]);
 
     points.extend([name(15, 10, 1), name(35, 15, 1), name(55, 35, 1)]);
     let both = Timeline::new(points);
