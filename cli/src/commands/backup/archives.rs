@@ -29,6 +29,11 @@ pub(super) fn document(archive: &Overview) -> Value {
         document["databases"] = json!(flush.databases);
         document
     });
+    let losses = archive.losses.iter().map(|loss| {
+        let mut document = period((loss.before, loss.after));
+        document["shard"] = json!(loss.shard);
+        document
+    });
     json!({
         "cluster_id": archive.path.cluster_id,
         "lineage": archive.path.lineage,
@@ -36,11 +41,12 @@ pub(super) fn document(archive: &Overview) -> Value {
         "intervals": Value::from_iter(intervals),
         "gaps": Value::from_iter(gaps(archive).map(period)),
         "flushes": Value::from_iter(flushes),
+        "losses": Value::from_iter(losses),
     })
 }
 
 pub(super) fn text(archive: &Overview) -> String {
-    let Overview { path, n_points, intervals, flushes } = archive;
+    let Overview { path, n_points, intervals, flushes, losses } = archive;
     let n_hidden = flushes.len().saturating_sub(MAX_FLUSHES_SHOWN);
     let intervals = intervals.iter().map(|it| (it.first, it.last, "restorable".to_owned()));
     let flushes = flushes.iter().skip(n_hidden).map(|flush| match flush.databases.bits() {
@@ -48,7 +54,10 @@ pub(super) fn text(archive: &Overview) -> String {
         _ => (flush.before, flush.after, format!("flush of database {}", flush.databases)),
     });
     let gaps = gaps(archive).map(|(from, to)| (from, to, "gap".to_owned()));
-    let mut periods = Vec::from_iter(intervals.chain(gaps).chain(flushes));
+    let losses = losses.iter().map(|it| {
+        (it.before, it.after, format!("lost log or data of {}", it.shard.escape_debug()))
+    });
+    let mut periods = Vec::from_iter(intervals.chain(gaps).chain(flushes).chain(losses));
     periods.sort_by_key(|(from, ..)| *from);
     let rows = periods.into_iter().map(|(from, to, what)| vec![what, time(from), time(to)]);
     let rows = Vec::from_iter(rows);

@@ -34,7 +34,7 @@ pub use rebuild::Scratch;
 pub use rebuild::pages_of;
 pub(crate) use rebuild::rebuild;
 pub(crate) use select::{Wanted, newest_points, select};
-pub use timeline::{Flush, Interval};
+pub use timeline::{Flush, Interval, Loss};
 pub use verify::{Verified, verify};
 
 #[cfg(test)]

@@ -124,6 +124,7 @@ pub async fn restore(
         let path = select(storage, options.selector, pinned, own, progress).await?;
         return load(cluster, storage, &path, target, options, progress).await;
     };
+    Box::pin(archive.warn_of_losses(id, progress)).await;
     // A refusal must not wait for the replay, during which the cluster may also change.
     let source = Source { id, databases: &options.databases };
     let step = target.map(|it| it.step(source)).transpose().map_err(Error::Target)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bulk::Progress;
 use engine::Change;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use ring::DatabaseSet;
@@ -11,18 +12,20 @@ use super::names::{ArchivePath, PointName, day_of, hour_of, is_lineage, segment_
 use super::point::RestorePoint;
 use super::recipe::Recipe;
 use super::segment::Segment;
-use super::timeline::{Flush, Interval, Timeline};
+use super::timeline::{Flush, Interval, Loss, Timeline};
 use crate::budget::{Budget, Reservation};
 use crate::crypto::{Cipher, Key};
 use crate::error::{Defect, Error};
 use crate::layout::{BackupId, LOG_DIRECTORY, is_cluster_id};
 use crate::manifest::{MAX_MANIFEST_BYTES, authenticate};
-use crate::policy::MAX_CLOCK_SKEW_MS;
+use crate::policy::{DAY_MS, DEFAULT_HOLD_DAYS, MAX_CLOCK_SKEW_MS};
 use crate::storage::Storage;
 
 /// Most files of an archive are small, so their number limits the speed.
 pub(super) const MAX_CONCURRENT_FILES: usize = 16;
 const MAX_CONCURRENT_LISTINGS: usize = 4;
+/// A restore warns of the newest losses. `ringkv backup list` shows all.
+const MAX_LOSS_WARNINGS: usize = 5;
 
 /// What an archive can restore, judging by its manifests' names.
 #[derive(Clone, Debug)]
@@ -35,6 +38,8 @@ pub struct Overview {
     pub intervals: Vec<Interval>,
     /// The flushes that can be undone, oldest first.
     pub flushes: Vec<Flush>,
+    /// The losses that can be undone, oldest first.
+    pub losses: Vec<Loss>,
 }
 
 /// Describes all archives in the location. This needs no key.
@@ -44,11 +49,19 @@ pub struct Overview {
 pub async fn list(storage: &Storage) -> Result<Vec<Overview>, Error> {
     let mut overviews = Vec::new();
     for path in paths(storage).await? {
-        let Archive { path, timeline, .. } = Archive::open(storage, path, 0).await?;
+        let archive = Archive::open(storage, path, 0).await?;
+        let losses = archive.losses(0, u64::MAX).await?;
+        let Archive { path, timeline, .. } = archive;
         let mut flushes = timeline.flushes();
         flushes.retain(|flush| timeline.is_restorable(flush.before));
         let n_points = timeline.restorable().count() as u64;
-        overviews.push(Overview { path, n_points, intervals: timeline.intervals(), flushes });
+        overviews.push(Overview {
+            path,
+            n_points,
+            intervals: timeline.intervals(),
+            flushes,
+            losses,
+        });
     }
     Ok(overviews)
 }
@@ -169,6 +182,56 @@ impl<'a> Archive<'a> {
             problem: format!("a manifest that point {id} needs is missing, or has been pruned"),
             advice: self.timeline.advice(id.unix_ms(), false),
         })
+    }
+
+    /// The losses that ended between two Unix times and can be undone, oldest first.
+    pub(super) async fn losses(&self, from_ms: u64, to_ms: u64) -> Result<Vec<Loss>, Error> {
+        let mut gaps = Vec::new();
+        for after in self.timeline.points() {
+            if after.follows_gap
+                && (from_ms..=to_ms).contains(&after.unix_ms())
+                && let Some(before) = after.previous.and_then(|id| self.restorable(id).ok())
+            {
+                gaps.push((before, *after));
+            }
+        }
+        let reads = stream::iter(gaps).map(|(before, after)| self.losses_in(before, after));
+        reads.buffered(MAX_CONCURRENT_LISTINGS).try_concat().await
+    }
+
+    async fn losses_in(&self, before: PointName, after: PointName) -> Result<Vec<Loss>, Error> {
+        let earlier = peek(self.storage, &self.path, before).await;
+        match (earlier, peek(self.storage, &self.path, after).await) {
+            (Ok((earlier, _)), Ok((later, _))) => {
+                let loss = |shard: &str| Loss {
+                    shard: shard.to_owned(),
+                    before: before.id,
+                    after: after.id,
+                };
+                Ok(later.restarted_shards(&earlier).into_iter().map(loss).collect())
+            }
+            // `verify` reports the damage, which must not stop a listing or a later restore.
+            (Err(Error::Unusable { .. }), _) | (_, Err(Error::Unusable { .. })) => Ok(Vec::new()),
+            (Err(error), _) | (_, Err(error)) => Err(error),
+        }
+    }
+
+    /// Warns if a point may lack the keys of a shard, because of a recent loss.
+    pub(crate) async fn warn_of_losses(&self, id: BackupId, progress: &Progress) {
+        let from_ms = id.unix_ms().saturating_sub(u64::from(DEFAULT_HOLD_DAYS) * DAY_MS);
+        match self.losses(from_ms, id.unix_ms()).await {
+            Ok(losses) => {
+                for Loss { shard, before, .. } in losses.iter().rev().take(MAX_LOSS_WARNINGS) {
+                    let shard = shard.escape_debug();
+                    progress.warn(format!(
+                        "shard {shard} lost its log after point {before}; if it also lost its \
+                         data, later points lack those keys; unless you have done so, restore \
+                         them with --shard {shard} --id {before}"
+                    ));
+                }
+            }
+            Err(error) => progress.warn(format!("cannot tell whether a shard was lost: {error}")),
+        }
     }
 
     /// The databases that were colocated at a point.

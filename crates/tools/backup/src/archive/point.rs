@@ -87,6 +87,15 @@ impl RestorePoint {
         Ok(point)
     }
 
+    /// The shards that needed a new base to continue from `previous`, the point before a gap.
+    pub(super) fn restarted_shards(&self, previous: &Self) -> Vec<&str> {
+        let restarted = self.shards.iter().filter(|shard| {
+            shard.base.started_ms > previous.name.unix_ms()
+                && previous.shards.iter().any(|it| it.name == shard.name)
+        });
+        restarted.map(|shard| shard.name.as_str()).collect()
+    }
+
     /// The files that are new in this point.
     pub(super) fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.shards.iter().flat_map(|shard| shard.base_pages.iter().flatten().chain(&shard.log))

@@ -48,7 +48,10 @@ pub(super) async fn prune_one(
     backups.retain(|it| it.summary().is_some_and(|it| it.lineage_id() == Some(&*path.lineage)));
     let Some(keep_ms) = retention.oldest_kept_ms(&backups, now_ms) else { return Ok(0) };
     let hold_ms = now_ms.saturating_sub(u64::from(retention.hold_days) * DAY_MS);
-    let Archive { path, timeline, .. } = Archive::open(storage, path, 0).await?;
+    let archive = Archive::open(storage, path, 0).await?;
+    let losses = archive.losses(hold_ms, u64::MAX).await?;
+    let Archive { path, mut timeline, .. } = archive;
+    timeline.held = losses.iter().flat_map(|loss| [loss.before, loss.after]).collect();
     let (manifests, segments) = timeline.kept(keep_ms, hold_ms);
     if !is_dry_run {
         let time_of = |name: &str| Some(PointName::parse(name)?.unix_ms());

@@ -255,3 +255,31 @@ async fn pruning_deletes_old_points_and_leftovers_but_no_foreign_file() {
         verify_day(&storage, day).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn the_point_before_a_loss_is_listed_held_and_named_by_later_restores() {
+    let (_dir, storage, points) = six_days().await;
+    let path = source().archive();
+    let mut after = points[5].clone();
+    after.name = PointName { follows_gap: true, ..name(8 * DAY_MS, 6 * DAY_MS, 7 * DAY_MS) };
+    after.shards[0].base.started_ms = 7 * DAY_MS;
+    let mut last = after.clone();
+    last.name = name(9 * DAY_MS, 8 * DAY_MS, 7 * DAY_MS);
+    for point in [&after, &last] {
+        storage.put(&path.point(&point.name), seal(point, None).unwrap().into()).await.unwrap();
+    }
+    let before = points[5].name.id;
+    let archive = super::catalog::Archive::open(&storage, path, 0).await.unwrap();
+    let progress = Progress::new();
+    archive.warn_of_losses(before, &progress).await;
+    assert!(progress.reading().warnings.is_empty());
+    archive.warn_of_losses(last.name.id, &progress).await;
+    assert!(progress.reading().warnings[0].ends_with(&format!("--id {before}")));
+
+    for (hold_days, expected) in [(14, vec![before]), (0, Vec::new())] {
+        let retention = Retention { keep_last: None, keep_days: Some(1), hold_days };
+        prune(&storage, None, retention, 10 * DAY_MS, false).await.unwrap();
+        let losses = list(&storage).await.unwrap().remove(0).losses;
+        assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.before)), expected);
+    }
+}

@@ -32,6 +32,17 @@ pub struct Flush {
     pub after: BackupId,
 }
 
+/// A gap in which a shard has lost its log. Manifests do not tell whether it has kept its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Loss {
+    /// The name of the shard.
+    pub shard: String,
+    /// The last point before it.
+    pub before: BackupId,
+    /// The first point after it.
+    pub after: BackupId,
+}
+
 /// The points of one archive. Those of two archivers may alternate.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
@@ -39,6 +50,8 @@ pub(super) struct Timeline {
     points: Vec<PointName>,
     /// For each point, the time of the newest earlier manifest of its chain that is missing, or 0.
     missing_ms: Vec<u64>,
+    /// Points that pruning must keep, although their names do not tell.
+    pub(super) held: Vec<BackupId>,
 }
 
 impl Timeline {
@@ -51,7 +64,7 @@ impl Timeline {
                 index.and_then(|index| missing_ms.get(index).copied()).unwrap_or(id.unix_ms())
             }));
         }
-        Self { points, missing_ms }
+        Self { points, missing_ms, held: Vec::new() }
     }
 
     pub(super) fn points(&self) -> &[PointName] {
@@ -156,6 +169,7 @@ impl Timeline {
         let flushes = self.flushes().into_iter().filter(|it| it.after.unix_ms() >= hold_ms);
         let held = flushes.flat_map(|it| [it.before, it.after]).filter_map(|id| self.get(id));
         let recent = self.restorable().filter(|point| point.unix_ms() >= oldest_ms);
+        let held = held.chain(self.held.iter().filter_map(|id| self.get(*id)));
         let manifests = Periods::of(recent.chain(held), oldest_ms);
         // Any point that is still listed as restorable must also have its segments.
         let left = self.points.iter().filter(|point| manifests.contains(point.unix_ms()));
