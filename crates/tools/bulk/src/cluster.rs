@@ -15,6 +15,7 @@ use resp::{Command, Limits, ReplyDecoder, Value, encode};
 use ring::DatabaseSet;
 use shard_api::{MAX_PAGE_BYTES, Problem};
 use shell::backoff::Backoff;
+use shell::rng::OsRng;
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
@@ -91,7 +92,8 @@ impl Retry<'_> {
         }
         // The next attempt may reach another router.
         *self.cluster.clock() = None;
-        sleep(self.backoff.next_delay()).await;
+        // A fixed delay could meet the barrier of an archiver every time.
+        sleep(self.backoff.next_jittered(&OsRng)).await;
         Ok(())
     }
 }
