@@ -51,6 +51,9 @@ pub(crate) struct RestoreArgs {
     /// Replace keys that exist in the cluster
     #[arg(long)]
     overwrite: bool,
+    /// Give keys the TTLs that they had at the time of the backup, even if they have since expired
+    #[arg(long, requires = "only")]
+    resume_ttls: bool,
     #[command(flatten)]
     databases: DatabaseArgs,
     /// Succeed without restoring if the location is empty; has no effect with an ID or a time
@@ -102,6 +105,7 @@ impl RestoreArgs {
             key: self.key.read()?,
             only: self.only.iter().cloned().map(OsString::into_encoded_bytes).collect(),
             overwrite: self.overwrite,
+            resume_ttls: self.resume_ttls,
             replace_libraries: self.databases.replace_libraries,
             databases: self.databases.map()?,
             require_colocation: self.require_colocation

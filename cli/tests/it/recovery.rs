@@ -114,6 +114,18 @@ fn a_shard_is_restored_without_the_keys_of_the_others() {
 }
 
 #[test]
+fn ttls_resume_from_the_time_of_the_backup_only_on_request() {
+    let cluster = Cluster::start("--nodes 1");
+    cluster.send_commands("SET a 1 PXAT 4102444800000");
+    run(&cluster, "backup saved");
+    for (option, is_postponed) in [("", false), (" --resume-ttls", true)] {
+        run(&cluster, &format!("restore saved --only a --overwrite{option}"));
+        assert_eq!(cluster.send_commands("PEXPIRETIME a") != ":4102444800000\r\n", is_postponed);
+    }
+    cluster.stop();
+}
+
+#[test]
 fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
     let cluster = Cluster::start("--nodes 1");
     assert_eq!(run(&cluster, "restore saved --if-exists")["no_backup"], true);

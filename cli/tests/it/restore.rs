@@ -47,6 +47,7 @@ async fn restore_with(cluster: &Cluster, interfere: impl FnOnce()) -> Result<Res
         only: Vec::new(),
         shard: None,
         overwrite: false,
+        resume_ttls: false,
         replace_libraries: false,
         databases: bulk::DatabaseMap::default(),
         require_colocation: false,

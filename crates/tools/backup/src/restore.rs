@@ -4,6 +4,7 @@ mod adopt;
 mod check;
 mod compare;
 mod target;
+mod ttls;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -57,6 +58,8 @@ pub struct RestoreOptions {
     pub shard: Option<String>,
     /// Whether the backup's keys replace existing ones.
     pub overwrite: bool,
+    /// Whether keys get the TTLs that they had at the time of the backup. Requires `only`.
+    pub resume_ttls: bool,
     /// Whether the backup's function libraries replace existing ones, whatever else is selected.
     pub replace_libraries: bool,
     /// The databases to restore, and their numbers in the cluster.
@@ -182,6 +185,7 @@ async fn load(
     if backup.manifest.during_import {
         progress.warn(Snapshot::IMPORT_WARNING);
     }
+    let age_ms = cluster.now_ms().await?.saturating_sub(path.id.unix_ms());
     let run = Run {
         cluster,
         backup,
@@ -192,6 +196,7 @@ async fn load(
         libraries: RefCell::default(),
         hash_expiries: RefCell::default(),
         has_left_out_keys: Cell::new(options.shard.is_some()),
+        expiry_delay_ms: if options.resume_ttls { age_ms } else { 0 },
         nonce: OsRng.next_u64(),
     };
     match target {
@@ -258,6 +263,7 @@ struct Run<'a> {
     hash_expiries: RefCell<HashExpiries>,
     /// Whether a key in a selected database has matched no pattern, or may be on another shard.
     has_left_out_keys: Cell<bool>,
+    expiry_delay_ms: u64,
     /// Separates the parts of this run from those that other runs have staged.
     nonce: u64,
 }
@@ -405,6 +411,7 @@ impl Run<'_> {
         let (mut batch, mut batch_start) = (Vec::new(), 0);
         while let Some(item) = reader.next() {
             let mut item = item.map_err(|error| Error::Internal(error.to_string()))?;
+            ttls::postpone(&mut item, self.expiry_delay_ms);
             let end_ms = self.hash_expiries.borrow_mut().mark_if_expired(&mut item, now_ms);
             batch.extend(match renumber(item, &self.options.databases) {
                 None => None,
