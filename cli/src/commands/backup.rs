@@ -2,11 +2,13 @@
 
 mod archives;
 mod follow;
+mod history;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use backup::archive::{self, DEFAULT_INTERVAL, FollowOptions, Verified};
+use backup::archive::{self, DEFAULT_INTERVAL, FollowOptions, HistoryQuery, Moment, Verified};
 use backup::{
     Created, Creation, CreationOptions, Listed, Retention, Selector, State, Storage, Summary,
 };
@@ -90,6 +92,9 @@ enum BackupCommand {
     /// List the backups in a location, and the periods that can be restored
     #[command(after_help = "Examples:\n  ringkv backup list s3://bucket/demo")]
     List(CatalogArgs),
+    /// List the restore points that changed or deleted a key, and show how to restore it
+    #[command(after_help = HISTORY_EXAMPLES)]
+    History(HistoryArgs),
     /// Read a backup and the restore points completely and check them, without a cluster
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify {
@@ -117,6 +122,13 @@ enum BackupCommand {
     },
 }
 
+const HISTORY_EXAMPLES: &str = "\
+Examples:
+  ringkv backup history /mnt/backups user:42
+  ringkv backup history s3://bucket/demo cart:7 --db 1 --since '2 hours ago' --key-file backup.key
+
+This needs the archive of `ringkv backup --follow`, but no cluster and no scratch space.";
+
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   ringkv backup verify /mnt/backups
@@ -139,6 +151,24 @@ struct CatalogArgs {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Debug, Args)]
+struct HistoryArgs {
+    #[command(flatten)]
+    catalog: CatalogArgs,
+    /// The name of the key, which is not a pattern
+    #[arg(value_name = "KEY")]
+    name: OsString,
+    /// The database of the key
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u8).range(0..16))]
+    db: u8,
+    /// Search only from this time on: a date and time with a zone, or `2 hours ago`
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<Moment>,
+    #[command(flatten)]
+    key: KeyArgs,
 }
 
 #[derive(Clone, Copy, Debug, Args)]
@@ -170,6 +200,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
         None if args.follow => return run_to_end(follow(args)),
         None => return args.job.report(run_to_end(create(args))),
         Some(BackupCommand::List(catalog)) => (catalog, run_to_end(list(catalog))?),
+        Some(BackupCommand::History(args)) => (&args.catalog, run_to_end(find_history(args))?),
         Some(BackupCommand::Verify { id, key, catalog }) => {
             (catalog, run_to_end(verify(catalog, *id, key))?)
         }
@@ -188,8 +219,8 @@ fn open_destination(args: &BackupArgs) -> Result<Storage, Failure> {
         && !location.exists()
     {
         return Err(Failure::usage(format!(
-            "the subcommands are list, verify and prune; to back up to a new directory, write \
-             ./{word}"
+            "the subcommands are list, history, verify and prune; to back up to a new directory, \
+             write ./{word}"
         )));
     }
     args.storage.open(&location)
@@ -327,6 +358,30 @@ fn row(backup: &Listed) -> Vec<String> {
         summary.and_then(Summary::lineage_id).map(|id| id.escape_debug().to_string()),
     ];
     cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).into()
+}
+
+async fn find_history(args: &HistoryArgs) -> Result<Report, Failure> {
+    let since_ms = match args.since {
+        None => 0,
+        Some(Moment::At(unix_ms)) => unix_ms,
+        Some(Moment::Ago(ms)) => SystemClock::new().unix_ms().saturating_sub(ms),
+        Some(Moment::Latest | Moment::BeforeFlush) => {
+            return Err(Failure::usage("--since needs a time, such as '2 hours ago'"));
+        }
+    };
+    let name = args.name.clone().into_encoded_bytes();
+    let query = HistoryQuery { database: args.db, name, since_ms };
+    let storage = args.catalog.storage.open(&args.catalog.location)?;
+    let key = args.key.read()?;
+    let progress = Progress::new();
+    let work = Box::pin(archive::history(&storage, &query, key.as_ref(), &progress));
+    let histories = with_progress(&progress, work).await?;
+    let location = vec![args.catalog.location.clone().into_os_string()];
+    let source = [location, args.key.arguments(), args.catalog.storage.arguments()].concat();
+    let source = Vec::from_iter(source.into_iter().map(OsString::into_encoded_bytes));
+    let (mut document, text) = history::report(&histories, &query, &source);
+    document["warnings"] = json!(progress.reading().warnings);
+    Ok((document, text))
 }
 
 async fn verify(args: &CatalogArgs, selector: Selector, key: &KeyArgs) -> Result<Report, Failure> {

@@ -1,5 +1,6 @@
 //! Shell. The options and the error handling that `ringkv backup` and `ringkv restore` share.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -37,6 +38,13 @@ pub(crate) struct StorageArgs {
 }
 
 impl StorageArgs {
+    /// The arguments that pass these options to another command.
+    pub(crate) fn arguments(&self) -> Vec<OsString> {
+        let mut arguments = file_arguments("--storage-ca-file", self.storage_ca_file.as_deref());
+        arguments.extend(self.ambient_credentials.then(|| OsString::from("--ambient-credentials")));
+        arguments
+    }
+
     pub(crate) fn open(&self, location: &Path) -> Result<Storage, Failure> {
         let variables = std::env::vars_os();
         let variables = variables
@@ -59,10 +67,19 @@ pub(crate) struct KeyArgs {
 }
 
 impl KeyArgs {
+    /// The arguments that pass this option to another command.
+    pub(crate) fn arguments(&self) -> Vec<OsString> {
+        file_arguments("--key-file", self.key_file.as_deref())
+    }
+
     pub(crate) fn read(&self) -> Result<Option<Key>, Failure> {
         let file = read("--key-file", self.key_file.as_deref())?;
         Ok(file.map(|file| Key::parse(&file)).transpose()?)
     }
+}
+
+fn file_arguments(option: &str, path: Option<&Path>) -> Vec<OsString> {
+    path.map_or_else(Vec::new, |path| vec![option.into(), path.into()])
 }
 
 fn read(option: &str, path: Option<&Path>) -> Result<Option<Vec<u8>>, Failure> {

@@ -18,7 +18,7 @@ fn gaps(archive: &Overview) -> impl Iterator<Item = (BackupId, BackupId)> {
     archive.intervals.array_windows().map(|[earlier, later]| (earlier.last, later.first))
 }
 
-fn period((from, to): (BackupId, BackupId)) -> Value {
+pub(super) fn period((from, to): (BackupId, BackupId)) -> Value {
     json!({"from": time(from), "to": time(to), "from_id": from, "to_id": to})
 }
 

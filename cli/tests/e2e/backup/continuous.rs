@@ -179,6 +179,38 @@ fn a_flush_is_undone_in_a_spare_database_and_in_the_live_one() -> anyhow::Result
     })
 }
 
+#[test]
+fn the_history_of_a_key_survives_a_rescale_and_its_command_restores_the_key() -> anyhow::Result<()>
+{
+    scenario(async {
+        let archive = Archive::new()?;
+        let cluster = LocalCluster::start(Options::shards(2)).await?;
+        let archiver = archive.follow(&cluster)?;
+        archiver.next_point(&cluster).await?;
+        set_all(&cluster, 0, "old").await?;
+        archiver.next_point(&cluster).await?;
+        cluster.change("/scale", json!({ "servers": 3 })).await?;
+        cluster.wait_settled(3).await?;
+        archiver.next_point(&cluster).await?;
+        let delete = format!("DEL {}", KEYS.join(" "));
+        run(&cluster, 0, &[(delete.as_str(), "12")]).await?;
+        archiver.next_point(&cluster).await?;
+        archiver.stop().await?;
+        for key in KEYS {
+            let history = Ringkv::new(["backup", "history"]).arg(archive.path()).arg(key);
+            let found = history.json().await?["archives"][0].take();
+            let changes = &found["changes"];
+            ensure!(changes[0]["change"] == "written", "{found}");
+            ensure!(changes[1]["change"] == "deleted" && changes[2].is_null(), "{found}");
+            let command = text(&found, "restore_command")?;
+            let restore = Ringkv::new(command.split(' ').skip(1)).url(&cluster);
+            let restored = restore.arg("--scratch-dir").arg(archive.scratch.path()).json().await?;
+            ensure!(restored["written"] == 1, "{restored}");
+        }
+        require_all(&cluster, 0, "old").await
+    })
+}
+
 /// The bases of the fixture's two shards hold `greeting`, `deleted`, a sorted set with pages, and
 /// `flushed` in database 1. Its log has all other changes, and ends with a flush of that database.
 #[test]

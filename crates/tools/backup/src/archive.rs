@@ -10,6 +10,7 @@ mod damage;
 mod follow;
 #[cfg(feature = "testing")]
 mod fuzzing;
+mod history;
 mod incomplete;
 mod moment;
 mod names;
@@ -26,6 +27,7 @@ pub use catalog::{Overview, list};
 pub use follow::{DEFAULT_INTERVAL, Event, FollowOptions, follow};
 #[cfg(feature = "testing")]
 pub use fuzzing::fuzz_point;
+pub use history::{Effect, History, HistoryQuery, KeyChange, history};
 pub use moment::{Moment, format_time};
 pub use names::ArchivePath;
 pub use prune::prune;

@@ -23,6 +23,8 @@ use crate::storage::Storage;
 
 /// Most files of an archive are small, so their number limits the speed.
 pub(super) const MAX_CONCURRENT_FILES: usize = 16;
+/// The same for a reader that a user is waiting for.
+pub(super) const MAX_CONCURRENT_READS: usize = 48;
 const MAX_CONCURRENT_LISTINGS: usize = 4;
 /// A restore warns of the newest losses. `ringkv backup list` shows all.
 const MAX_LOSS_WARNINGS: usize = 5;

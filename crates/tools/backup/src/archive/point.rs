@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ring::{DatabaseSet, RingRange};
+use ring::{DatabaseSet, HashTags, KeyHash, RingRange};
 use serde::{Deserialize, Serialize};
 use shard_api::SnapshotId;
+use store::RecordKey;
 
 use super::names::{ArchivePath, PointName};
 use super::segment::{MAX_SEGMENT_BYTES, Segment};
@@ -43,6 +44,15 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn archive(&self) -> ArchivePath {
         ArchivePath { cluster_id: self.cluster_id.clone(), lineage: self.lineage.id.clone() }
+    }
+
+    /// Where a client's key may be stored. A point does not record whether hash tags apply.
+    pub(super) fn record_keys(&self, database: u8, name: &[u8]) -> Vec<RecordKey> {
+        let colocated = self.colocated_databases;
+        let key = |hash_tags| RecordKey::of(KeyHash { hash_tags, colocated, database }, name);
+        let mut keys = vec![key(HashTags::Off), key(HashTags::On)];
+        keys.dedup();
+        keys
     }
 }
 

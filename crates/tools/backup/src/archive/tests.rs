@@ -1,5 +1,7 @@
 //! Tests of an archive's files, and shared fixtures. The end-to-end tests use a cluster.
 
+mod builder;
+mod history;
 mod timeline;
 
 use std::collections::BTreeSet;

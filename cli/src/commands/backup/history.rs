@@ -1,0 +1,140 @@
+//! Pure. Describes the changes of a key for `ringkv backup history`.
+
+use backup::BackupId;
+use backup::archive::{Effect, History, HistoryQuery, format_time};
+use serde_json::{Value, json};
+
+use super::archives::period;
+use crate::output::humanize;
+
+/// A counter changes at every point. The JSON output has all changes.
+const MAX_ROWS_SHOWN: usize = 50;
+
+/// `source` has the location, and the options that a restore needs to read it.
+pub(super) fn report(
+    histories: &[History],
+    query: &HistoryQuery,
+    source: &[Vec<u8>],
+) -> (Value, String) {
+    let mut documents = Vec::new();
+    let mut sections = Vec::new();
+    for history in histories {
+        let command = undo(history).map(|(id, overwrites)| command(id, overwrites, query, source));
+        let changes = history.changes.iter().map(|change| {
+            json!({
+                "id": change.point,
+                "time": format_time(change.point.unix_ms()),
+                "change": word(change.effect),
+                "before_id": change.before,
+            })
+        });
+        documents.push(json!({
+            "cluster_id": history.path.cluster_id,
+            "lineage": history.path.lineage,
+            "changes": Value::from_iter(changes),
+            "gaps": Value::from_iter(history.gaps.iter().copied().map(period)),
+            "restore_command": command,
+        }));
+        sections.push(text(history, query, command.as_deref()));
+    }
+    let key = String::from_utf8_lossy(&query.name);
+    (json!({"key": key, "database": query.database, "archives": documents}), sections.join("\n"))
+}
+
+const fn word(effect: Effect) -> &'static str {
+    match effect {
+        Effect::Written => "written",
+        Effect::Created => "created",
+        Effect::Deleted => "deleted",
+        Effect::Expired => "expired",
+        Effect::Flushed => "flushed",
+    }
+}
+
+fn text(history: &History, query: &HistoryQuery, command: Option<&str>) -> String {
+    let changes = history.changes.iter().map(|it| (it.point, word(it.effect), it.before));
+    let gaps = history.gaps.iter().map(|(from, to)| (*to, "unknown", Some(*from)));
+    let mut events = Vec::from_iter(changes.chain(gaps));
+    events.sort_by_key(|(point, ..)| *point);
+    let n_hidden = events.len().saturating_sub(MAX_ROWS_SHOWN);
+    let rows = Vec::from_iter(events.into_iter().skip(n_hidden).map(|(point, what, before)| {
+        let before = before.map_or_else(|| "-".to_owned(), |id| id.to_string());
+        vec![format_time(point.unix_ms()), what.to_owned(), before]
+    }));
+    let mut text = format!(
+        "archive {}: {} of {} in database {}\n",
+        history.path,
+        humanize::plural(history.changes.len() as u64, "change"),
+        quote(&query.name),
+        query.database
+    );
+    if !rows.is_empty() {
+        text += &humanize::table(&["time", "change", "point before"], &rows);
+    }
+    if n_hidden > 0 {
+        text += "--json also shows the older changes\n";
+    }
+    if !history.gaps.is_empty() {
+        text += "unknown: the log of that period is incomplete, so the key may have changed\n";
+    }
+    if let Some(command) = command {
+        text += &format!("to restore the last value that was replaced or removed:\n  {command}\n");
+    }
+    text
+}
+
+/// The point before the last change that has lost a value, and whether the key has another by now.
+fn undo(history: &History) -> Option<(BackupId, bool)> {
+    let mut changes = history.changes.iter();
+    let loss = changes.rfind(|it| !matches!(it.effect, Effect::Created | Effect::Expired))?;
+    let exists = matches!(history.changes.last()?.effect, Effect::Written | Effect::Created);
+    Some((loss.before?, exists))
+}
+
+fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &[Vec<u8>]) -> String {
+    let source = Vec::from_iter(source.iter().map(|argument| quote(argument))).join(" ");
+    let mut pattern = Vec::new();
+    for byte in &query.name {
+        pattern.extend(br"*?[\".contains(byte).then_some(b'\\'));
+        pattern.push(*byte);
+    }
+    format!(
+        "ringkv restore {source} --id {id} --db {} --only={}{}",
+        query.database,
+        quote(&pattern),
+        if overwrites { " --overwrite" } else { "" }
+    )
+}
+
+/// Formats bytes as one word for a shell, without any that a terminal would interpret.
+fn quote(bytes: &[u8]) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(char::is_control) => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_selects_only_the_key() {
+        let id: BackupId = "20260314T030000.120Z-5f0c91ab".parse().unwrap();
+        for (name, pattern) in [
+            (&b"user:1"[..], "user:1"),
+            (&b"a*[b]'"[..], r"'a\*\[b]'\'''"),
+            (&b"\xff\n?"[..], r"$'\xff\n\\?'"),
+        ] {
+            let query = HistoryQuery { database: 3, name: name.to_vec(), since_ms: 0 };
+            assert_eq!(
+                command(id, false, &query, &[b"my backups".to_vec()]),
+                format!("ringkv restore 'my backups' --id {id} --db 3 --only={pattern}")
+            );
+        }
+    }
+}
