@@ -20,6 +20,7 @@ mod rebuild;
 mod recipe;
 mod segment;
 mod select;
+mod selection;
 mod timeline;
 mod verify;
 
@@ -36,6 +37,7 @@ pub use rebuild::Scratch;
 pub use rebuild::pages_of;
 pub(crate) use rebuild::rebuild;
 pub(crate) use select::{Wanted, newest_points, select};
+pub(crate) use selection::Selection;
 pub use timeline::{Flush, Interval, Loss};
 pub use verify::{Verified, verify};
 

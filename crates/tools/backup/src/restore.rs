@@ -21,7 +21,7 @@ use shell::rng::{OsRng, Rng as _};
 
 use self::adopt::Occupancy;
 use self::target::{Keys, Source, Step, Target};
-use crate::archive::{self, Moment, Scratch, Wanted};
+use crate::archive::{self, Moment, Scratch, Selection, Wanted};
 use crate::budget::Budget;
 use crate::catalog::{self, Selector};
 use crate::chunk;
@@ -122,10 +122,11 @@ pub async fn restore(
         databases: (0..DATABASES).filter(is_selected).collect(),
         merges_all: options.is_merge() && options.databases.is_all(),
     };
+    let selection = Selection::new(wanted.databases, &options.only, options.replace_libraries);
     let Some((archive, id)) = Box::pin(archive::select(storage, cluster, wanted, progress)).await?
     else {
         let path = select(storage, options.selector, pinned, own, progress).await?;
-        return load(cluster, storage, &path, target, options, progress).await;
+        return load(cluster, storage, &path, false, target, options, progress).await;
     };
     Box::pin(archive.warn_of_losses(id, progress)).await;
     // A refusal must not wait for the replay, during which the cluster may also change.
@@ -138,10 +139,19 @@ pub async fn restore(
         // Warnings are left to the check after the replay.
         Box::pin(check::colocation(cluster, sources, options, max_pause, &Progress::new())).await?;
     }
-    let rebuilt = Box::pin(archive::rebuild(archive, id, key, &options.scratch, progress)).await?;
+    let rebuild = archive::rebuild(archive, id, key, &selection, &options.scratch, progress);
+    let rebuilt = Box::pin(rebuild).await?;
     let target = observe_unless_merging(cluster, options).await?;
-    let restored =
-        load(cluster, &rebuilt.storage, &rebuilt.path, target, options, progress).await?;
+    let restored = load(
+        cluster,
+        &rebuilt.storage,
+        &rebuilt.path,
+        rebuilt.omits_keys,
+        target,
+        options,
+        progress,
+    )
+    .await?;
     Ok(Restored { is_point: true, ..restored })
 }
 
@@ -169,10 +179,12 @@ async fn observe_unless_merging(
     if options.is_merge() { Ok(None) } else { observe(cluster, &options.databases).await.map(Some) }
 }
 
+/// With `omits_keys`, the backup has only the keys that the patterns name.
 async fn load(
     cluster: &Cluster,
     storage: &Storage,
     path: &BackupPath,
+    omits_keys: bool,
     target: Option<Target>,
     options: &RestoreOptions,
     progress: &Progress,
@@ -195,7 +207,7 @@ async fn load(
         written: Cell::default(),
         libraries: RefCell::default(),
         hash_expiries: RefCell::default(),
-        has_left_out_keys: Cell::new(options.shard.is_some()),
+        has_left_out_keys: Cell::new(omits_keys || options.shard.is_some()),
         expiry_delay_ms: if options.resume_ttls { age_ms } else { 0 },
         nonce: OsRng.next_u64(),
     };

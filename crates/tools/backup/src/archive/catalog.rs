@@ -12,6 +12,7 @@ use super::names::{ArchivePath, PointName, day_of, hour_of, is_lineage, segment_
 use super::point::RestorePoint;
 use super::recipe::Recipe;
 use super::segment::Segment;
+use super::selection::Selection;
 use super::timeline::{Flush, Interval, Loss, Timeline};
 use crate::budget::{Budget, Reservation};
 use crate::crypto::{Cipher, Key};
@@ -252,6 +253,16 @@ impl<'a> Archive<'a> {
         id: BackupId,
         key: Option<&Key>,
     ) -> Result<(Recipe, Option<Arc<Cipher>>), Error> {
+        self.recipe_of(id, key, &Selection::All).await
+    }
+
+    /// Like [`Self::recipe`], without the segments of the shards that have nothing selected.
+    pub(super) async fn recipe_of(
+        &self,
+        id: BackupId,
+        key: Option<&Key>,
+        selection: &Selection,
+    ) -> Result<(Recipe, Option<Arc<Cipher>>), Error> {
         let name = self.restorable(id)?;
         let (point, cipher) = self.point(name, key).await?;
         let unusable = |name: PointName, defect| {
@@ -264,6 +275,8 @@ impl<'a> Archive<'a> {
             recipe.add(&earlier).map_err(|defect| unusable(earlier.name, defect))?;
         }
         recipe.check_complete().map_err(|defect| unusable(name, defect))?;
+        let wanted = selection.ranges(&recipe.point.source);
+        recipe.restrict(&wanted);
         self.check_files(&recipe).await?;
         Ok((recipe, cipher))
     }

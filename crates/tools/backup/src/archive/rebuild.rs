@@ -1,7 +1,6 @@
 //! Shell. Turns a restore point into an ordinary backup, by replaying one shard at a time into a
 //! scratch store.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -10,16 +9,18 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bulk::{Page, Position, Progress};
-use engine::{Change, ColumnFamily, DiskEngine, Engine, OnFailure};
+use bytes::Bytes;
+use engine::{Change, DiskEngine, Engine, OnFailure};
 use futures_util::TryStreamExt as _;
-use ring::{RangeSet, RingRange};
+use ring::RingRange;
 use shard_api::{ClusterSnapshot, PageQuery, ShardSnapshot, SnapshotPage};
 use shell::blocking;
-use store::{Durability, RecordKey, Snapshot, StoreConfig, TransactionRecordKind};
+use store::{Durability, Snapshot, StoreConfig};
 use tempfile::TempDir;
 
 use super::catalog::Archive;
 use super::recipe::{Recipe, ShardRecipe};
+use super::selection::{Filter, Selection};
 use crate::catalog;
 use crate::create::Draft;
 use crate::crypto::{Cipher, Key};
@@ -49,32 +50,43 @@ pub struct Scratch {
 pub(crate) struct Rebuilt {
     pub(crate) storage: Storage,
     pub(crate) path: BackupPath,
+    /// Whether it lacks other keys of the selected databases.
+    pub(crate) omits_keys: bool,
     directory: TempDir,
 }
 
-/// Rebuilds a point, and so checks all its files. The backup has the same ID and key.
+/// Rebuilds the selected part of a point, and so checks its files. The backup has the same ID and
+/// key.
 pub(crate) async fn rebuild(
     archive: Archive<'_>,
     id: BackupId,
     key: Option<&Key>,
+    selection: &Selection,
     scratch: &Scratch,
     progress: &Progress,
 ) -> Result<Rebuilt, Error> {
     let directory = temporary_directory(&scratch.directory)?;
-    let location = scratch.cache.clone().unwrap_or_else(|| directory.path().join("backup"));
+    // Every release takes what it finds in the cache for a whole backup.
+    let selection = if scratch.cache.is_some() { &Selection::All } else { selection };
+    let name = if *selection == Selection::All { "backup" } else { "partial" };
+    let location = scratch.cache.clone().unwrap_or_else(|| directory.path().join(name));
     let storage = Storage::new(Location::Directory(location.clone()), &StorageOptions::default())?;
     storage.prepare().await?;
     let path = BackupPath { id, cluster_id: archive.path.cluster_id.clone() };
-    let rebuilt = Rebuilt { storage, path, directory };
+    let omits_keys = matches!(selection, Selection::Keys(..));
+    let rebuilt = Rebuilt { storage, path, omits_keys, directory };
     if rebuilt.storage.files(&rebuilt.path.directory()).await?.contains_key(MANIFEST) {
         return Ok(rebuilt);
     }
     catalog::delete(&rebuilt.storage, &rebuilt.path).await?;
     progress.set_phase("reading manifests", None);
     progress.set_note(format!("restore point {id}"));
-    let (recipe, cipher) = archive.recipe(id, key).await?;
-    check_space(&recipe, &scratch.directory, &location)?;
-    let replay = Replay { archive: &archive, recipe, cipher, progress };
+    let (recipe, cipher) = archive.recipe_of(id, key, selection).await?;
+    // The size of a selection is unknown. Its replay fails before the disk is full.
+    if *selection == Selection::All {
+        check_space(&recipe, &scratch.directory, &location)?;
+    }
+    let replay = Replay { archive: &archive, recipe, selection, cipher, progress };
     let mut backup = replay.copy_all(&rebuilt, key).await?;
     backup.manifest.settings = Some(replay.recipe.point.source.settings.clone());
     backup.manifest.database_keys = backup.check_contents(progress).await?.database_keys();
@@ -116,6 +128,7 @@ fn failed(cause: impl Display) -> Error {
 struct Replay<'a> {
     archive: &'a Archive<'a>,
     recipe: Recipe,
+    selection: &'a Selection,
     cipher: Option<Arc<Cipher>>,
     progress: &'a Progress,
 }
@@ -154,6 +167,11 @@ impl Replay<'_> {
         let directory = to.directory.path().join("store");
         for (index, shard) in shards.iter().enumerate() {
             self.progress.set_note(format!("shard {} of {}", index + 1, shards.len()));
+            if shard.files().next().is_none() {
+                let read_page = async |_: &str, _, _| Ok::<_, Error>(empty_page());
+                draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
+                continue;
+            }
             let engine =
                 DiskEngine::open(&directory, SCRATCH_STORE, &on_failure).map_err(failed)?;
             let store = Arc::new(self.replay(shard, Arc::new(engine)).await?);
@@ -175,34 +193,47 @@ impl Replay<'_> {
         engine: Arc<dyn Engine>,
     ) -> Result<Replayed, Error> {
         let point = &self.recipe.point;
-        let owned: RangeSet = shard.ranges.iter().copied().collect();
-        let mut intents = BTreeSet::new();
+        let mut filter = Filter::new(self.selection, point, &shard.ranges);
+        let mut deferred = Vec::new();
         let mut segments = pin!(self.archive.read_all(shard.files(), self.cipher.as_ref()));
         while let Some(mut loaded) = segments.try_next().await? {
-            let mut changes = std::mem::take(&mut loaded.changes);
-            changes.retain(|change| {
-                let (cf, key, _) = change.parts();
-                let record = RecordKey::from_raw(key.clone()).filter(|_| cf != ColumnFamily::Meta);
-                let Some(key) = record else { return true };
-                intents.extend(key.as_transaction_record().filter(|it| {
-                    it.kind == TransactionRecordKind::Intent && point.committed.contains(&it.id)
-                }));
-                owned.contains(key.point())
-            });
-            let engine = Arc::clone(&engine);
-            blocking::run(move || commit(&*engine, &changes)).await??;
+            deferred.push(filter.retain(&mut loaded.changes));
+            apply(&engine, std::mem::take(&mut loaded.changes)).await?;
             self.progress.advance(loaded.segment.raw_bytes);
             self.progress.add(0, loaded.segment.raw_bytes);
         }
+        if filter.needs_pages() {
+            let files =
+                shard.files().zip(deferred).filter_map(|(file, is_due)| is_due.then_some(file));
+            let mut segments = pin!(self.archive.read_all(files, self.cipher.as_ref()));
+            while let Some(mut loaded) = segments.try_next().await? {
+                filter.retain_pages(&mut loaded.changes);
+                apply(&engine, std::mem::take(&mut loaded.changes)).await?;
+                self.progress.add(0, loaded.segment.raw_bytes);
+            }
+        }
         let snapshot = Snapshot::new(engine.snapshot().map_err(failed)?);
-        dump::apply_intents(&snapshot, intents).map_err(failed)?;
+        dump::apply_intents(&snapshot, filter.intents).map_err(failed)?;
         Ok(Replayed {
             snapshot,
-            ranges: owned.into(),
+            ranges: filter.ranges.into(),
             unix_ms: point.name.unix_ms(),
             _engine: engine,
         })
     }
+}
+
+/// Stands for a shard that has nothing selected.
+fn empty_page() -> Page {
+    Page { fragment: Bytes::new(), n_keys: 0, next: None, has_collections: true }
+}
+
+async fn apply(engine: &Arc<dyn Engine>, changes: Vec<Change>) -> Result<(), Error> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let engine = Arc::clone(engine);
+    blocking::run(move || commit(&*engine, &changes)).await?
 }
 
 /// Fails before the disk is full, because the engine would then wait for space.
@@ -246,7 +277,9 @@ pub async fn pages_of(
     let found = super::select::find(storage, id).await?;
     let (archive, id) = found.ok_or_else(|| Error::Selection(format!("no point {id}")))?;
     let (recipe, cipher) = archive.recipe(id, None).await?;
-    let replay = Replay { archive: &archive, recipe, cipher, progress: &Progress::new() };
+    let selection = &Selection::All;
+    let replay =
+        Replay { archive: &archive, recipe, selection, cipher, progress: &Progress::new() };
     let mut pages = Vec::new();
     for shard in &replay.recipe.shards {
         let store = replay.replay(shard, new_engine()).await?;

@@ -1,6 +1,6 @@
 //! Pure. Collects what a restore point consists of, from its manifest and the earlier ones.
 
-use ring::RingRange;
+use ring::{RangeSet, RingRange};
 
 use super::point::RestorePoint;
 use super::segment::Segment;
@@ -58,6 +58,16 @@ impl Recipe {
     pub(super) fn check_complete(&self) -> Result<(), Defect> {
         let is_complete = self.shards.iter().all(|shard| shard.base.is_some());
         if is_complete { Ok(()) } else { Err(Defect::corrupt("no manifest lists its base")) }
+    }
+
+    /// Forgets the files of the shards that own none of `wanted`.
+    pub(super) fn restrict(&mut self, wanted: &RangeSet) {
+        for shard in &mut self.shards {
+            if !wanted.overlaps(&shard.ranges.iter().copied().collect()) {
+                shard.base = None;
+                shard.log.clear();
+            }
+        }
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = (u64, &Segment)> {

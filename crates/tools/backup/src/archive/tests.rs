@@ -2,6 +2,7 @@
 
 mod builder;
 mod history;
+mod selection;
 mod timeline;
 
 use std::collections::BTreeSet;

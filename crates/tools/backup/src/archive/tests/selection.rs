@@ -1,0 +1,176 @@
+//! Tests that the rebuild of a selection has the same values as that of the whole point.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use bulk::Progress;
+use engine::Change;
+use rdb::{Item, Part};
+use ring::{DatabaseSet, Point, RingRange};
+use transactions::Write;
+
+use super::builder::{Builder, COLOCATED, flush, key, prepare, remove, set};
+use crate::archive::select::find;
+use crate::archive::selection::Filter;
+use crate::archive::{Scratch, Selection, list, rebuild};
+use crate::read::Backup;
+use crate::{BackupId, Location, Storage, StorageOptions};
+
+const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "{a}1", "{a}2", "{z}"];
+
+/// The items of each database and name.
+type Contents = BTreeMap<(u32, Vec<u8>), Vec<Item>>;
+
+async fn contents(
+    storage: &Storage,
+    id: BackupId,
+    selection: &Selection,
+    cache: Option<PathBuf>,
+) -> Contents {
+    let directory = tempfile::tempdir().unwrap();
+    let scratch = Scratch { directory: directory.path().into(), cache };
+    let progress = Progress::new();
+    let (archive, id) = find(storage, id).await.unwrap().unwrap();
+    let rebuilt = Box::pin(rebuild(archive, id, None, selection, &scratch, &progress));
+    let rebuilt = rebuilt.await.unwrap();
+    let backup = Backup::open(&rebuilt.storage, &rebuilt.path, None).await.unwrap();
+    let contents = RefCell::new(Contents::new());
+    let add = |items: &mut Vec<Item>, item: Item| items.push(item);
+    let merge = async |_, items: Vec<Item>| {
+        for item in items {
+            let (Item::Entry(entry) | Item::Part(Part { entry, .. })) = &item else { continue };
+            let place = (entry.database, entry.key.to_vec());
+            contents.borrow_mut().entry(place).or_default().push(item);
+        }
+        Ok(())
+    };
+    Box::pin(backup.for_each_chunk("reading", &progress, add, Vec::new(), merge)).await.unwrap();
+    contents.into_inner()
+}
+
+fn select(database: u8, name: Option<&str>) -> Selection {
+    let patterns = Vec::from_iter(name.map(|name| name.as_bytes().to_vec()));
+    Selection::new(DatabaseSet::from_iter([database]), &patterns, false)
+}
+
+/// Returns the number of selected keys.
+async fn compare(
+    storage: &Storage,
+    id: BackupId,
+    whole: &Contents,
+    database: u8,
+    name: Option<&str>,
+) -> usize {
+    let mut expected = whole.clone();
+    expected.retain(|(number, key), _| {
+        *number == u32::from(database) && name.is_none_or(|name| key.as_slice() == name.as_bytes())
+    });
+    let found = contents(storage, id, &select(database, name), None).await;
+    assert_eq!(found, expected, "database {database}, key {name:?}");
+    expected.len()
+}
+
+/// Numbers that depend only on the seed.
+struct Random(u128);
+
+impl Random {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 = Point::of(&self.0.to_be_bytes()).0;
+        (self.0 % limit as u128) as usize
+    }
+
+    /// Also writes keys that the shard does not own, as a handoff does.
+    fn change(&mut self, version: u64) -> Change {
+        let database = [0, 1, COLOCATED][self.below(3)];
+        let key = key(database, NAMES[self.below(NAMES.len())]);
+        let transaction = self.below(8) as u64;
+        match self.below(40) {
+            0 => flush(database, version / 2),
+            1..5 => remove(&key),
+            5..8 => prepare(transaction, &key, Write::Remove),
+            8..14 => prepare(transaction, &key, Write::SetExpiry(Some((1 << 42) + version))),
+            _ => set(&key, version),
+        }
+    }
+
+    fn ranges(&mut self, n_shards: usize) -> Vec<Vec<RingRange>> {
+        let mut ranges = vec![Vec::new(); n_shards];
+        for sixteenth in 0..16_usize {
+            let start = (sixteenth as u128) << 124;
+            let range = RingRange::new(Point(start), Point(start | (u128::MAX >> 4)));
+            // A point lists only the shards that own something.
+            let owner = if sixteenth < n_shards { sixteenth } else { self.below(n_shards) };
+            ranges[owner].extend(range);
+        }
+        ranges
+    }
+}
+
+#[tokio::test]
+async fn a_selection_equals_the_whole_point_through_rescaling_and_transactions() {
+    let mut n_compared = 0;
+    for seed in 0..4 {
+        let mut random = Random(seed);
+        let mut archive = Builder::new();
+        let mut ids = Vec::new();
+        for (round, n_shards) in (0_u64..).zip([2, 4, 3]) {
+            let versions = round * 40 + 1..=round * 40 + 40;
+            let mut shards = Vec::new();
+            for ranges in random.ranges(n_shards) {
+                shards.push((ranges, Vec::from_iter(versions.clone().map(|it| random.change(it)))));
+            }
+            archive.committed = (0..3).map(|_| random.below(8) as u64).collect();
+            ids.push(archive.point(shards).await);
+        }
+        let id = ids[1 + random.below(2)];
+        let whole = contents(&archive.storage, id, &Selection::All, None).await;
+        for database in [0, 1, COLOCATED] {
+            for name in [None, Some(NAMES[random.below(5)]), Some(NAMES[5 + random.below(3)])] {
+                n_compared += compare(&archive.storage, id, &whole, database, name).await;
+            }
+        }
+    }
+    assert!(n_compared > 20, "{n_compared}");
+}
+
+#[tokio::test]
+async fn a_selection_has_the_pages_of_its_collections_in_an_archive_of_format_1() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/archive-1");
+    let storage = Storage::new(Location::Directory(fixture), &StorageOptions::default()).unwrap();
+    let id = list(&storage).await.unwrap()[0].intervals[0].last;
+    let whole = contents(&storage, id, &Selection::All, None).await;
+    for (database, name, n_keys) in [(0, None, 6), (1, None, 1), (0, Some("ranks"), 1)] {
+        assert_eq!(compare(&storage, id, &whole, database, name).await, n_keys);
+    }
+}
+
+#[tokio::test]
+async fn a_key_needs_no_other_shard_and_the_cache_gets_the_whole_point() {
+    let [ours, other] = ["ours", "other"].map(|name| key(0, name));
+    let slot = ours.point().slot();
+    let rest = ring::RangeSet::from(slot).complement();
+    let mut archive = Builder::new();
+    let shards = vec![(vec![slot], vec![set(&ours, 1)]), (rest.into(), vec![set(&other, 1)])];
+    let id = archive.point(shards).await;
+    let selection = select(0, Some("ours"));
+    let cache = tempfile::tempdir().unwrap();
+    let cached = contents(&archive.storage, id, &selection, Some(cache.path().into())).await;
+    assert_eq!(cached.len(), 2);
+    archive.delete(archive.points[0].shards[1].base_pages.iter().flatten());
+    assert_eq!(contents(&archive.storage, id, &selection, None).await.len(), 1);
+}
+
+#[tokio::test]
+async fn the_pages_of_other_databases_are_not_stored() {
+    let mut archive = Builder::new();
+    archive.point(vec![(vec![RingRange::FULL], Vec::new())]).await;
+    let selection = select(0, None);
+    let mut filter = Filter::new(&selection, &archive.points[0], &[RingRange::FULL]);
+    let other = key(1, "other");
+    let page = store::RecordKey::page(ring::PageRange::new(other.point(), 1), 1);
+    let mut changes = vec![set(&key(0, "ours"), 1), set(&other, 1), set(&page, 1)];
+    assert!(filter.retain(&mut changes));
+    assert_eq!(changes, [set(&key(0, "ours"), 1)]);
+    assert!(!filter.needs_pages());
+}
