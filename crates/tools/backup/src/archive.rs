@@ -14,6 +14,7 @@ mod history;
 mod incomplete;
 mod moment;
 mod names;
+mod parallelism;
 mod point;
 mod prune;
 mod rebuild;

@@ -270,7 +270,7 @@ impl<'a> Archive<'a> {
         };
         let mut recipe = Recipe::new(point);
         let reads = stream::iter(self.timeline.chain(name)).map(|name| self.point(name, key));
-        let mut reads = reads.buffered(MAX_CONCURRENT_FILES);
+        let mut reads = reads.buffered(MAX_CONCURRENT_READS);
         while let Some((earlier, _)) = reads.try_next().await? {
             recipe.add(&earlier).map_err(|defect| unusable(earlier.name, defect))?;
         }
@@ -319,7 +319,7 @@ impl<'a> Archive<'a> {
             let changes = changes.map_err(|error| self.explain(error, needed_ms))?;
             Ok(Loaded { segment, changes, _memory: memory? })
         });
-        reads.buffered(MAX_CONCURRENT_FILES)
+        reads.buffered(MAX_CONCURRENT_READS)
     }
 
     async fn read_segment(

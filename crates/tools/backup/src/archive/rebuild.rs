@@ -1,5 +1,5 @@
-//! Shell. Turns a restore point into an ordinary backup, by replaying one shard at a time into a
-//! scratch store.
+//! Shell. Turns a restore point into an ordinary backup, by replaying each shard into a scratch
+//! store.
 
 use std::fmt::Display;
 use std::fs::{self, Permissions};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bulk::{Page, Position, Progress};
 use bytes::Bytes;
 use engine::{Change, DiskEngine, Engine, OnFailure};
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ring::RingRange;
 use shard_api::{ClusterSnapshot, PageQuery, ShardSnapshot, SnapshotPage};
 use shell::blocking;
@@ -19,6 +19,7 @@ use store::{Durability, Snapshot, StoreConfig};
 use tempfile::TempDir;
 
 use super::catalog::Archive;
+use super::parallelism::replay_count;
 use super::recipe::{Recipe, ShardRecipe};
 use super::selection::{Filter, Selection};
 use crate::catalog;
@@ -40,7 +41,7 @@ const SCRATCH_STORE: StoreConfig = StoreConfig {
 /// Where a restore rebuilds a point.
 #[derive(Clone, Debug)]
 pub struct Scratch {
-    /// The parent of a temporary directory. The records of one shard are there unencrypted.
+    /// The parent of a temporary directory. The records of the shards are there unencrypted.
     pub directory: PathBuf,
     /// A location that keeps the rebuilt backup, for later restores of the same point.
     pub cache: Option<PathBuf>,
@@ -82,12 +83,11 @@ pub(crate) async fn rebuild(
     progress.set_phase("reading manifests", None);
     progress.set_note(format!("restore point {id}"));
     let (recipe, cipher) = archive.recipe_of(id, key, selection).await?;
-    // The size of a selection is unknown. Its replay fails before the disk is full.
-    if *selection == Selection::All {
-        check_space(&recipe, &scratch.directory, &location)?;
-    }
+    let n_spare_stores = check_space(&recipe, selection, &scratch.directory, &location)?;
+    let largest_bytes = recipe.files().map(|(_, segment)| segment.raw_bytes).max().unwrap_or(0);
+    let n_replays = replay_count(shell::memory::limit_bytes(), largest_bytes, n_spare_stores);
     let replay = Replay { archive: &archive, recipe, selection, cipher, progress };
-    let mut backup = replay.copy_all(&rebuilt, key).await?;
+    let mut backup = replay.copy_all(&rebuilt, key, n_replays).await?;
     backup.manifest.settings = Some(replay.recipe.point.source.settings.clone());
     backup.manifest.database_keys = backup.check_contents(progress).await?.database_keys();
     let manifest = backup.manifest.encode(backup.cipher.as_deref())?;
@@ -102,14 +102,21 @@ fn temporary_directory(parent: &Path) -> Result<TempDir, Error> {
     created.map_err(|error| failed(format_args!("cannot write to {}: {error}", parent.display())))
 }
 
-fn check_space(recipe: &Recipe, stores: &Path, backup: &Path) -> Result<(), Error> {
+/// Returns for how many more stores there is room, beside the first one and the backup.
+fn check_space(
+    recipe: &Recipe,
+    selection: &Selection,
+    stores: &Path,
+    backup: &Path,
+) -> Result<u64, Error> {
     let (store_bytes, backup_bytes) = recipe.scratch_bytes();
     let device = |path: &Path| path.metadata().map(|it| it.dev()).ok();
     let shared_bytes = if device(stores) == device(backup) { backup_bytes } else { 0 };
-    for (path, needed_bytes) in [(stores, store_bytes + shared_bytes), (backup, backup_bytes)] {
+    let spare = |path: &Path, needed_bytes: u64| -> Result<u64, Error> {
         let space = rustix::fs::statvfs(path).map_err(failed)?;
         let free_bytes = space.f_bavail.saturating_mul(space.f_frsize);
-        if free_bytes < needed_bytes {
+        // A selection may be much smaller. If it is not, it fails before the disk is full.
+        if free_bytes < needed_bytes && *selection == Selection::All {
             return Err(failed(format_args!(
                 "it needs about {} MiB, but {} has {} MiB free",
                 needed_bytes >> 20,
@@ -117,8 +124,11 @@ fn check_space(recipe: &Recipe, stores: &Path, backup: &Path) -> Result<(), Erro
                 free_bytes >> 20
             )));
         }
-    }
-    Ok(())
+        Ok(free_bytes.saturating_sub(needed_bytes))
+    };
+    let spare_bytes = spare(stores, store_bytes + shared_bytes)?;
+    spare(backup, backup_bytes)?;
+    Ok(spare_bytes / store_bytes)
 }
 
 fn failed(cause: impl Display) -> Error {
@@ -154,7 +164,12 @@ impl Replay<'_> {
     }
 
     /// Stores the chunks of all shards, but not the manifest.
-    async fn copy_all<'b>(&self, to: &'b Rebuilt, key: Option<&Key>) -> Result<Backup<'b>, Error> {
+    async fn copy_all<'b>(
+        &self,
+        to: &'b Rebuilt,
+        key: Option<&Key>,
+        n_replays: usize,
+    ) -> Result<Backup<'b>, Error> {
         let Recipe { point, shards } = &self.recipe;
         let lineage = point.source.lineage.clone();
         let during_import = point.source.during_import;
@@ -162,28 +177,49 @@ impl Replay<'_> {
         let mut draft = draft.with_id(to.path.id);
         let total = self.recipe.files().map(|(_, segment)| segment.raw_bytes).sum();
         self.progress.set_phase("replaying", Some(total));
-        // The next commit or read reports the failure.
-        let on_failure: OnFailure = Arc::new(|_| ());
-        let directory = to.directory.path().join("store");
-        for (index, shard) in shards.iter().enumerate() {
-            self.progress.set_note(format!("shard {} of {}", index + 1, shards.len()));
-            if shard.files().next().is_none() {
-                let read_page = async |_: &str, _, _| Ok::<_, Error>(empty_page());
-                draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
-                continue;
-            }
-            let engine =
-                DiskEngine::open(&directory, SCRATCH_STORE, &on_failure).map_err(failed)?;
-            let store = Arc::new(self.replay(shard, Arc::new(engine)).await?);
-            let read_page = async |_: &str, from, _| {
-                let store = Arc::clone(&store);
-                blocking::run(move || store.page(from)).await?
-            };
-            draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
-            drop(store);
-            fs::remove_dir_all(&directory).map_err(failed)?;
+        let empty = draft.fork();
+        let copies = stream::iter(shards.iter().enumerate()).map(|(index, shard)| {
+            let directory = to.directory.path().join(format!("store-{index}"));
+            Box::pin(self.copy_shard(empty.fork(), index, shard, directory))
+        });
+        let mut copies = copies.buffer_unordered(n_replays);
+        let mut n_done = 0;
+        while let Some(fork) = copies.try_next().await? {
+            draft.join(fork);
+            n_done += 1;
+            self.progress.set_note(format!("{n_done} of {} shards done", shards.len()));
         }
         Ok(draft.into_backup())
+    }
+
+    /// Replays a shard in a new directory, stores its chunks, and deletes that directory.
+    async fn copy_shard<'b>(
+        &self,
+        mut draft: Draft<'b>,
+        index: usize,
+        shard: &ShardRecipe,
+        directory: PathBuf,
+    ) -> Result<Draft<'b>, Error> {
+        if shard.files().next().is_none() {
+            let read_page = async |_: &str, _, _| Ok::<_, Error>(empty_page());
+            draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
+            return Ok(draft);
+        }
+        // The next commit or read reports the failure.
+        let on_failure: OnFailure = Arc::new(|_| ());
+        let engine = DiskEngine::open(&directory, SCRATCH_STORE, &on_failure).map_err(failed)?;
+        let store = Arc::new(self.replay(shard, Arc::new(engine)).await?);
+        let read_page = async |_: &str, from, _| {
+            let store = Arc::clone(&store);
+            blocking::run(move || store.page(from)).await?
+        };
+        draft.copy_shards(index..index + 1, read_page, None, &Progress::new()).await?;
+        let delete = move || {
+            drop(store);
+            fs::remove_dir_all(directory)
+        };
+        blocking::run(delete).await?.map_err(failed)?;
+        Ok(draft)
     }
 
     /// Brings an empty engine to the state of a shard at the point.

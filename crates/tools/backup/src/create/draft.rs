@@ -113,6 +113,21 @@ impl<'a> Draft<'a> {
         self
     }
 
+    /// A copy of a draft without chunks, which can store some shards while others do the rest.
+    pub(crate) fn fork(&self) -> Self {
+        let Backup { storage, ref manifest, ref cipher } = self.0;
+        Self(Backup { storage, manifest: manifest.clone(), cipher: cipher.clone() })
+    }
+
+    /// Adds the chunks that a [`Self::fork`] has stored.
+    pub(crate) fn join(&mut self, fork: Self) {
+        let manifest = &mut self.0.manifest;
+        manifest.format = manifest.format.max(fork.0.manifest.format);
+        for (shard, stored) in manifest.shards.iter_mut().zip(fork.0.manifest.shards) {
+            shard.chunks.extend(stored.chunks);
+        }
+    }
+
     pub(crate) fn into_backup(self) -> Backup<'a> {
         self.0
     }
