@@ -89,13 +89,23 @@ async fn reread(
     for (needed_ms, segment) in files {
         // A file that stays unreadable must not hide the later ones.
         pass.position = Some(segment.id);
-        writer.reread(*segment).await.map_err(|error| archive.explain(error, needed_ms))?;
+        if let Err(error) = writer.reread(*segment).await
+            && writer.stored.get().is_none_or(|newest| !is_superseded(segment.id, newest.since_ms))
+        {
+            return Err(archive.explain(error, needed_ms));
+        }
         sleep(pause_after(segment.bytes)).await;
     }
     if pass.started.elapsed() >= PASS_INTERVAL {
         *pass = Pass::new();
     }
     Ok(())
+}
+
+/// Whether a segment predates all current bases. That can happen during a round, and another
+/// process may then prune it.
+fn is_superseded(segment: BackupId, since_ms: u64) -> bool {
+    segment.unix_ms() < since_ms
 }
 
 fn pause_after(n_bytes: u64) -> Duration {
@@ -106,6 +116,12 @@ fn pause_after(n_bytes: u64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::archive::tests::id;
+
+    #[test]
+    fn only_a_segment_from_before_the_oldest_base_may_disappear() {
+        assert_eq!([9, 10, 11].map(|ms| is_superseded(id(ms), 10)), [true, false, false]);
+    }
 
     #[test]
     fn rereading_is_limited_in_bytes_and_in_requests() {
