@@ -15,7 +15,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::time::{Instant, sleep};
 
-use self::hedge::{hedged, patience};
+use self::hedge::{hedged, may_hedge, patience};
 use self::problem::classify;
 use super::{Files, MAX_LISTED_FILES, StorageOptions};
 use crate::error::{Error, StorageProblem};
@@ -80,7 +80,10 @@ impl Bucket {
             let store = self.checksumming.get().unwrap_or(&self.store);
             store.put(path, data.clone().into()).await.map(drop).map_err(classify)
         };
-        let put = || hedged(patience(data.len()), send);
+        let n_bytes = data.len();
+        let put = || async {
+            if may_hedge(n_bytes) { hedged(patience(n_bytes), send).await } else { send().await }
+        };
         match self.retry(put).await {
             Err(StorageProblem::ChecksumRequired) => {
                 self.send_checksums()?;

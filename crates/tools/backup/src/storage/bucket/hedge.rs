@@ -11,10 +11,17 @@ const STARTS: [u32; 3] = [0, 1, 5];
 const MIN_PATIENCE: Duration = Duration::from_secs(2);
 /// Low, because a second upload only adds to the load of a slow link.
 const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
+/// On a slow link, two copies of a larger upload could both time out where one would succeed.
+const MAX_HEDGED_BYTES: usize = 1 << 20;
 
 /// How long a request that sends `n_bytes` may take before it is repeated.
 pub(super) fn patience(n_bytes: usize) -> Duration {
     MIN_PATIENCE + Duration::from_secs(n_bytes as u64 / MIN_BYTES_PER_SECOND)
+}
+
+/// Whether an upload of `n_bytes` may be repeated while it is still running.
+pub(super) const fn may_hedge(n_bytes: usize) -> bool {
+    n_bytes <= MAX_HEDGED_BYTES
 }
 
 /// Returns the result of the attempt that ends first. The request must be idempotent.
@@ -53,6 +60,11 @@ mod tests {
 
     #[test]
     fn a_larger_upload_gets_more_time() {
-        assert_eq!([1_000, 6 << 20].map(|n_bytes| patience(n_bytes).as_secs()), [2, 50]);
+        assert_eq!([1_000, 1 << 20].map(|n_bytes| patience(n_bytes).as_secs()), [2, 10]);
+    }
+
+    #[test]
+    fn a_large_upload_is_not_hedged() {
+        assert_eq!([MAX_HEDGED_BYTES, MAX_HEDGED_BYTES + 1].map(may_hedge), [true, false]);
     }
 }
