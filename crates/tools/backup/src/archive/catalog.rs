@@ -30,7 +30,7 @@ const MAX_CONCURRENT_LISTINGS: usize = 4;
 /// A restore warns of the newest losses. `ringkv backup list` shows all.
 const MAX_LOSS_WARNINGS: usize = 5;
 
-/// What an archive can restore, judging by its manifests' names.
+/// What an archive can restore, judging by its manifests' names, and by the manifests around gaps.
 #[derive(Clone, Debug)]
 pub struct Overview {
     /// Whose archive it is.

@@ -41,7 +41,7 @@ pub(super) fn describe(timeline: &Timeline, faults: &[Fault]) -> Vec<String> {
     let lines = periods.iter().map(|period| {
         let mut files = period.problems[..period.problems.len().min(MAX_FILES_NAMED)].join("; ");
         if let n_more @ 1.. = period.problems.len().saturating_sub(MAX_FILES_NAMED) {
-            files += &format!("; and {n_more} more");
+            files = format!("{files}; and {n_more} more");
         }
         let earlier = good.iter().rfind(|id| id.unix_ms() < period.first_ms);
         let later = good.iter().find(|id| id.unix_ms() > period.last_ms);
