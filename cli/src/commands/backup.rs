@@ -363,7 +363,7 @@ fn row(backup: &Listed) -> Vec<String> {
 async fn find_history(args: &HistoryArgs) -> Result<Report, Failure> {
     let since_ms = match args.since {
         None => 0,
-        Some(Moment::At(unix_ms)) => unix_ms,
+        Some(Moment::At(unix_ms) | Moment::Until(unix_ms)) => unix_ms,
         Some(Moment::Ago(ms)) => SystemClock::new().unix_ms().saturating_sub(ms),
         Some(Moment::Latest | Moment::BeforeFlush) => {
             return Err(Failure::usage("--since needs a time, such as '2 hours ago'"));
