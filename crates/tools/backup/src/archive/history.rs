@@ -117,6 +117,7 @@ async fn search(
     let timeline = &archive.timeline;
     let names = sequence(timeline, query.since_ms);
     progress.set_phase("searching the archive", Some(names.len() as u64));
+    let span = names.first().zip(names.last()).map(|(oldest, newest)| (oldest.id, newest.id));
     let mut route = Route::default();
     let manifests = stream::iter(names).map(|name| archive.point(name, key));
     let reads = manifests.buffered(MAX_CONCURRENT_READS).map(|manifest| {
@@ -157,6 +158,12 @@ async fn search(
         let change = outcome.effect.map(|effect| KeyChange { point: name.id, before, effect });
         history.changes.extend(change);
         history.gaps.extend(before.filter(|_| outcome.is_uncertain).map(|id| (id, name.id)));
+    }
+    // No later point has reported those that were skipped at the end.
+    if let Some((oldest, newest)) = span
+        && last != Some(newest)
+    {
+        history.gaps.push((last.unwrap_or(oldest), newest));
     }
     Ok(history)
 }

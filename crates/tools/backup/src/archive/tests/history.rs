@@ -82,4 +82,6 @@ async fn a_new_shard_and_a_missing_segment_leave_gaps() {
     point(&mut archive, 1, &[&[], &[remove(&ours)]]).await;
     archive.delete(archive.points[2].segments());
     assert_eq!(find(&archive, "key", 0).await, (vec![(5, Deleted)], vec![2, 4]));
+    archive.delete(archive.points[4].segments());
+    assert_eq!(find(&archive, "key", 0).await, (vec![], vec![2, 4, 5]));
 }
