@@ -4,8 +4,9 @@
 const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
 /// The manifests, and the segments that all replays have in flight.
 const SHARED_BYTES: u64 = 128 << 20;
-/// The buffers of one scratch store, and the chunks that are being written from it.
-const REPLAY_BYTES: u64 = 128 << 20;
+/// The 56 MiB of buffers of one scratch store, the 74 MiB of chunks that are being written from it,
+/// and a margin for compaction and compression.
+const REPLAY_BYTES: u64 = 160 << 20;
 /// A larger segment has a large value, which a replay holds several times.
 const MAX_ORDINARY_SEGMENT_BYTES: u64 = 16 << 20;
 const MAX_REPLAYS: u64 = 8;
@@ -33,8 +34,8 @@ mod tests {
     #[test]
     fn shards_are_replayed_together_only_if_memory_and_space_allow_it() {
         let with_mib = |mib: u64| replay_count(Some(mib << 20), 0, 100);
-        assert_eq!([64, 256, 512, 1_024, 8_192].map(with_mib), [1, 1, 3, 7, 8]);
-        assert_eq!([0, 1, 2, 100].map(|n_spare| replay_count(None, 0, n_spare)), [1, 1, 2, 3]);
+        assert_eq!([64, 256, 512, 1_024, 8_192].map(with_mib), [1, 1, 2, 5, 8]);
+        assert_eq!([0, 1, 2, 100].map(|n_spare| replay_count(None, 0, n_spare)), [1, 1, 2, 2]);
         assert_eq!(replay_count(None, MAX_ORDINARY_SEGMENT_BYTES + 1, 100), 1);
     }
 }
