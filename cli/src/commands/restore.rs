@@ -45,7 +45,7 @@ pub(crate) struct RestoreArgs {
     /// Restore only keys that match this glob pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     only: Vec<OsString>,
-    /// Restore only the keys that this shard held; a time in a gap then means the point before it
+    /// Restore only the keys that this shard held; a timestamp in a gap means the point before it
     #[arg(long, value_name = "NAME")]
     shard: Option<String>,
     /// Replace keys that exist in the cluster
