@@ -66,7 +66,7 @@ impl<'a> Piece<'a> {
             let words = Vec::from_iter(head.into_iter().chain(args.iter().map(|it| &it[..])));
             probes.push((Command::new(&words), expected));
         };
-        let length_command = match &self.entry.value {
+        match &self.entry.value {
             Value::String(string) => {
                 if string.is_empty() || string.len() > MAX_PROBED_STRING_BYTES {
                     ask("STRLEN", Vec::new(), Expected::Count(string.len() as u64));
@@ -75,14 +75,12 @@ impl<'a> Piece<'a> {
                 let last = string.len().min(MAX_PROBED_STRING_BYTES);
                 let prefix = string.slice(..string.len().min(last + 1));
                 ask("GETRANGE", vec![text(0), text(last)], Expected::Strings(vec![prefix]));
-                None
             }
             Value::Hash(fields) => {
                 for fields in fields.chunks(MAX_PROBED_ELEMENTS) {
                     let (names, values) = fields.iter().cloned().unzip();
                     ask("HMGET", names, Expected::Strings(values));
                 }
-                Some("HLEN")
             }
             Value::ExpiringHash(fields) => {
                 let lasting = fields.iter().filter(|it| it.expiry_ms.is_none_or(|ms| ms > end_ms));
@@ -91,7 +89,6 @@ impl<'a> Piece<'a> {
                     let (names, values) = pairs.unzip();
                     ask("HMGET", names, Expected::Strings(values));
                 }
-                None
             }
             Value::List(elements) => {
                 let mut start = self.offset;
@@ -101,20 +98,17 @@ impl<'a> Piece<'a> {
                     ask("LRANGE", range, Expected::Strings(elements.to_vec()));
                     start = end;
                 }
-                Some("LLEN")
             }
             Value::Set(members) => {
                 for members in members.chunks(MAX_PROBED_ELEMENTS) {
                     ask("SMISMEMBER", members.to_vec(), Expected::AllMembers);
                 }
-                Some("SCARD")
             }
             Value::SortedSet(members) => {
                 for members in members.chunks(MAX_PROBED_ELEMENTS) {
                     let (names, scores) = members.iter().cloned().unzip();
                     ask("ZMSCORE", names, Expected::Scores(scores));
                 }
-                Some("ZCARD")
             }
             Value::Stream(items) => {
                 for (range, strings) in items.chunks(MAX_PROBED_ELEMENTS).filter_map(stream_range) {
@@ -122,18 +116,27 @@ impl<'a> Piece<'a> {
                 }
                 // The metadata follows the last entry.
                 let end = items.iter().position(|it| matches!(it, StreamItem::Metadata { .. }));
-                if let Some(end) = end {
-                    let length = self.offset.saturating_add(end as u64);
+                if let Some(length) = end.map(|end| self.offset.saturating_add(end as u64)) {
                     ask("XLEN", Vec::new(), Expected::Count(length));
                 }
-                None
             }
-        };
-        if let Some(name) = length_command.filter(|_| self.is_last) {
-            let length = self.offset.saturating_add(self.entry.value.n_elements() as u64);
-            ask(name, Vec::new(), Expected::Count(length));
         }
+        probes.extend(self.length_probe());
         probes
+    }
+
+    /// Compares the length of a collection that ends here, if its elements do not expire.
+    fn length_probe(self) -> Option<(Command, Expected)> {
+        let name = match self.entry.value {
+            Value::Hash(_) => "HLEN",
+            Value::List(_) => "LLEN",
+            Value::Set(_) => "SCARD",
+            Value::SortedSet(_) => "ZCARD",
+            Value::String(_) | Value::ExpiringHash(_) | Value::Stream(_) => return None,
+        };
+        let length = self.offset.saturating_add(self.entry.value.n_elements() as u64);
+        let command = Command::new(&[name.as_bytes(), &self.entry.key[..]]);
+        self.is_last.then_some((command, Expected::Count(length)))
     }
 }
 
