@@ -20,6 +20,7 @@ mod measurement;
 mod path;
 mod programs;
 mod rebalance;
+mod recovery;
 mod redis_benchmark;
 mod replicated_writes;
 mod replication;
@@ -76,6 +77,9 @@ pub(crate) enum Comparison {
     /// Continuous backup in the production profile: its cost to the clients, the age of the newest
     /// restore point, and the speed of replay
     Archive(archive::ArchiveBenchmark),
+    /// Restores from an archive in slow object storage: one key against everything, and this
+    /// release against an earlier one; requires root
+    Recovery(recovery::RecoveryBenchmark),
     /// The cost of TLS: the share of plaintext throughput that ringkv with 3 shards keeps, against
     /// the share that a single Valkey server keeps
     Tls(encryption::TlsBenchmark),
@@ -182,7 +186,13 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
     if matches!(comparison, Comparison::Copies(copies) if copies.has_etcd()) {
         packages::ensure_installed(&[("etcd", "etcd-server")], options.install)?;
     }
-    if matches!(comparison, Comparison::Tls(_) | Comparison::Cached(_) | Comparison::Eviction(_)) {
+    if matches!(
+        comparison,
+        Comparison::Tls(_)
+            | Comparison::Cached(_)
+            | Comparison::Eviction(_)
+            | Comparison::Recovery(_)
+    ) {
         conda::test_servers().install(options.install)?;
     }
     Ok(())
@@ -229,6 +239,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Moving(moving) => moving.run(&setup, &mut report),
         Comparison::Backup(_) => backup::run(&setup, &mut report),
         Comparison::Archive(archive) => archive.run(&setup, &mut report),
+        Comparison::Recovery(recovery) => recovery.run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),

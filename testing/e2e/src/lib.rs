@@ -14,7 +14,6 @@ pub mod crash;
 pub mod differential;
 pub mod disk;
 pub mod fault;
-pub mod garage;
 pub mod history;
 pub mod http;
 pub mod inventory;

@@ -7,6 +7,8 @@ mod client;
 #[cfg(feature = "profile")]
 pub mod disk;
 mod files;
+#[cfg(feature = "profile")]
+pub mod garage;
 pub mod invariants;
 mod local_cluster;
 #[cfg(feature = "profile")]

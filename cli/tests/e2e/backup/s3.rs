@@ -6,10 +6,10 @@ use anyhow::{Context as _, ensure};
 use e2e::archiver::Archiver;
 use e2e::cli::Ringkv;
 use e2e::cluster::{LocalCluster, Options};
-use e2e::garage::Garage;
 use e2e::process::{Signal, freeze, send};
 use e2e::{contents, scenario};
 use serde_json::json;
+use testkit::garage::Garage;
 
 use super::{
     backup, complete_ids, key_flag, list, require_contents, require_failure, restore, start_with,

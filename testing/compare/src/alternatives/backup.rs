@@ -134,7 +134,7 @@ fn under_load(
 }
 
 /// Runs `side` in a directory that is deleted afterwards.
-fn in_new_directory<T>(
+pub(super) fn in_new_directory<T>(
     setup: &Setup<'_>,
     side: impl FnOnce(&Setup<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use e2e::contents::{self, Contents};
-use e2e::garage::Garage;
 use serde_json::{Value, json};
+use testkit::garage::Garage;
 
 use super::small;
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT, condition, has_reason};

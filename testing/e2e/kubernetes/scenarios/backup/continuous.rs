@@ -5,8 +5,8 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use e2e::garage::Garage;
 use serde_json::json;
+use testkit::garage::Garage;
 
 use super::{ENCRYPTION_KEY, S3_PORT, start_garage};
 use crate::harness::cluster::{Cluster, SETTLE_TIMEOUT};

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::garage::Garage;
 use serde_json::{Value, json};
+use testkit::garage::Garage;
 
 use super::STEP_TIMEOUT;
 use crate::harness::cluster::Cluster;

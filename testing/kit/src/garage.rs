@@ -11,7 +11,7 @@ use stages::conda;
 use stages::processes::output_of;
 use tempfile::TempDir;
 
-use crate::cluster::free_address;
+use crate::free_address;
 
 /// The name of the bucket.
 pub const BUCKET: &str = "backups";
@@ -36,7 +36,7 @@ impl Garage {
     /// # Errors
     /// Fails if Garage does not become ready. The error includes its log.
     pub fn start() -> anyhow::Result<Option<Self>> {
-        Self::start_at(&free_address()?, &[])
+        Self::start_at(&free_address()?.to_string(), &[])
     }
 
     /// Like [`Self::start`], but serves S3 at `address`, and runs every Garage command through
@@ -98,6 +98,12 @@ impl Garage {
             ("AWS_REGION", REGION.to_owned()),
             ("AWS_ALLOW_HTTP", "true".to_owned()),
         ]
+    }
+
+    /// The address at which it serves S3.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// The URL of a prefix in the bucket.
