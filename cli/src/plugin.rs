@@ -9,13 +9,17 @@ mod cluster;
 mod complete;
 mod console;
 mod forward;
+mod history;
+mod job;
 mod kubectl;
 mod login;
+mod manual_job;
 mod plan;
 mod redact;
 mod redis_cli;
 mod report;
 mod resource;
+mod restore;
 mod routers;
 mod status;
 
@@ -61,6 +65,8 @@ enum Command {
     Cli(redis_cli::CliArgs),
     Console(console::ConsoleArgs),
     Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
+    History(history::HistoryArgs),
     Report(report::ReportArgs),
 }
 
@@ -115,6 +121,8 @@ async fn run(Plugin { command, kubectl }: Plugin) -> Result<u8, Failure> {
             Command::Cli(args) => return redis_cli::connect(args, kubectl).await.map(Some),
             Command::Console(args) => console::run(args, kubectl).await?,
             Command::Backup(args) => backup::run(args, kubectl).await?,
+            Command::Restore(args) => Box::pin(restore::run(args, kubectl)).await?,
+            Command::History(args) => Box::pin(history::run(args, kubectl)).await?,
             Command::Report(args) => report::run(args, kubectl).await?,
         }
         Ok(None)

@@ -32,6 +32,7 @@ mod validate;
 mod view;
 mod volumes;
 
+pub use build::jobs::add_scratch;
 pub use config::Config;
 #[doc(hidden)]
 pub use metrics::sample_metrics;

@@ -167,6 +167,9 @@ struct HistoryArgs {
     /// Search only from this time on: a date and time with a zone, or `2 hours ago`
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<Moment>,
+    /// The start of the suggested command, which replaces `ringkv restore LOCATION`
+    #[arg(long, value_name = "TEXT", hide = true)]
+    restore_command: Option<String>,
     #[command(flatten)]
     key: KeyArgs,
 }
@@ -376,8 +379,14 @@ async fn find_history(args: &HistoryArgs) -> Result<Report, Failure> {
     let progress = Progress::new();
     let work = Box::pin(archive::history(&storage, &query, key.as_ref(), &progress));
     let histories = with_progress(&progress, work).await?;
-    let location = vec![args.catalog.location.clone().into_os_string()];
-    let source = [location, args.key.arguments(), args.catalog.storage.arguments()].concat();
+    let source: Vec<OsString> = match &args.restore_command {
+        Some(command) => command.split(' ').map(OsString::from).collect(),
+        None => {
+            let location = args.catalog.location.clone().into_os_string();
+            let start = vec!["ringkv".into(), "restore".into(), location];
+            [start, args.key.arguments(), args.catalog.storage.arguments()].concat()
+        }
+    };
     let source = Vec::from_iter(source.into_iter().map(OsString::into_encoded_bytes));
     let (mut document, text) = history::report(&histories, &query, &source);
     document["warnings"] = json!(progress.reading().warnings);

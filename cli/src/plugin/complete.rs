@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn each_position_has_its_own_candidates() {
         for (line, expected) in [
-            ("", "status plan cli console backup report"),
+            ("", "status plan cli console backup restore history report"),
             ("-n status c", "cli console"),
             ("plan --re", "--replicas"),
             ("status --kube", "--kubeconfig --kube-user"),

@@ -102,7 +102,13 @@ impl KubectlOptions {
             true => format!(" {flag}"),
             false => format!(" '{}'", flag.replace('\'', r"'\''")),
         };
-        format!("kubectl {arguments}{}", self.flags().map(quote).collect::<String>())
+        // The plugin has another name for this option.
+        let rename =
+            |flag: String| match arguments.starts_with("ringkv ") && flag.starts_with("--user=") {
+                true => flag.replacen("--", "--kube-", 1),
+                false => flag,
+            };
+        format!("kubectl {arguments}{}", self.flags().map(rename).map(quote).collect::<String>())
     }
 }
 
@@ -286,6 +292,16 @@ mod tests {
             let words: Vec<&str> = line.split(' ').collect();
             assert_eq!(command_line(&words), format!("kubectl get pods{expected}"));
         }
+    }
+
+    #[test]
+    fn a_printed_command_of_the_plugin_has_the_plugins_options() {
+        let plugin =
+            Plugin::try_parse_from(["kubectl-ringkv", "status", "--kube-user=ann"]).unwrap();
+        assert_eq!(
+            plugin.kubectl.command_line("ringkv status"),
+            "kubectl ringkv status --kube-user=ann"
+        );
     }
 
     #[test]

@@ -6,6 +6,8 @@
 
 use serde_json::{Map, Value};
 
+use super::manual_job::MANUAL_CONTAINER;
+
 const REDACTED: &str = "[redacted]";
 /// The number of hexadecimal digits of a point on the ring.
 const POINT_DIGITS: usize = 32;
@@ -59,6 +61,12 @@ fn field(name: &str, value: &mut Value) {
             let is_own = |name: &Value| OWN_CONTAINERS.iter().any(|own| name == own);
             let foreign = objects(value).filter(|it| !it.get("name").is_some_and(is_own));
             foreign.for_each(|container| hide(container, "args"));
+        }
+        "containerStatuses" => {
+            let is_manual = |name: &Value| name == MANUAL_CONTAINER;
+            let manual = objects(value).filter(|it| it.get("name").is_some_and(is_manual));
+            let exits = manual.filter_map(|it| it.get_mut("state")?.get_mut("terminated"));
+            exits.filter_map(Value::as_object_mut).for_each(|exit| hide(exit, "message"));
         }
         // The last two are the free-form parameters of volumes.
         "command" | "volumeAttributes" | "options" => *value = REDACTED.into(),

@@ -21,6 +21,7 @@ use super::cluster::{Cluster, Target};
 use super::forward::Forward;
 use super::kubectl::{Kubectl, KubectlOptions};
 use super::login::LoginOptions;
+use super::manual_job::MANUAL_CONTAINER;
 use super::resource::{self, entries, text};
 use super::routers::{CONNECT_TIMEOUT, Routers};
 use crate::VERSION;
@@ -191,6 +192,8 @@ fn own_container(pod: &Value) -> Option<(&'static str, Option<u16>)> {
         "router" => Some(("router", Some(ROUTER_HTTP_PORT))),
         "archiver" => Some(("archiver", None)),
         "backup" => Some(("backup", None)),
+        // The log of a manual restore names keys.
+        "restore" if resource::container(pod, MANUAL_CONTAINER).is_some() => None,
         "restore" => Some(("restore", None)),
         _ => is_operator.then_some(("operator", Some(OPERATOR_HTTP_PORT))),
     }

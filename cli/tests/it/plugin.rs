@@ -58,12 +58,15 @@ impl Installation {
 #[test]
 fn the_plugin_has_help_and_refuses_bad_arguments() {
     let plugin = Installation::new();
-    for command in ["status", "plan", "cli", "console", "backup", "report"] {
+    for command in ["status", "plan", "cli", "console", "backup", "restore", "history", "report"] {
         let usage = format!("Usage: kubectl ringkv {command}");
         plugin.check(&format!("{command} --help"), 0, &[&usage, "\nExamples:\n", "--namespace"]);
     }
     for arguments in ["", "local", "plan", "status pod/a", "status -o wide", "status --token a"] {
         plugin.check(arguments, 64, &[]);
+    }
+    for options in ["--at noon", "--db 0:16", "--id a", "--location=-a", "--attach --only a"] {
+        plugin.check(&format!("restore {options}"), 64, &[]);
     }
     plugin.check("cli PING", 64, &["go after --"]);
     plugin.check("status", 69, &["kubectl is not in PATH"]);
@@ -84,6 +87,40 @@ fn errors_list_the_clusters_and_repeat_what_kubectl_says() {
     plugin.check("status", 64, &["several clusters", choices]);
     plugin.check("backup missing -n y", 69, &["no KvCluster missing in namespace y", choices]);
     plugin.check("--as ann report", 69, &["cannot list resource", "with the cluster's name"]);
+}
+
+/// A kubectl for the cluster `a`, whose restores fail with code 74. The file `jobs` lists the
+/// earlier ones, and `created` receives the new one.
+const RESTORING_KUBECTL: &str = r#"case "$*" in
+    "get kvclusters"*) echo '{"metadata": {"name": "a", "namespace": "x"},
+                              "spec": {"backup": {"continuous": true}}}';;
+    "get cronjob"*) echo '{"spec": {"jobTemplate": {"spec": {"template": {"spec": {"containers":
+                           [{"args": ["backup", "/b", "--url=http://192.0.2.7:5000"]}]}}}}}}';;
+    "get services"*) echo '{"items": [{"spec": {"clusterIP": "192.0.2.7"}}]}';;
+    "get jobs"*) /bin/cat jobs;;
+    "get job "*) echo '{"spec": {"backoffLimit": 0}}';;
+    "get pods"*job-name=a-restore-old*) ;;
+    "get pods"*) echo '{"items": [{"status": {"containerStatuses": [{"name": "manual",
+                        "state": {"terminated": {"exitCode": 74, "message": "damaged"}}}]}}]}';;
+    create*) /bin/cat "${2#--filename=}" > created;;
+    logs*) echo 'restoring: 50 %';;
+    esac"#;
+
+#[test]
+fn a_restore_ends_as_its_job_does_and_is_refused_while_another_one_runs() {
+    let plugin = Installation::with_kubectl(RESTORING_KUBECTL);
+    let jobs = plugin.0.path().join("jobs");
+    let created = plugin.0.path().join("created");
+    fs::write(&jobs, r#"{"items": [{"metadata": {"name": "a-restore-old"}}]}"#).expect("written");
+    let choices = ["ringkv restore a --attach", "delete job/a-restore-old --namespace=x"];
+    plugin.check("restore a --only k", 69, &choices);
+    assert!(!created.exists());
+
+    fs::write(&jobs, "").expect("written");
+    plugin.check("restore a --attach", 69, &["no recent restore"]);
+    plugin.check("restore a --only $(A)", 74, &["restoring: 50 %", "the restore failed: damaged"]);
+    let job = fs::read_to_string(&created).expect("a Job");
+    assert!(job.contains(r#""--at=latest","--only=$$(A)"]"#), "{job}");
 }
 
 #[test]

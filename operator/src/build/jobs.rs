@@ -148,8 +148,10 @@ pub(crate) fn restore(
     manifest::<Job>(metadata, json!({ "spec": spec }))
 }
 
-/// `TMPDIR` selects the volume, because an older image would reject `--scratch-dir`.
-fn add_scratch(size: Option<&str>, pod: &mut Value) {
+/// Adds a volume for rebuilding a restore point to the spec of a pod, which must have a container.
+/// Without a `size`, it is on the node's disk. `TMPDIR` selects the volume, because an older image
+/// would reject `--scratch-dir`.
+pub fn add_scratch(size: Option<&str>, pod: &mut Value) {
     let volume = match size {
         None => json!({ "name": SCRATCH, "emptyDir": {} }),
         Some(size) => {

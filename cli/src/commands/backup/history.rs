@@ -10,7 +10,7 @@ use crate::output::humanize;
 /// A counter changes at every point. The JSON output has all changes.
 const MAX_ROWS_SHOWN: usize = 50;
 
-/// `source` has the location, and the options that a restore needs to read it.
+/// `source` is the start of the command that restores from the same location.
 pub(super) fn report(
     histories: &[History],
     query: &HistoryQuery,
@@ -99,7 +99,7 @@ fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &[Vec<u
         pattern.push(*byte);
     }
     format!(
-        "ringkv restore {source} --id {id} --db {} --only={}{}",
+        "{source} --id {id} --db {} --only={}{}",
         query.database,
         quote(&pattern),
         if overwrites { " --overwrite" } else { "" }
@@ -132,7 +132,7 @@ mod tests {
         ] {
             let query = HistoryQuery { database: 3, name: name.to_vec(), since_ms: 0 };
             assert_eq!(
-                command(id, false, &query, &[b"my backups".to_vec()]),
+                command(id, false, &query, &["ringkv", "restore", "my backups"].map(Vec::from)),
                 format!("ringkv restore 'my backups' --id {id} --db 3 --only={pattern}")
             );
         }

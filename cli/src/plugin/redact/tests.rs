@@ -57,6 +57,16 @@ fn objects_lose_their_literal_values_but_keep_their_references() {
 }
 
 #[test]
+fn a_manual_restore_loses_its_arguments_and_its_result() {
+    let state = json!({ "terminated": { "exitCode": 1, "message": "hush" } });
+    let pod = redacted(json!({
+        "spec": { "containers": [{ "name": MANUAL_CONTAINER, "args": ["--only=hush"] }] },
+        "status": { "containerStatuses": [{ "name": MANUAL_CONTAINER, "state": state }] },
+    }));
+    assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 1);
+}
+
+#[test]
 fn a_status_keeps_the_figures_of_its_keys() {
     let (name, shard) = (KeyName::new(0, b"hush"), "demo-0".to_owned());
     let hot = HotKey { name: name.clone(), commands_per_second: 7, share: 0.5 };

@@ -48,6 +48,7 @@ fn the_kubectl_plugin_runs_every_command() -> anyhow::Result<()> {
         status_and_plan(&plugin, &namespace.name)?;
         without_access_to_secrets(&plugin, &cluster)?;
         backup(&plugin, &cluster)?;
+        restore(&plugin, &cluster)?;
         report(&plugin, &cluster)?;
         console(&plugin, &cluster)?;
         client_certificates(&plugin, &cluster)
@@ -136,6 +137,36 @@ fn backup(plugin: &Plugin, cluster: &Cluster) -> anyhow::Result<()> {
         it["status"]["backup"]["lastSuccess"]["id"].as_str().is_some_and(|id| output.contains(id))
     };
     cluster.wait("the status has the backup", SETTLE_TIMEOUT, is_recorded).map(drop)
+}
+
+/// Brings one key back from the archive. Kubernetes would expand its name if it were not escaped.
+fn restore(plugin: &Plugin, cluster: &Cluster) -> anyhow::Result<()> {
+    let key = format!("{HOT_KEY}$(TMPDIR)$$");
+    plugin.succeeds(&format!("cli -- MSET {key} {VALUE} changed old deleted old"), &["OK"])?;
+    cluster.patch_spec(&json!({ "backup": { "continuous": true, "intervalSeconds": 2 } }))?;
+    cluster.wait("there is a restore point", SETTLE_TIMEOUT, |it| {
+        it["status"]["backup"]["archive"]["restorableTime"].is_string()
+    })?;
+    plugin.succeeds(&format!("cli -- DEL {key} deleted"), &["2"])?;
+    plugin.succeeds("cli -- SET changed new", &["OK"])?;
+    let command = wait::until("the deletion is archived", SETTLE_TIMEOUT, || {
+        let history = plugin.json(&format!("history --key {key} --json"))?;
+        let command = history["archives"][0]["restore_command"].as_str();
+        command.map(str::to_owned).with_context(|| history.to_string())
+    })?;
+    let line = command.strip_prefix("kubectl ringkv ").with_context(|| command.clone())?;
+    plugin
+        .succeeds(&line.replace('\'', ""), &["restored the point", "succeeded: 1 key written"])?;
+    let values = plugin.succeeds(&format!("cli -- MGET {key} changed deleted"), &[])?;
+    ensure!(values == format!("{VALUE}\nnew\n\n"), "{values:?}");
+    ensure!(plugin.json("restore --attach --json")?["written"] == 1, "another result");
+    plugin.fails("restore --at latest", &["the restore failed", "not empty"])?;
+    plugin.succeeds(&format!("cli -- DEL {key} changed"), &["2"])?;
+    cluster.patch_spec(&json!({ "backup": { "continuous": false } }))?;
+    wait::until("the archiver is gone", SETTLE_TIMEOUT, || {
+        ensure!(cluster.pods("archiver")?.is_empty(), "it still has a pod");
+        Ok(())
+    })
 }
 
 fn report(plugin: &Plugin, cluster: &Cluster) -> anyhow::Result<()> {
