@@ -8,6 +8,7 @@ use crd::{
     condition_reasons as reason,
 };
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::runtime::events::{Event, EventType};
 use rebalance::UpgradeStage;
 use shard_api::LeaderChangeCause;
@@ -129,6 +130,20 @@ pub(crate) fn of_auth(
         && peers.iter().any(|peer| peer.secrets.contains(&users));
     let note = "spec.auth was removed: anyone who can reach the cluster will have full access";
     is_removed.then(|| warning("AuthRemoved", "Secure", note))
+}
+
+/// Returns the event for the loss of a volume that was accepted just after `time`. Each loss has
+/// its own action, because a series shows only its first note.
+pub(crate) fn of_accepted_loss(cluster: &ValidCluster, loss: &AcceptedLoss, time: &Time) -> Event {
+    let AcceptedLoss { shard, incarnation } = loss;
+    let command = cluster.restore_shard_command(shard, &time.0.to_string());
+    let command =
+        command.unwrap_or_else(|| format!("ringkv restore LOCATION --shard {shard} --id ID"));
+    let note = format!(
+        "accepted the loss of volume {incarnation} of shard {shard}; once it serves again, \
+         restore its keys from a backup with: {command}"
+    );
+    normal("LossAccepted", format!("Accept/{incarnation}"), &note)
 }
 
 /// Returns a warning for each shard that is about to continue from its last replica.

@@ -406,10 +406,15 @@ impl View<'_> {
     fn describe_data_loss(&self) -> Option<String> {
         joined(self.ring.lost.iter().map(|lost| {
             let handoff::Shard { name: shard, incarnation } = &lost.shard;
+            // A real time would change the status in every reconcile.
+            let restore = self.cluster.restore_shard_command(shard, "TIME_BEFORE_ACCEPTING");
+            let restore =
+                restore.map(|it| format!("Once the loss is accepted, `{it}` restores its keys. "));
             format!(
                 "volume {incarnation} of shard {shard} is lost, and with it {:.1}% of the ring. \
-                 Restore the volume, or accept the data loss with: {}",
+                 {}Restore the volume, or accept the data loss with: {}",
                 lost.share * 100.0,
+                restore.unwrap_or_default(),
                 self.accept_loss_command(shard, *incarnation)
             )
         }))

@@ -47,6 +47,19 @@ pub(crate) struct ValidCluster {
 }
 
 impl ValidCluster {
+    /// The command that restores a lost shard's keys from the cluster's backups, if it has any.
+    /// `time` lies between the loss and its acceptance, when no restore points are taken.
+    pub(crate) fn restore_shard_command(&self, shard: &str, time: &str) -> Option<String> {
+        let source = match self.spec.backup.as_ref()?.is_continuous() {
+            true => format!("--at {time}"),
+            false => "--id LAST_BACKUP_BEFORE_THE_LOSS".to_owned(),
+        };
+        Some(format!(
+            "kubectl ringkv restore {} --namespace {} --shard {shard} {source}",
+            self.name, self.namespace
+        ))
+    }
+
     pub(crate) fn names(&self) -> Names<'_> {
         Names(&self.name)
     }

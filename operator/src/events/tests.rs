@@ -20,6 +20,20 @@ fn change(from: i32, to: i32) -> RebalanceStatus {
 }
 
 #[test]
+fn an_accepted_loss_names_the_command_that_restores_the_shard() {
+    let incarnation = crate::tests::incarnation("demo-1").parse().unwrap();
+    let loss = AcceptedLoss { shard: "demo-1".to_owned(), incarnation };
+    for (continuous, source) in [(true, "--at 1970-01-01T00:00:00Z"), (false, "--id ")] {
+        let backup = serde_json::json!({ "location": "/", "continuous": continuous });
+        let cluster = crate::validate::tests::valid(&serde_json::json!({ "backup": backup }));
+        let note = of_accepted_loss(&cluster, &loss, &Time(Timestamp::UNIX_EPOCH)).note.unwrap();
+        let command =
+            format!("kubectl ringkv restore demo --namespace shop --shard demo-1 {source}");
+        assert!(note.contains(&command), "{note}");
+    }
+}
+
+#[test]
 fn condition_changes_produce_events() {
     let none = KvClusterStatus::default();
     let healthy =

@@ -12,8 +12,8 @@ use rebalance::{ChangeError, Coordinator};
 use ring::{ClusterVersion, RingDocument};
 use shard_api::Secret;
 
-use super::Reconcile;
 use super::context::{ClusterMemory, Context, name_of};
+use super::{Reconcile, now};
 use crate::coordinator::RunningCoordinator;
 use crate::error::ReconcileError;
 use crate::events;
@@ -92,7 +92,7 @@ impl<'a> Reconcile<'a> {
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
         let coordinator =
             self.run_coordinator(resource, &cluster, &observed, &hosting, token).await?;
-        let accepted_losses = self.accept_losses(resource, &coordinator).await;
+        let accepted_losses = self.accept_losses(resource, &cluster, &coordinator).await;
         self.request_balance(resource, &coordinator).await;
         let ring = coordinator.status();
         let document = self.memory.document();
@@ -273,6 +273,7 @@ impl<'a> Reconcile<'a> {
     async fn accept_losses(
         &self,
         resource: &KvCluster,
+        cluster: &ValidCluster,
         coordinator: &Coordinator,
     ) -> Vec<AcceptedLoss> {
         let accepted = match resource.accepted_losses() {
@@ -283,10 +284,11 @@ impl<'a> Reconcile<'a> {
                 Vec::new()
             }
         };
-        for AcceptedLoss { shard, incarnation } in accepted.clone() {
-            let note = format!("accepted the loss of volume {incarnation} of shard {shard}");
-            if coordinator.accept_data_loss(Shard { name: shard, incarnation }).is_ok() {
-                self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
+        let time = now();
+        for loss in &accepted {
+            let shard = Shard { name: loss.shard.clone(), incarnation: loss.incarnation };
+            if coordinator.accept_data_loss(shard).is_ok() {
+                self.publish([events::of_accepted_loss(cluster, loss, &time)]).await;
             }
         }
         accepted

@@ -170,6 +170,11 @@ fn a_lost_volume_names_the_remedy() {
     let incarnation = id.parse().expect("an incarnation");
     let shard = handoff::Shard { name: "demo-1".to_owned(), incarnation };
     case.ring.lost = vec![LostVolume { shard, share: 0.5, ranges: ring::RangeSet::default() }];
+    let backup = serde_json::json!({ "location": "/", "volumeClaim": "a", "continuous": true });
+    case.cluster.spec.backup = serde_json::from_value(backup).unwrap();
+    let message = case.view(|view| view.describe_data_loss()).unwrap();
+    assert!(message.contains("restore demo --namespace shop --shard demo-1 --at "), "{message}");
+    case.cluster.spec.backup = None;
     let status =
         case.assert_status("DataLost", &["Available=False DataLost", "Degraded=True DataLost"]);
     let remedy = format!("demo --namespace shop --overwrite {ACCEPT_DATA_LOSS}=demo-1/{id}");
