@@ -292,6 +292,8 @@ backup:
   suspend: false
   # Also archive every write, so that any moment can be restored. suspend does not stop this.
   continuous: false
+  # Seconds between restore points, from 2 to 20. Defaults to 5.
+  intervalSeconds: null
   # A backup is deleted once neither value keeps it. If both are null, all backups are kept.
   keepLast: null
   keepDays: null

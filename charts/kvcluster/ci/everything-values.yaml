@@ -197,6 +197,7 @@ backup:
   timeZone: Europe/Berlin
   suspend: true
   continuous: true
+  intervalSeconds: 10
   keepLast: 7
   keepDays: 30
   holdDays: 21

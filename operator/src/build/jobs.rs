@@ -78,7 +78,8 @@ pub(crate) fn archiver(
     let keep_last =
         backup.keep_last.filter(|_| backup.schedule.is_some() || backup.keep_days.is_none());
     let options = retention(&Backup { keep_last, ..backup.clone() });
-    let options = ["--follow".to_owned()].into_iter().chain(options);
+    let interval = backup.interval_seconds.map(|it| format!("--interval-seconds={it}"));
+    let options = ["--follow".to_owned()].into_iter().chain(interval).chain(options);
     let mut template = command_template(cluster, component, &backup.job, routers, options);
     template["metadata"]["annotations"][SECRETS_HASH] = json!(format!("{secrets_hash:032x}"));
     let pod = &mut template["spec"];

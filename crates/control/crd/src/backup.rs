@@ -33,6 +33,11 @@ pub struct Backup {
     /// Restore points are kept for `keepDays`, and since the oldest backup that `keepLast` keeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub continuous: Option<bool>,
+    /// Time between restore points, if `continuous` is set. A longer one takes fewer requests to
+    /// the storage, but more writes are lost with the cluster. If unset, it is 5 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 2, max = 20))]
+    pub interval_seconds: Option<i32>,
     /// Number of this cluster's newest backups to keep. A backup is deleted once neither this field
     /// nor `keepDays` keeps it. If both are unset, all backups are kept.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -177,6 +177,13 @@ fn the_archiver_has_the_settings_of_a_backup_and_restarts_with_new_secrets() {
 }
 
 #[test]
+fn only_the_archiver_gets_the_interval() {
+    let spec = json!({ "backup": { "location": "/", "continuous": true, "intervalSeconds": 20 } });
+    assert!(archiver_template(&spec, 0).to_string().contains("--interval-seconds=20"));
+    assert!(!cron_job(&spec).to_string().contains("--interval-seconds"));
+}
+
+#[test]
 fn the_archiver_and_the_backups_meet_on_the_node_of_their_volume() {
     let mut spec =
         json!({ "backup": { "location": "/", "volumeClaim": "a", "schedule": "@daily" } });

@@ -109,6 +109,7 @@ spec:
     timeZone: Europe/Berlin
     suspend: true
     continuous: true
+    intervalSeconds: 10
     keepLast: 7
     keepDays: 30
     holdDays: 21
