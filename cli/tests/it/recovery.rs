@@ -220,6 +220,41 @@ async fn archive_one_point(cluster: &Cluster) -> u64 {
     unix_ms
 }
 
+/// Follows "Losing a region" in docs/operate/backup.md.
+#[tokio::test]
+async fn a_lost_region_is_restored_from_a_replica_and_archived_to_a_new_location() {
+    let old = Cluster::start("--shards 1 --max-value-bytes 1024");
+    old.send_commands("SET backed-up 1");
+    run(&old, "backup saved");
+    old.send_commands("SET archived 2");
+    archive_one_point(&old).await;
+    old.send_commands("SET lost 3");
+    let new = Cluster::start("--shards 2 --max-value-bytes 1024");
+    new.converged();
+    let mut copy = Command::new("cp");
+    copy.arg("-R").arg(old.dir.path().join("saved")).arg(new.dir.path().join("replica"));
+    assert!(copy.status().unwrap().success());
+    old.stop();
+
+    let list = || {
+        let output =
+            crate::command("backup list replica --json").current_dir(&new.dir).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let listed = list();
+    run(&new, "restore replica --at latest");
+    assert_eq!(
+        new.send_commands("MGET backed-up archived lost"),
+        "*3\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n"
+    );
+    archive_one_point(&new).await;
+    assert_eq!(run(&new, "restore saved --at latest --db 0:5")["written"], 2);
+    assert_eq!(run(&new, "backup saved")["keys"], 4);
+    assert_eq!(list(), listed);
+    new.stop();
+}
+
 #[tokio::test]
 async fn lost_colocation_is_refused_before_a_point_is_rebuilt() {
     let cluster = Cluster::start("--nodes 1 --colocate-db 1 --max-value-bytes 1024");
