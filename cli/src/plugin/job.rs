@@ -132,8 +132,8 @@ pub(super) async fn follow(
 }
 
 impl Ended {
-    /// The result of a Job that the operator does not look after. A failure has the exit code of the
-    /// command, and says that `what` failed.
+    /// The result of a Job that the operator does not look after. A failure has the exit code of
+    /// the command, and says that `what` failed.
     pub(super) async fn finish(
         self,
         kubectl: &Kubectl,
