@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 #[cfg(feature = "cloud")]
+mod archiver;
 mod bucket;
 mod bulk;
 mod certs;

@@ -45,8 +45,8 @@ pub enum Error {
     /// The archiver was stopped, and could not store the writes after this time.
     #[error(
         "stopped without a last restore point, so the period after {0} cannot be restored; start \
-         the archiver again while the cluster runs: its next point has all writes, but the moments \
-         in between are lost"
+         the archiver again while the cluster runs: it stores the points that were waiting, unless \
+         the shards have dropped their logs, and its next point has all writes"
     )]
     Unarchived(String),
     /// A restore point cannot be rebuilt on the local disk.

@@ -1,6 +1,8 @@
 //! Shell. The archiver. One task takes [`cuts`], another has the [`writer`] store the logs up to
 //! each cut and publish its point, others copy bases, and the last does the [`maintenance`].
+//! Cuts that wait for the storage are recorded in the [`backlog`].
 
+mod backlog;
 mod chain;
 mod cuts;
 mod maintenance;
@@ -122,6 +124,7 @@ pub async fn follow(
         report,
         run: OsRng.next_u64(),
         n_cuts: Cell::new(0),
+        closed_cut: Cell::new(0),
         request: RefCell::new(request),
         newest_cut: RefCell::default(),
         writer: RefCell::default(),
@@ -159,6 +162,8 @@ struct Archiver<'a> {
     run: u64,
     /// The number of cuts that have been requested.
     n_cuts: Cell<u64>,
+    /// The number of the newest cut that no longer waits for the storage.
+    closed_cut: Cell<u64>,
     /// What the next cut tells the shards. It reflects only stored points.
     request: RefCell<CutRequest>,
     newest_cut: RefCell<Option<Cut>>,
@@ -238,14 +243,35 @@ impl<'a> Archiver<'a> {
     async fn publish_all(&self, mut cuts: mpsc::Receiver<Cut>) -> Result<Infallible, Error> {
         while let Some(cut) = cuts.recv().await {
             let writer = self.retry(async || self.writer_for(&cut).await).await?;
-            self.writer.replace(Some(Rc::clone(&writer)));
-            // The clocks of two routers can differ, but the times of points must rise.
-            if cut.id.unix_ms() > writer.chain.borrow().cut_ms {
-                self.publish(&writer, &cut).await?;
-                self.cut_closed.notify_waiters();
+            let is_first = self.writer.replace(Some(Rc::clone(&writer))).is_none();
+            let earlier = match writer.stored.get().filter(|_| is_first) {
+                Some(stored) => Box::pin(self.recover_cuts(stored, &cut)).await,
+                None => Vec::new(),
+            };
+            for cut in earlier.iter().chain([&cut]) {
+                // The clocks of two routers can differ, but the times of points must rise.
+                if cut.id.unix_ms() > writer.chain.borrow().cut_ms {
+                    self.publish(&writer, cut).await?;
+                    self.cut_closed.notify_waiters();
+                }
             }
+            self.closed_cut.set(cut.number);
         }
         Err(Error::Internal("the archiver has stopped taking cuts".to_owned()))
+    }
+
+    /// The cuts between the `stored` point and the `first` of this archiver that still wait.
+    async fn recover_cuts(&self, stored: PointName, first: &Cut) -> Vec<Cut> {
+        let cluster = self.cluster();
+        let run = self.run as u32;
+        let found = backlog::recover(&cluster, stored.unix_ms(), first, run, MAX_WAITING_CUTS);
+        found.await.unwrap_or_else(|error| {
+            self.warn(format!(
+                "cannot look for restore points that were not stored after {}: {error}",
+                format_time(stored.unix_ms())
+            ));
+            Vec::new()
+        })
     }
 
     /// Continues the current chain of points, or else the stored one, or else starts a new one.

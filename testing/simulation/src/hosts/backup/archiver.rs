@@ -44,6 +44,8 @@ const CUTS_PER_LOST_LOG: usize = 10;
 struct Point {
     id: BackupId,
     window: Window,
+    /// Whether an earlier archiver took its cut.
+    is_recovered: bool,
 }
 
 struct Archiver<'a> {
@@ -52,7 +54,7 @@ struct Archiver<'a> {
     storage: Storage,
     /// When the latest cut was requested.
     cut_start: Cell<Moment>,
-    /// The cuts that have not become points.
+    /// The cuts of all archivers.
     cuts: RefCell<BTreeMap<BackupId, Window>>,
 }
 
@@ -182,7 +184,11 @@ impl Archiver<'_> {
                 self.client.writer_router.send_replace(None);
             }
             Event::Point { id, flushed, gap_after, .. } => {
-                let window = self.cuts.borrow_mut().remove(&id).expect("a point has its own cut");
+                let cuts = self.cuts.borrow();
+                let is_recovered = !cuts.contains_key(&id);
+                let earlier = cuts.iter().find(|(cut, _)| cut.unix_ms() == id.unix_ms());
+                let window = cuts.get(&id).or(earlier.map(|(_, window)| window));
+                let window = *window.expect("a point has a cut");
                 if !window.end.is_healed {
                     self.shared.coverage.count(Situation::PointDuringFaults);
                 }
@@ -192,7 +198,7 @@ impl Archiver<'_> {
                 if gap_after.is_some() {
                     self.shared.coverage.count(Situation::PointAfterGap);
                 }
-                on_point(Point { id, window });
+                on_point(Point { id, window, is_recovered });
             }
             Event::Base { .. } | Event::Pruned(_) | Event::Warning(_) => {}
         }
@@ -208,7 +214,7 @@ impl Archiver<'_> {
     }
 
     /// Replays a point, checks it like a snapshot, and returns its keys.
-    async fn check(&self, Point { id, window }: Point) -> anyhow::Result<Vec<Entry>> {
+    async fn check(&self, Point { id, window, .. }: Point) -> anyhow::Result<Vec<Entry>> {
         let new_engine = || -> Arc<dyn Engine> { Arc::new(MemoryEngine::default()) };
         let name = || format!("point {id}");
         let replayed = Box::pin(archive::pages_of(&self.storage, id, new_engine)).await;
@@ -228,7 +234,7 @@ impl Archiver<'_> {
         let before = self.snapshot().await?;
         sleep(INTERVAL).await;
         let published = Cell::new(None::<Point>);
-        let on_point = |point: Point| published.set(Some(point));
+        let on_point = |point: Point| published.set((!point.is_recovered).then_some(point));
         self.follow_until(wait_until(|| published.get().is_some()), &on_point).await?;
         let point = published.get().context("the archiver was killed before its point")?;
         let (mut entries, after) = tokio::try_join!(self.check(point), self.snapshot())?;

@@ -23,7 +23,7 @@ const FILE_COST_BYTES: u64 = 64 << 10;
 /// An instant of the cluster, which each shard's log marks.
 #[derive(Clone, Debug)]
 pub(super) struct Cut {
-    /// Counts the archiver's attempts.
+    /// Counts the archiver's attempts. It is 0 for a cut of an earlier archiver.
     pub(super) number: u64,
     /// The ID that its point would have.
     pub(super) id: BackupId,
@@ -334,4 +334,4 @@ fn cost(segment: Option<Segment>) -> u64 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::{Duration, Instant, sleep_until, timeout_at};
 
 use super::chain::{Cut, ShardCut};
-use super::{Archiver, Event, Failures};
+use super::{Archiver, Event, Failures, backlog};
 use crate::archive::names::is_lineage;
 use crate::archive::point::Source;
 use crate::error::Error;
@@ -31,7 +31,7 @@ pub(super) async fn take_all(
     reconnect: &dyn Fn() -> Option<Cluster>,
     queue: Sender<Cut>,
 ) -> Result<Infallible, Error> {
-    let mut previous = None;
+    let mut previous: Option<(Cut, Settings)> = None;
     let mut failures = Failures::default();
     loop {
         let started = Instant::now();
@@ -45,8 +45,16 @@ pub(super) async fn take_all(
                     ));
                 }
                 // If the queue is full, a later cut covers this part of the log.
-                let _ = queue.try_send(taken.0.clone());
+                let is_queued = queue.try_send(taken.0.clone()).is_ok();
                 archiver.newest_cut.replace(Some(taken.0.clone()));
+                // Records are read in the order of their times, which must be that of the log.
+                if let Some((earlier, _)) = &previous
+                    && is_queued
+                    && earlier.number > archiver.closed_cut.get()
+                    && earlier.id < taken.0.id
+                {
+                    Box::pin(backlog::record(&archiver.cluster(), [earlier, &taken.0])).await;
+                }
                 previous = Some(taken);
                 let due = started + archiver.options.interval;
                 sleep_until(due.min(Instant::now() + MIN_REST)).await;

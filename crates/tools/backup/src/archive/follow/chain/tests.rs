@@ -21,7 +21,7 @@ fn segment(unix_ms: u64, raw_bytes: u64) -> Segment {
     Segment { id: id(unix_ms), raw_bytes, bytes: 1, sha256: Hex256([0; 32]) }
 }
 
-fn cut_of(second: u64, shards: &[&str]) -> Cut {
+pub(in crate::archive::follow) fn cut_of(second: u64, shards: &[&str]) -> Cut {
     let shard = ShardCut { ranges: Rc::from([RingRange::FULL]), table_bytes: 0 };
     Cut {
         number: second,
