@@ -115,7 +115,11 @@ fn a_lost_log_is_reported_as_a_gap_between_two_good_points() -> anyhow::Result<(
         let ends = json!([gaps[0]["from_id"], gaps[0]["to_id"]]);
         ensure!(ends == json!([before, after.id]) && gaps[1].is_null(), "{gaps}");
         let inside = archive.restore(&cluster).arg(format!("--at={}", after.unix_ms - 1));
-        require_failure(inside.arg("--overwrite"), &["gap", before, &after.id]).await?;
+        require_failure(inside.arg("--overwrite"), &["a gap from", before, &after.id]).await?;
+        let shard = bases[0]["shard"].as_str().context("no shard")?;
+        let inside = archive.restore(&cluster).arg(format!("--at={}", after.unix_ms - 1));
+        let restored = inside.args(["--shard", shard]).json().await?;
+        ensure!(restored["warnings"].to_string().contains("a gap from"), "{restored}");
         require_point(&archive, &cluster, before, "before").await?;
         require_point(&archive, &cluster, &after.id, "after").await
     })

@@ -237,10 +237,12 @@ impl<'a> Search<'a, '_> {
         for (path, _) in &self.heads {
             let archive = self.open(path).await?;
             match point_for(&archive.timeline, unix_ms) {
-                Some(id) if own == Some(path) => return Ok((archive, id)),
+                Some(id) if own == Some(path) => return Ok(self.warn_of_gap((archive, id))),
                 Some(id) => found.push((archive, id)),
                 None => {
-                    advice.push(format!("in {path}, {}", archive.timeline.advice(unix_ms, false)));
+                    let timeline = &archive.timeline;
+                    advice.extend(timeline.until(unix_ms).and_then(|id| timeline.gap_after(id)));
+                    advice.push(format!("in {path}, {}", timeline.advice(unix_ms, false)));
                 }
             }
         }
@@ -252,13 +254,22 @@ impl<'a> Search<'a, '_> {
                 Vec::from_iter(choices).join(", ")
             )));
         }
-        found.pop().ok_or_else(|| match advice.is_empty() {
-            true => self.no_points(),
-            false => self.refuse(format_args!(
-                "cannot restore {time}, which is in a gap or outside the archive; {}",
-                advice.join("; ")
-            )),
+        found.pop().map(|selected| self.warn_of_gap(selected)).ok_or_else(|| {
+            match advice.is_empty() {
+                true => self.no_points(),
+                false => self.refuse(format_args!(
+                    "cannot restore {time}, which is in a gap or outside the archive; {}",
+                    advice.join("; ")
+                )),
+            }
         })
+    }
+
+    fn warn_of_gap(&self, (archive, id): Selected<'a>) -> Selected<'a> {
+        if let Some(gap) = archive.timeline.gap_after(id) {
+            self.progress.warn(format!("{gap}; this restores the state at its start"));
+        }
+        (archive, id)
     }
 
     /// Gives a running archiver time to store a flush that has just happened, because an earlier
@@ -326,7 +337,7 @@ impl<'a> Search<'a, '_> {
         if archive.timeline.intervals().last().is_some_and(|it| it.first > flush.after) {
             self.progress.warn("the archive has a later gap, which may hide another flush");
         }
-        Ok((archive, flush.before))
+        Ok(self.warn_of_gap((archive, flush.before)))
     }
 }
 

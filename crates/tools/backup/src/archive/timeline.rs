@@ -3,6 +3,7 @@
 
 use ring::DatabaseSet;
 
+use super::moment::format_time;
 use super::names::PointName;
 use crate::layout::BackupId;
 
@@ -139,6 +140,14 @@ impl Timeline {
     /// The newest restorable point at or before a time, however long before.
     pub(super) fn until(&self, unix_ms: u64) -> Option<BackupId> {
         self.restorable().rfind(|point| point.unix_ms() <= unix_ms).map(|point| point.id)
+    }
+
+    /// Describes the gap that directly follows a point, if there is one.
+    pub(super) fn gap_after(&self, id: BackupId) -> Option<String> {
+        let intervals = self.intervals();
+        let [_, later] = intervals.array_windows().find(|[earlier, _]| earlier.last == id)?;
+        let [from, to] = [id, later.first].map(|point| format_time(point.unix_ms()));
+        Some(format!("the archive has a gap from {from} to {to}"))
     }
 
     /// Names the restorable points on both sides of a time. With `is_lost`, the later one must not

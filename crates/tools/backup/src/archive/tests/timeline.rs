@@ -6,6 +6,7 @@ use ring::DatabaseSet;
 use shell::rng::SplitMix64;
 
 use super::{id, name};
+use crate::archive::format_time;
 use crate::archive::names::PointName;
 use crate::archive::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS, Timeline};
 
@@ -23,11 +24,15 @@ fn a_time_in_a_gap_is_refused_unless_another_archiver_covers_it() {
     assert_eq!([19, 20, 50, end_ms].map(|ms| alone.at(ms).unwrap().unix_ms()), [10, 20, 50, 60]);
     assert_eq!([9, 21, 49, end_ms + 1].map(|ms| alone.at(ms)), [None; 4]);
     assert_eq!([9, 49, end_ms + 1].map(|ms| alone.until(ms)), [None, Some(id(20)), Some(id(60))]);
+    let gap = alone.gap_after(id(20)).unwrap();
+    assert!(gap.ends_with(&format!("from {} to {}", format_time(20), format_time(50))), "{gap}");
+    assert_eq!([10, 50, 60].map(|ms| alone.gap_after(id(ms)).is_some()), [false; 3]);
 
     points.extend([name(15, 10, 1), name(35, 15, 1), name(55, 35, 1)]);
     let both = Timeline::new(points);
     assert_eq!(intervals(&both), [(10, 60)]);
     assert_eq!(both.at(49), Some(id(35)));
+    assert_eq!(both.gap_after(id(20)), None);
 }
 
 #[test]
