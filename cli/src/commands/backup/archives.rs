@@ -1,12 +1,14 @@
 //! Pure. Describes an archive for `ringkv backup list`.
 
+use std::collections::BTreeMap;
+
 use backup::BackupId;
-use backup::archive::{Overview, format_time};
+use backup::archive::{Flush, Overview, format_time};
 use serde_json::{Value, json};
 
 use crate::output::humanize;
 
-/// A cache may be flushed all day. The JSON output has all flushes.
+/// For each set of databases, and separately for routine flushes. The JSON output has all.
 const MAX_FLUSHES_SHOWN: usize = 20;
 
 fn time(point: BackupId) -> String {
@@ -18,6 +20,17 @@ fn gaps(archive: &Overview) -> impl Iterator<Item = (BackupId, BackupId)> {
     archive.intervals.array_windows().map(|[earlier, later]| (earlier.last, later.first))
 }
 
+/// The newest flushes, newest first. Those of a cache do not displace any other.
+fn shown(flushes: &[Flush]) -> Vec<&Flush> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let shown = flushes.iter().rev().filter(|flush| {
+        let count = counts.entry((flush.databases.bits(), flush.is_routine)).or_default();
+        *count += 1;
+        *count <= MAX_FLUSHES_SHOWN
+    });
+    shown.collect()
+}
+
 pub(super) fn period((from, to): (BackupId, BackupId)) -> Value {
     json!({"from": time(from), "to": time(to), "from_id": from, "to_id": to})
 }
@@ -27,6 +40,7 @@ pub(super) fn document(archive: &Overview) -> Value {
     let flushes = archive.flushes.iter().map(|flush| {
         let mut document = period((flush.before, flush.after));
         document["databases"] = json!(flush.databases);
+        document["routine"] = json!(flush.is_routine);
         document
     });
     let losses = archive.losses.iter().map(|loss| {
@@ -47,9 +61,10 @@ pub(super) fn document(archive: &Overview) -> Value {
 
 pub(super) fn text(archive: &Overview) -> String {
     let Overview { path, n_points, intervals, flushes, losses } = archive;
-    let n_hidden = flushes.len().saturating_sub(MAX_FLUSHES_SHOWN);
+    let shown = shown(flushes);
+    let n_hidden = flushes.len() - shown.len();
     let intervals = intervals.iter().map(|it| (it.first, it.last, "restorable".to_owned()));
-    let flushes = flushes.iter().skip(n_hidden).map(|flush| match flush.databases.bits() {
+    let flushes = shown.into_iter().map(|flush| match flush.databases.bits() {
         u16::MAX => (flush.before, flush.after, "flush of all databases".to_owned()),
         _ => (flush.before, flush.after, format!("flush of database {}", flush.databases)),
     });
@@ -69,4 +84,25 @@ pub(super) fn text(archive: &Overview) -> String {
         text += "--json also shows the older flushes\n";
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::DatabaseSet;
+
+    use super::*;
+
+    #[test]
+    fn later_flushes_hide_neither_an_accident_nor_another_database() {
+        let id: BackupId = "20260314T030000.120Z-5f0c91ab".parse().unwrap();
+        let flush = |bits, is_routine| Flush {
+            databases: DatabaseSet::from_bits(bits),
+            before: id,
+            after: id,
+            is_routine,
+        };
+        let mut flushes = vec![flush(1, false), flush(2, true)];
+        flushes.extend([flush(1, true); 100]);
+        assert_eq!(shown(&flushes)[MAX_FLUSHES_SHOWN..], [&flushes[1], &flushes[0]]);
+    }
 }

@@ -11,6 +11,9 @@ use crate::layout::BackupId;
 pub(super) const IDLE_INTERVAL_MS: u64 = 60_000;
 /// A longer time with changes, but without a point, is a gap.
 pub(super) const MAX_DISTANCE_MS: u64 = 30_000;
+/// A flush is routine if its database has had this many in this time before it.
+const ROUTINE_FLUSHES: usize = 5;
+const ROUTINE_PERIOD_MS: u64 = 6 * 60 * 60 * 1_000;
 
 /// A period without a gap, from one restore point to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +34,25 @@ pub struct Flush {
     pub before: BackupId,
     /// The first point with a part of it.
     pub after: BackupId,
+    /// Whether all of its databases had been flushed often in the hours before, as a cache is.
+    /// Later flushes do not change this. Pruning does not hold the point before a routine flush.
+    pub is_routine: bool,
+}
+
+impl Flush {
+    /// The points with the `earlier` flushes that make this one routine, if they do.
+    fn precedents(&self, earlier: &[Self]) -> Option<Vec<BackupId>> {
+        let start_ms = self.after.unix_ms().saturating_sub(ROUTINE_PERIOD_MS);
+        let recent = earlier.iter().rev().take_while(|it| it.after.unix_ms() >= start_ms);
+        let mut points = Vec::new();
+        for database in self.databases.iter() {
+            let mut same = recent.clone().filter(|it| it.databases.contains(database));
+            for _ in 0..ROUTINE_FLUSHES {
+                points.push(same.next()?.after);
+            }
+        }
+        Some(points)
+    }
 }
 
 /// A gap in which a shard has lost its log. Manifests do not tell whether it has kept its data.
@@ -117,10 +139,12 @@ impl Timeline {
             let Some(before) = point.previous else { continue };
             let adjacent = self.get(before).filter(|_| !point.follows_gap);
             let continued = adjacent.map(|it| it.flushed).unwrap_or_default();
-            let flush = Flush { databases: point.flushed - continued, before, after: point.id };
+            let databases = point.flushed - continued;
+            let mut flush = Flush { databases, before, after: point.id, is_routine: false };
             // Another archiver has seen the same one.
             let is_known = |it: &Flush| it.databases == flush.databases && it.after > before;
             if !flush.databases.is_empty() && !flushes.last().is_some_and(is_known) {
+                flush.is_routine = flush.precedents(&flushes).is_some();
                 flushes.push(flush);
             }
         }
@@ -171,15 +195,23 @@ impl Timeline {
     }
 
     /// The periods whose manifests, and those whose segments, must stay in order to restore any
-    /// time from `keep_ms` on, and to undo each flush from `hold_ms` on.
+    /// time from `keep_ms` on, and to undo each flush from `hold_ms` on that is not routine.
     pub(super) fn kept(&self, keep_ms: u64, hold_ms: u64) -> (Periods, Periods) {
         let oldest = self.restorable().rfind(|point| point.unix_ms() <= keep_ms);
         let oldest_ms = oldest.map_or(0, PointName::unix_ms);
-        let flushes = self.flushes().into_iter().filter(|it| it.after.unix_ms() >= hold_ms);
-        let held = flushes.flat_map(|it| [it.before, it.after]).filter_map(|id| self.get(id));
+        let flushes = self.flushes();
+        let held = flushes.iter().filter(|it| it.after.unix_ms() >= hold_ms && !it.is_routine);
+        let held = held.flat_map(|it| [it.before, it.after]).filter_map(|id| self.get(id));
         let recent = self.restorable().filter(|point| point.unix_ms() >= oldest_ms);
         let held = held.chain(self.held.iter().filter_map(|id| self.get(*id)));
-        let manifests = Periods::of(recent.chain(held), oldest_ms);
+        let needed = Periods::of(recent.chain(held), oldest_ms);
+        // Without the names of its precedents, the next pruning would hold a routine flush.
+        let staying =
+            flushes.iter().enumerate().filter(|(_, it)| needed.contains(it.after.unix_ms()));
+        let precedents = staying.filter_map(|(index, it)| it.precedents(&flushes[..index]));
+        let mut periods = needed.0.clone();
+        periods.extend(precedents.flatten().map(|id| (id.unix_ms(), id.unix_ms())));
+        let manifests = Periods::new(periods);
         // Any point that is still listed as restorable must also have its segments.
         let left = self.points.iter().filter(|point| manifests.contains(point.unix_ms()));
         let segments = Periods::of(Self::new(left.copied().collect()).restorable(), oldest_ms);
@@ -196,6 +228,10 @@ impl Periods {
     fn of<'a>(points: impl Iterator<Item = &'a PointName>, open_ms: u64) -> Self {
         let mut periods = Vec::from_iter(points.map(|point| (point.since_ms, point.unix_ms())));
         periods.push((open_ms, u64::MAX));
+        Self::new(periods)
+    }
+
+    fn new(mut periods: Vec<(u64, u64)>) -> Self {
         periods.sort_unstable();
         periods.dedup_by(|later, earlier| {
             let overlaps = later.0 <= earlier.1;

@@ -62,6 +62,33 @@ fn flushes_on_both_sides_of_a_gap_count_separately() {
     assert_eq!(Vec::from_iter(flushes.iter().map(|it| it.before.unix_ms())), [10, 20]);
 }
 
+#[test]
+fn a_cache_is_not_held_but_an_accident_is_however_many_flushes_follow_it() {
+    const STEP_MS: u64 = 5 * 60_000;
+    const STEPS_PER_DAY: u64 = 288;
+    const STEPS_PER_BASE: u64 = 24;
+    const ACCIDENT: u64 = 300;
+    let mut points = Vec::new();
+    for step in 1..=6 * STEPS_PER_DAY {
+        // Database 1 is a cache. Database 0 is flushed just as often, from the accident on.
+        let bits = if step >= ACCIDENT { 3 } else { 2 };
+        let flushed = DatabaseSet::from_bits(if step.is_multiple_of(2) { bits } else { 0 });
+        let since_ms = (step - 1) / STEPS_PER_BASE * STEPS_PER_BASE * STEP_MS;
+        points.push(PointName { flushed, ..name(step * STEP_MS, (step - 1) * STEP_MS, since_ms) });
+        if step.is_multiple_of(11) {
+            let keep_ms = step.saturating_sub(STEPS_PER_DAY) * STEP_MS;
+            let (kept, _) = Timeline::new(points.clone()).kept(keep_ms, 0);
+            points.retain(|point| kept.contains(point.unix_ms()));
+        }
+    }
+    let timeline = Timeline::new(points);
+    assert!(timeline.is_restorable(id((ACCIDENT - 1) * STEP_MS)));
+    let steps = intervals(&timeline).into_iter().map(|(_, last_ms)| last_ms / STEP_MS);
+    // The first five flushes of each database are held, and then comes the last day.
+    assert_eq!(Vec::from_iter(steps), [10, ACCIDENT + 8, 6 * STEPS_PER_DAY]);
+    assert!(timeline.restorable().count() < 2 * STEPS_PER_DAY as usize);
+}
+
 /// Two archivers that replace their bases, resume each other's points, and lose some manifests.
 fn random_points(random: &mut SplitMix64) -> Vec<PointName> {
     let mut points = vec![name(1, 0, 0)];
@@ -103,6 +130,7 @@ fn pruning_keeps_what_it_must_and_leaves_no_listed_point_without_its_files() {
                 assert!(after.chain(*point).eq(before.chain(*point)), "seed {seed}: {point}");
             }
             let held = before.flushes().into_iter().filter(|it| it.after.unix_ms() >= hold_ms);
+            let held = held.filter(|it| !it.is_routine);
             let recent = before.restorable().map(|it| it.id).filter(|it| it.unix_ms() >= keep_ms);
             let wanted = held.flat_map(|it| [it.before, it.after]).chain(recent);
             for id in wanted.chain(before.at(keep_ms)) {
