@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use ring::DatabaseSet;
 
 use super::names::{ArchivePath, PointName, day_of, hour_of, is_lineage, segment_name};
-use super::point::RestorePoint;
+use super::point::{LostLogs, RestorePoint};
 use super::recipe::Recipe;
 use super::segment::Segment;
 use super::selection::Selection;
@@ -189,34 +189,44 @@ impl<'a> Archive<'a> {
 
     /// The losses that ended between two Unix times and can be undone, oldest first.
     pub(super) async fn losses(&self, from_ms: u64, to_ms: u64) -> Result<Vec<Loss>, Error> {
-        let mut gaps = Vec::new();
+        let mut gap_ends = Vec::new();
         for after in self.timeline.points() {
             if after.follows_gap
                 && (from_ms..=to_ms).contains(&after.unix_ms())
-                && let Some(before) = after.previous.and_then(|id| self.restorable(id).ok())
+                && after.previous.is_none_or(|id| self.timeline.is_restorable(id))
             {
-                gaps.push((before, *after));
+                gap_ends.push(*after);
             }
         }
-        let reads = stream::iter(gaps).map(|(before, after)| self.losses_in(before, after));
+        let reads = stream::iter(gap_ends).map(|after| async move {
+            match Box::pin(self.losses_before(after)).await {
+                // `verify` reports the damage, which must not stop a listing or a later restore.
+                Err(Error::Unusable { .. }) => Ok(Vec::new()),
+                losses => losses,
+            }
+        });
         reads.buffered(MAX_CONCURRENT_LISTINGS).try_concat().await
     }
 
-    async fn losses_in(&self, before: PointName, after: PointName) -> Result<Vec<Loss>, Error> {
-        let earlier = peek(self.storage, &self.path, before).await;
-        match (earlier, peek(self.storage, &self.path, after).await) {
-            (Ok((earlier, _)), Ok((later, _))) => {
-                let loss = |shard: &str| Loss {
-                    shard: shard.to_owned(),
-                    before: before.id,
-                    after: after.id,
-                };
-                Ok(later.restarted_shards(&earlier).into_iter().map(loss).collect())
+    /// The losses in the gap that ends with a point.
+    async fn losses_before(&self, after: PointName) -> Result<Vec<Loss>, Error> {
+        let (later, _) = peek(self.storage, &self.path, after).await?;
+        let other;
+        let (archive, before) = match (after.previous, &later.lost_logs) {
+            (Some(id), _) => (self, id),
+            (None, Some(LostLogs { predecessor: Some((lineage, id)), .. }))
+                if is_lineage(lineage) =>
+            {
+                let path = ArchivePath { lineage: lineage.clone(), ..self.path.clone() };
+                other = Self::open(self.storage, path, 0).await?;
+                (&other, *id)
             }
-            // `verify` reports the damage, which must not stop a listing or a later restore.
-            (Err(Error::Unusable { .. }), _) | (_, Err(Error::Unusable { .. })) => Ok(Vec::new()),
-            (Err(error), _) | (_, Err(error)) => Err(error),
-        }
+            (None, _) => return Ok(Vec::new()),
+        };
+        let Ok(name) = archive.restorable(before) else { return Ok(Vec::new()) };
+        let (earlier, _) = peek(self.storage, &archive.path, name).await?;
+        let loss = |shard: &str| Loss { shard: shard.to_owned(), before, after: after.id };
+        Ok(later.restarted_shards(&earlier).into_iter().map(loss).collect())
     }
 
     /// Warns if a point may lack the keys of a shard, because of a recent loss.

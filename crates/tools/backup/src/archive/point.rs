@@ -10,6 +10,7 @@ use store::RecordKey;
 use super::names::{ArchivePath, PointName};
 use super::segment::{MAX_SEGMENT_BYTES, Segment};
 use crate::error::Defect;
+use crate::layout::BackupId;
 use crate::lineage::Lineage;
 use crate::manifest::{Encryption, Settings, unseal};
 
@@ -28,6 +29,17 @@ pub(super) struct RestorePoint {
     /// The IDs of the transactions whose intents count as applied.
     pub(super) committed: BTreeSet<u64>,
     pub(super) shards: Vec<ShardPoint>,
+    /// Present after a gap, unless release 0.4.0 has written the point.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lost_logs: Option<LostLogs>,
+}
+
+/// The logs that did not reach from the start of a gap to its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LostLogs {
+    pub(super) shards: BTreeSet<String>,
+    /// The lineage and the ID of the point before the gap, if that is in another archive.
+    pub(super) predecessor: Option<(String, BackupId)>,
 }
 
 /// What a backup records about its cluster.
@@ -97,11 +109,15 @@ impl RestorePoint {
         Ok(point)
     }
 
-    /// The shards that needed a new base to continue from `previous`, the point before a gap.
+    /// The shards that needed a new base to continue from `previous`, the point before a gap. If
+    /// the manifest does not name them, any base that started in the gap counts.
     pub(super) fn restarted_shards(&self, previous: &Self) -> Vec<&str> {
         let restarted = self.shards.iter().filter(|shard| {
-            shard.base.started_ms > previous.name.unix_ms()
-                && previous.shards.iter().any(|it| it.name == shard.name)
+            let is_lost = match &self.lost_logs {
+                Some(lost) => lost.shards.contains(&shard.name),
+                None => shard.base.started_ms > previous.name.unix_ms(),
+            };
+            is_lost && previous.shards.iter().any(|it| it.name == shard.name)
         });
         restarted.map(|shard| shard.name.as_str()).collect()
     }

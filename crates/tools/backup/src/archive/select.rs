@@ -215,9 +215,18 @@ impl<'a> Search<'a, '_> {
             history.push(as_backup(self.storage, path, *name).await?);
         }
         history.sort_by_key(|backup| backup.path.id);
-        let latest = policy::latest(&history, self.now_ms).map_err(|doubt| self.refuse(doubt))?;
-        latest.warnings.into_iter().for_each(|warning| self.progress.warn(warning));
-        Ok(head)
+        let refusal = match policy::latest(&history, self.now_ms) {
+            Ok(latest) => {
+                latest.warnings.into_iter().for_each(|warning| self.progress.warn(warning));
+                return Ok(head);
+            }
+            Err(doubt) => self.refuse(doubt),
+        };
+        // A loss may be the reason for a break in the lineage.
+        if let Ok(archive) = self.open(&head.0).await {
+            Box::pin(archive.warn_of_losses(head.1.id, self.progress)).await;
+        }
+        Err(refusal)
     }
 
     /// The archive of the cluster that is being restored into, if it has one.

@@ -19,9 +19,9 @@ use tempfile::TempDir;
 use super::catalog::Archive;
 use super::incomplete::newest_complete;
 use super::names::PointName;
-use super::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
+use super::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, Source};
 use super::segment::{self, Findings, MAX_SEGMENT_BYTES, Segment};
-use super::{Interval, list, prune, verify};
+use super::{Interval, Loss, list, prune, verify};
 use crate::crypto::{Cipher, Hex256, NONCE_BYTES};
 use crate::manifest::{Settings, seal};
 use crate::policy::DAY_MS;
@@ -95,6 +95,7 @@ async fn six_days() -> (TempDir, Storage, Vec<RestorePoint>) {
             marker: SnapshotId(day.into()),
             committed: BTreeSet::new(),
             shards: vec![shard],
+            lost_logs: None,
         };
         let file = seal(&point, None).unwrap();
         storage.put(&source().archive().point(&name), file.into()).await.unwrap();
@@ -285,4 +286,28 @@ async fn the_point_before_a_loss_is_listed_held_and_named_by_later_restores() {
         let losses = list(&storage).await.unwrap().remove(0).losses;
         assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.before)), expected);
     }
+}
+
+#[tokio::test]
+async fn a_loss_that_ends_a_lineage_is_listed_and_held_in_the_next_one() {
+    let (_dir, storage, points) = six_days().await;
+    let before = points[5].name.id;
+    let mut first = points[5].clone();
+    first.source.lineage.id = "2".repeat(16);
+    first.name = PointName { follows_gap: true, ..name(8 * DAY_MS, 0, 7 * DAY_MS) };
+    first.shards[0].base.started_ms = 7 * DAY_MS;
+    let mut last = first.clone();
+    last.name = name(10 * DAY_MS, 8 * DAY_MS, 9 * DAY_MS);
+    last.shards[0].base.started_ms = 9 * DAY_MS;
+    let predecessor = Some((source().lineage.id, before));
+    first.lost_logs = Some(LostLogs { shards: BTreeSet::from(["kv-0".to_owned()]), predecessor });
+    let path = first.source.archive();
+    for point in [&first, &last] {
+        storage.put(&path.point(&point.name), seal(point, None).unwrap().into()).await.unwrap();
+    }
+    let retention = Retention { keep_days: Some(1), ..Retention::default() };
+    prune(&storage, None, retention, 12 * DAY_MS, false).await.unwrap();
+    let losses = list(&storage).await.unwrap().into_iter().flat_map(|archive| archive.losses);
+    let expected = Loss { shard: "kv-0".to_owned(), before, after: first.name.id };
+    assert_eq!(Vec::from_iter(losses), [expected]);
 }

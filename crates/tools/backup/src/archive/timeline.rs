@@ -60,7 +60,7 @@ impl Flush {
 pub struct Loss {
     /// The name of the shard.
     pub shard: String,
-    /// The last point before it.
+    /// The last point before it, which is in another archive if the loss has ended a lineage.
     pub before: BackupId,
     /// The first point after it.
     pub after: BackupId,

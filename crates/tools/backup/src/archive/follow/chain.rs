@@ -9,7 +9,7 @@ use ring::{DatabaseSet, RingRange};
 use shard_api::{BasePageQuery, LogPageQuery, SnapshotId};
 
 use crate::archive::names::PointName;
-use crate::archive::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
+use crate::archive::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, Source};
 use crate::archive::segment::{Findings, Segment};
 use crate::archive::timeline::{IDLE_INTERVAL_MS, MAX_DISTANCE_MS};
 use crate::layout::BackupId;
@@ -166,7 +166,7 @@ pub(super) struct Chain {
     pub(super) restorable_ms: u64,
     /// What has happened since the previous point.
     flushed: DatabaseSet,
-    has_lost_log: bool,
+    pub(super) lost_logs: LostLogs,
     tracks: BTreeMap<String, Track>,
 }
 
@@ -217,7 +217,7 @@ impl Chain {
     /// Starts over with a shard that no longer has the log before `cut`. Returns whether it had a
     /// base until now.
     pub(super) fn on_log_gone(&mut self, shard: &str, cut: &Cut) -> bool {
-        self.has_lost_log = true;
+        self.lost_logs.shards.insert(shard.to_owned());
         let Some(track) = self.tracks.get_mut(shard) else { return false };
         let lost = std::mem::replace(track, Track::at(cut.marker, cut.id.unix_ms()));
         if planted::is(Bug::BaseOutlivesGap) {
@@ -289,7 +289,9 @@ impl Chain {
         // `None` is the least, so there is no point while any shard lacks a base.
         let since_ms = self.tracks.values().map(|it| Some(it.base?.started_ms)).min()??;
         let distance_ms = unix_ms - std::mem::replace(&mut self.restorable_ms, unix_ms);
-        let has_changes = self.has_lost_log
+        let lost_logs = take(&mut self.lost_logs);
+        let has_lost_log = !lost_logs.shards.is_empty();
+        let has_changes = has_lost_log
             || !self.flushed.is_empty()
             || self.tracks.values().any(|it| it.base_pages.is_some() || !it.log.is_empty());
         if !has_changes && self.may_skip(cut) {
@@ -300,7 +302,7 @@ impl Chain {
             previous: self.previous().map(|name| name.id),
             since_ms,
             flushed: take(&mut self.flushed),
-            follows_gap: take(&mut self.has_lost_log)
+            follows_gap: has_lost_log
                 || self.previous.is_some() && has_changes && distance_ms > MAX_DISTANCE_MS,
         };
         self.previous = Some((name, cut.source.clone()));
@@ -313,6 +315,7 @@ impl Chain {
             marker: cut.marker,
             committed: cut.committed.clone(),
             shards: shards.filter_map(|(track, (name, cut))| track.publish(name, cut)).collect(),
+            lost_logs: name.follows_gap.then_some(lost_logs),
         })
     }
 

@@ -115,6 +115,7 @@ impl Builder {
             marker: SnapshotId(unix_ms.into()),
             committed: std::mem::take(&mut self.committed),
             shards: listed,
+            lost_logs: None,
         };
         let file = seal(&point, None).unwrap();
         self.storage.put(&source().archive().point(&name), file.into()).await.unwrap();

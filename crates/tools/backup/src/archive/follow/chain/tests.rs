@@ -151,6 +151,15 @@ fn a_lost_log_is_a_gap_until_that_shard_has_a_new_base() {
 }
 
 #[test]
+fn a_routine_base_within_a_gap_is_not_a_loss() {
+    let mut fixture = Fixture::with_point();
+    assert_eq!(fixture.cut(86_401, Log::Gone), None);
+    assert_eq!(fixture.copy_bases(86_401), ["a", "b"]);
+    fixture.cut(86_402, WRITES).unwrap();
+    assert_eq!(fixture.points[1].restarted_shards(&fixture.points[0]), ["a"]);
+}
+
+#[test]
 fn an_unreachable_shard_is_given_up_only_after_it_has_been_drained() {
     let waiting = cut_of(3, &["a", "b"]);
     assert!(!waiting.may_give_up("a", &cut_of(900, &["a", "b"])));
