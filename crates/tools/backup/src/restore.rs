@@ -3,6 +3,7 @@
 mod adopt;
 mod check;
 mod compare;
+mod keys;
 mod target;
 mod ttls;
 
@@ -20,6 +21,7 @@ use resp::redis::{DATABASES, Glob};
 use shell::rng::{OsRng, Rng as _};
 
 use self::adopt::Occupancy;
+use self::keys::{is_selected, renumber};
 use self::target::{Keys, Source, Step, Target};
 use crate::archive::{self, Moment, Scratch, Selection, Wanted};
 use crate::budget::Budget;
@@ -139,20 +141,13 @@ pub async fn restore(
         // Warnings are left to the check after the replay.
         Box::pin(check::colocation(cluster, sources, options, max_pause, &Progress::new())).await?;
     }
-    let rebuild = archive::rebuild(archive, id, key, &selection, &options.scratch, progress);
+    let shard = options.shard.as_deref();
+    let rebuild = archive::rebuild(archive, id, key, &selection, shard, &options.scratch, progress);
     let rebuilt = Box::pin(rebuild).await?;
     let target = observe_unless_merging(cluster, options).await?;
-    let restored = load(
-        cluster,
-        &rebuilt.storage,
-        &rebuilt.path,
-        rebuilt.omits_keys,
-        target,
-        options,
-        progress,
-    )
-    .await?;
-    Ok(Restored { is_point: true, ..restored })
+    let omits_keys = rebuilt.omits_keys;
+    let run = load(cluster, &rebuilt.storage, &rebuilt.path, omits_keys, target, options, progress);
+    Ok(Restored { is_point: true, ..run.await? })
 }
 
 /// The name of the cluster, if the location has both its data and that of others, such as a copy in
@@ -478,23 +473,4 @@ fn require_claim(is_held: bool) -> Result<(), Error> {
     const LOST: &str = "another restore, an import or FLUSHALL has changed the cluster; find out \
                         who else is using it, or restore into a new cluster";
     is_held.then_some(()).ok_or_else(|| Error::Target(LOST.to_owned()))
-}
-
-fn is_selected(patterns: &[Glob], key: &[u8]) -> Result<bool, Error> {
-    const TOO_SLOW: &str = "--only: the pattern takes too long to match; use a simpler one";
-    for pattern in patterns {
-        // A glob's step limit applies to all its matches together, so each key gets a fresh one.
-        if Glob::clone(pattern).matches(key).map_err(|_| Error::Usage(TOO_SLOW.to_owned()))? {
-            return Ok(true);
-        }
-    }
-    Ok(patterns.is_empty())
-}
-
-/// Moves a key to its target database. Returns `None` if its database is not selected.
-fn renumber(mut item: Item, databases: &DatabaseMap) -> Option<Item> {
-    if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
-        entry.database = databases.target(entry.database)?;
-    }
-    Some(item)
 }

@@ -263,7 +263,7 @@ impl<'a> Archive<'a> {
         id: BackupId,
         key: Option<&Key>,
     ) -> Result<(Recipe, Option<Arc<Cipher>>), Error> {
-        self.recipe_of(id, key, &Selection::All).await
+        self.recipe_of(id, key, &Selection::All, None).await
     }
 
     /// Like [`Self::recipe`], without the segments of the shards that have nothing selected.
@@ -272,6 +272,7 @@ impl<'a> Archive<'a> {
         id: BackupId,
         key: Option<&Key>,
         selection: &Selection,
+        only_shard: Option<&str>,
     ) -> Result<(Recipe, Option<Arc<Cipher>>), Error> {
         let name = self.restorable(id)?;
         let (point, cipher) = self.point(name, key).await?;
@@ -286,7 +287,7 @@ impl<'a> Archive<'a> {
         }
         recipe.check_complete().map_err(|defect| unusable(name, defect))?;
         let wanted = selection.ranges(&recipe.point.source);
-        recipe.restrict(&wanted);
+        recipe.restrict(&wanted, only_shard);
         self.check_files(&recipe).await?;
         Ok((recipe, cipher))
     }

@@ -57,24 +57,27 @@ pub(crate) struct Rebuilt {
 }
 
 /// Rebuilds the selected part of a point, and so checks its files. The backup has the same ID and
-/// key.
+/// key. With `only_shard`, it may lack the keys of all other shards.
 pub(crate) async fn rebuild(
     archive: Archive<'_>,
     id: BackupId,
     key: Option<&Key>,
     selection: &Selection,
+    only_shard: Option<&str>,
     scratch: &Scratch,
     progress: &Progress,
 ) -> Result<Rebuilt, Error> {
     let directory = temporary_directory(&scratch.directory)?;
     // Every release takes what it finds in the cache for a whole backup.
     let selection = if scratch.cache.is_some() { &Selection::All } else { selection };
-    let name = if *selection == Selection::All { "backup" } else { "partial" };
+    let only_shard = only_shard.filter(|_| scratch.cache.is_none());
+    let is_whole = *selection == Selection::All && only_shard.is_none();
+    let name = if is_whole { "backup" } else { "partial" };
     let location = scratch.cache.clone().unwrap_or_else(|| directory.path().join(name));
     let storage = Storage::new(Location::Directory(location.clone()), &StorageOptions::default())?;
     storage.prepare().await?;
     let path = BackupPath { id, cluster_id: archive.path.cluster_id.clone() };
-    let omits_keys = matches!(selection, Selection::Keys(..));
+    let omits_keys = matches!(selection, Selection::Keys(..)) || only_shard.is_some();
     let rebuilt = Rebuilt { storage, path, omits_keys, directory };
     if rebuilt.storage.files(&rebuilt.path.directory()).await?.contains_key(MANIFEST) {
         return Ok(rebuilt);
@@ -82,7 +85,7 @@ pub(crate) async fn rebuild(
     catalog::delete(&rebuilt.storage, &rebuilt.path).await?;
     progress.set_phase("reading manifests", None);
     progress.set_note(format!("restore point {id}"));
-    let (recipe, cipher) = archive.recipe_of(id, key, selection).await?;
+    let (recipe, cipher) = archive.recipe_of(id, key, selection, only_shard).await?;
     let n_spare_stores = check_space(&recipe, selection, &scratch.directory, &location)?;
     let largest_bytes = recipe.files().map(|(_, segment)| segment.raw_bytes).max().unwrap_or(0);
     let n_replays = replay_count(shell::memory::limit_bytes(), largest_bytes, n_spare_stores);

@@ -60,10 +60,12 @@ impl Recipe {
         if is_complete { Ok(()) } else { Err(Defect::corrupt("no manifest lists its base")) }
     }
 
-    /// Forgets the files of the shards that own none of `wanted`.
-    pub(super) fn restrict(&mut self, wanted: &RangeSet) {
-        for shard in &mut self.shards {
-            if !wanted.overlaps(&shard.ranges.iter().copied().collect()) {
+    /// Forgets the files of the shards that own none of `wanted`, and of all but `only_shard`.
+    pub(super) fn restrict(&mut self, wanted: &RangeSet, only_shard: Option<&str>) {
+        for (listed, shard) in self.point.shards.iter().zip(&mut self.shards) {
+            if only_shard.is_some_and(|name| name != listed.name)
+                || !wanted.overlaps(&shard.ranges.iter().copied().collect())
+            {
                 shard.base = None;
                 shard.log.clear();
             }

@@ -28,11 +28,21 @@ async fn contents(
     selection: &Selection,
     cache: Option<PathBuf>,
 ) -> Contents {
+    shard_contents(storage, id, selection, None, cache).await
+}
+
+async fn shard_contents(
+    storage: &Storage,
+    id: BackupId,
+    selection: &Selection,
+    shard: Option<&str>,
+    cache: Option<PathBuf>,
+) -> Contents {
     let directory = tempfile::tempdir().unwrap();
     let scratch = Scratch { directory: directory.path().into(), cache };
     let progress = Progress::new();
     let (archive, id) = find(storage, id).await.unwrap().unwrap();
-    let rebuilt = Box::pin(rebuild(archive, id, None, selection, &scratch, &progress));
+    let rebuilt = Box::pin(rebuild(archive, id, None, selection, shard, &scratch, &progress));
     let rebuilt = rebuilt.await.unwrap();
     let backup = Backup::open(&rebuilt.storage, &rebuilt.path, None).await.unwrap();
     let contents = RefCell::new(Contents::new());
@@ -146,7 +156,7 @@ async fn a_selection_has_the_pages_of_its_collections_in_an_archive_of_format_1(
 }
 
 #[tokio::test]
-async fn a_key_needs_no_other_shard_and_the_cache_gets_the_whole_point() {
+async fn a_key_or_a_shard_needs_no_other_shard_and_the_cache_gets_the_whole_point() {
     let [ours, other] = ["ours", "other"].map(|name| key(0, name));
     let slot = ours.point().slot();
     let rest = ring::RangeSet::from(slot).complement();
@@ -154,11 +164,14 @@ async fn a_key_needs_no_other_shard_and_the_cache_gets_the_whole_point() {
     let shards = vec![(vec![slot], vec![set(&ours, 1)]), (rest.into(), vec![set(&other, 1)])];
     let id = archive.point(shards).await;
     let selection = select(0, Some("ours"));
-    let cache = tempfile::tempdir().unwrap();
-    let cached = contents(&archive.storage, id, &selection, Some(cache.path().into())).await;
+    let directory = tempfile::tempdir().unwrap();
+    let cache = Some(directory.path().into());
+    let cached = shard_contents(&archive.storage, id, &selection, Some("kv-0"), cache).await;
     assert_eq!(cached.len(), 2);
     archive.delete(archive.points[0].shards[1].base_pages.iter().flatten());
     assert_eq!(contents(&archive.storage, id, &selection, None).await.len(), 1);
+    let shard = shard_contents(&archive.storage, id, &Selection::All, Some("kv-0"), None).await;
+    assert_eq!(shard.len(), 1);
 }
 
 #[tokio::test]
