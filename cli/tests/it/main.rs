@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-#[cfg(feature = "cloud")]
 mod archiver;
+#[cfg(feature = "cloud")]
 mod bucket;
 mod bulk;
 mod certs;

@@ -169,7 +169,7 @@ impl Timeline {
     /// Describes the gap that directly follows a point, if there is one.
     pub(super) fn gap_after(&self, id: BackupId) -> Option<String> {
         let intervals = self.intervals();
-        let [_, later] = intervals.array_windows().find(|[earlier, _]| earlier.last == id)?;
+        let [_, later] = intervals.array_windows::<2>().find(|[earlier, _]| earlier.last == id)?;
         let [from, to] = [id, later.first].map(|point| format_time(point.unix_ms()));
         Some(format!("the archive has a gap from {from} to {to}"))
     }

@@ -15,8 +15,8 @@ use crate::storage::Storage;
 /// Enough for any error. The contents of a page do not matter.
 const MAX_PROBE_BYTES: usize = 64 << 10;
 
-/// The shards whose logs do not reach from the newest point of the cluster's other lineages to
-/// `cut`. There are none unless some shard's log does, which proves that the data is the same.
+/// The shards whose logs do not reach to `cut` from the cluster's newest point, if that has another
+/// lineage. There are none unless some shard's log does, which proves that the data is the same.
 pub(super) async fn lost_logs(
     storage: &Storage,
     cluster: &Cluster,
@@ -25,12 +25,13 @@ pub(super) async fn lost_logs(
     let own = cut.source.archive();
     let mut heads = Vec::new();
     for path in paths(storage).await? {
-        if path.cluster_id == own.cluster_id && path != own {
+        if path.cluster_id == own.cluster_id {
             let name = newest(storage, &path, cut.id.unix_ms()).await?;
             heads.extend(name.map(|name| (path, name)));
         }
     }
-    let Some((path, name)) = heads.into_iter().max_by_key(|(_, name)| name.id) else {
+    let head = heads.into_iter().max_by_key(|(_, name)| name.id);
+    let Some((path, name)) = head.filter(|(path, _)| *path != own) else {
         return Ok(LostLogs::default());
     };
     let (point, _) = peek(storage, &path, name).await?;
