@@ -4,6 +4,7 @@ mod adopt;
 mod check;
 mod compare;
 mod keys;
+mod placement;
 mod target;
 mod ttls;
 
