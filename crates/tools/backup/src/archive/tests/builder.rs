@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use commands::Value;
+use commands::collection::{self, Head};
 use engine::{Change, ColumnFamily};
 use ring::{DatabaseSet, HashTags, KeyHash, RangeSet, RingRange};
 use shard_api::SnapshotId;
@@ -28,9 +30,29 @@ pub(super) fn key(database: u8, name: &str) -> RecordKey {
     RecordKey::of(KeyHash { hash_tags: HashTags::On, colocated, database }, name.as_bytes())
 }
 
-fn record(key: &RecordKey, version: u64, value: Bytes) -> Change {
-    let record = Record { version, expiry_ms: None, kind: Kind::String, value: Some(value) };
+pub(super) fn write(key: &RecordKey, version: u64, value: Value, expiry_ms: Option<u64>) -> Change {
+    let record = Record { version, expiry_ms, kind: value.kind, value: Some(value.bytes) };
     Change::Put(ColumnFamily::Records, key.as_bytes().clone(), record.encode())
+}
+
+fn record(key: &RecordKey, version: u64, value: Bytes) -> Change {
+    write(key, version, value.into(), None)
+}
+
+/// Returns the head of a list, and the changes that write its pages. A short list has none.
+pub(super) fn list_of(key: &RecordKey, version: u64, n_elements: usize) -> (Value, Vec<Change>) {
+    let mut elements = collection::Builder::default();
+    for index in 0..n_elements {
+        elements.push(b"", format!("{version:050}{index:050}").as_bytes());
+    }
+    let mut head = Head { generation: version, metadata: Bytes::new(), tree: elements.finish() };
+    head.tree.split_root().unwrap();
+    let range = head.pages(key).unwrap();
+    let value = Value { kind: Kind::List, bytes: head.encode() };
+    let page = |(number, page): (_, Option<Bytes>)| {
+        Some(record(&RecordKey::page(range, number), version, page?))
+    };
+    (value, head.tree.into_changes().filter_map(page).collect())
 }
 
 pub(super) fn set(key: &RecordKey, version: u64) -> Change {

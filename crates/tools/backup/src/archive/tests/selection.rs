@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bulk::Progress;
+use commands::Value;
 use engine::Change;
 use rdb::{Item, Part};
 use ring::{DatabaseSet, Point, RingRange};
+use store::Kind;
 use transactions::Write;
 
-use super::builder::{Builder, COLOCATED, flush, key, prepare, remove, set};
+use super::builder::{Builder, COLOCATED, flush, key, list_of, prepare, remove, set, write};
 use crate::archive::select::find;
 use crate::archive::selection::Filter;
 use crate::archive::{Scratch, Selection, list, rebuild};
@@ -18,6 +20,10 @@ use crate::read::Backup;
 use crate::{BackupId, Location, Storage, StorageOptions};
 
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "{a}1", "{a}2", "{z}"];
+/// A list of this length has several pages.
+const PAGED_ELEMENTS: usize = 40;
+/// Only transactions set an expiry time from this Unix time on.
+const TRANSACTION_EXPIRY_MS: u64 = 1 << 42;
 
 /// The items of each database and name.
 type Contents = BTreeMap<(u32, Vec<u8>), Vec<Item>>;
@@ -91,17 +97,30 @@ impl Random {
     }
 
     /// Also writes keys that the shard does not own, as a handoff does.
-    fn change(&mut self, version: u64) -> Change {
+    fn changes(&mut self, version: u64) -> Vec<Change> {
         let database = [0, 1, COLOCATED][self.below(3)];
         let key = key(database, NAMES[self.below(NAMES.len())]);
         let transaction = self.below(8) as u64;
-        match self.below(40) {
+        let (value, mut changes) = match self.below(6) {
+            0 => (Value::from(version.to_string()), Vec::new()),
+            1 => (Value { kind: Kind::Hash, bytes: "\0\0\0\x01f\0\0\0\x01v".into() }, Vec::new()),
+            2 => list_of(&key, version, 2),
+            _ => list_of(&key, version, PAGED_ELEMENTS),
+        };
+        let expiry_ms = Some(TRANSACTION_EXPIRY_MS + version);
+        let change = commands::Change::Content;
+        changes.push(match self.below(40) {
             0 => flush(database, version / 2),
             1..5 => remove(&key),
             5..8 => prepare(transaction, &key, Write::Remove),
-            8..14 => prepare(transaction, &key, Write::SetExpiry(Some((1 << 42) + version))),
-            _ => set(&key, version),
-        }
+            8..12 => prepare(transaction, &key, Write::SetExpiry(expiry_ms)),
+            12..20 => prepare(transaction, &key, Write::Put { value, expiry_ms, change }),
+            // The first has expired by the time of any point.
+            20..22 => write(&key, version, value, Some(1)),
+            22..30 => write(&key, version, value, Some((1 << 41) + version)),
+            _ => write(&key, version, value, None),
+        });
+        changes
     }
 
     fn ranges(&mut self, n_shards: usize) -> Vec<Vec<RingRange>> {
@@ -120,6 +139,7 @@ impl Random {
 #[tokio::test]
 async fn a_selection_equals_the_whole_point_through_rescaling_and_transactions() {
     let mut n_compared = 0;
+    let mut entries = Vec::new();
     for seed in 0..4 {
         let mut random = Random(seed);
         let mut archive = Builder::new();
@@ -128,20 +148,38 @@ async fn a_selection_equals_the_whole_point_through_rescaling_and_transactions()
             let versions = round * 40 + 1..=round * 40 + 40;
             let mut shards = Vec::new();
             for ranges in random.ranges(n_shards) {
-                shards.push((ranges, Vec::from_iter(versions.clone().map(|it| random.change(it)))));
+                let changes = versions.clone().flat_map(|version| random.changes(version));
+                shards.push((ranges, Vec::from_iter(changes)));
             }
             archive.committed = (0..3).map(|_| random.below(8) as u64).collect();
             ids.push(archive.point(shards).await);
         }
-        let id = ids[1 + random.below(2)];
+        let round = 1 + seed as usize % 2;
+        let id = ids[round];
         let whole = contents(&archive.storage, id, &Selection::All, None).await;
         for database in [0, 1, COLOCATED] {
             for name in [None, Some(NAMES[random.below(5)]), Some(NAMES[5 + random.below(3)])] {
                 n_compared += compare(&archive.storage, id, &whole, database, name).await;
             }
         }
+        let mut joined = Contents::new();
+        for shard in &archive.points[round].shards {
+            let name = Some(shard.name.as_str());
+            let part = shard_contents(&archive.storage, id, &Selection::All, name, None).await;
+            assert!(part.keys().all(|key| !joined.contains_key(key)), "seed {seed}");
+            joined.extend(part);
+        }
+        assert_eq!(joined, whole, "seed {seed}");
+        entries.extend(whole.into_values().flatten().filter_map(|item| match item {
+            Item::Entry(entry) | Item::Part(Part { entry, .. }) => Some(entry),
+            _ => None,
+        }));
     }
     assert!(n_compared > 20, "{n_compared}");
+    let expiries = Vec::from_iter(entries.iter().filter_map(|entry| entry.expiry_ms));
+    assert!(expiries.iter().any(|ms| *ms < TRANSACTION_EXPIRY_MS), "no TTL");
+    assert!(expiries.iter().any(|ms| *ms >= TRANSACTION_EXPIRY_MS), "no transaction");
+    assert!(entries.iter().any(|it| it.value.n_elements() == PAGED_ELEMENTS), "no pages");
 }
 
 #[tokio::test]
