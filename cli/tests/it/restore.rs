@@ -104,7 +104,7 @@ async fn a_restore_fails_if_only_one_shard_lacks_many_keys() {
             let all = cluster.send_commands("KEYS *");
             let keys = Vec::from_iter(all.lines().filter(|line| line.starts_with('k')));
             let owner = |name: &str| {
-                let point = ring::Point::of(name.as_bytes());
+                let point = store::RecordKey::new(name.as_bytes()).point();
                 shards.iter().position(|it| it.ranges.iter().any(|range| range.contains(point)))
             };
             let shard = keys.first().copied().and_then(owner);
