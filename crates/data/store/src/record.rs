@@ -215,11 +215,13 @@ pub enum Kind {
     Stream = 6,
     /// A hash that is stored as a tree, and in which a field has a TTL.
     ExpiringHash = 7,
+    /// A JSON document, stored as compact, normalized text.
+    Json = 8,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::String,
         Self::Hash,
         Self::LargeHash,
@@ -228,12 +230,13 @@ impl Kind {
         Self::SortedSet,
         Self::Stream,
         Self::ExpiringHash,
+        Self::Json,
     ];
 
     /// Whether the value is the head of a tree, which may have pages in other records.
     #[must_use]
     pub const fn is_tree(self) -> bool {
-        !matches!(self, Self::String | Self::Hash)
+        !matches!(self, Self::String | Self::Hash | Self::Json)
     }
 
     /// Returns the name that the TYPE command reports.
@@ -246,6 +249,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Json => "ReJSON-RL",
         }
     }
 }

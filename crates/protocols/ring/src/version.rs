@@ -35,6 +35,8 @@ pub enum Feature {
     Receipts,
     /// Limits on users' connections and databases' sizes, and private channels.
     Isolation,
+    /// JSON documents.
+    Documents,
 }
 
 impl Feature {
@@ -48,9 +50,11 @@ impl Feature {
             Self::Redis74 => ClusterVersion(11),
             Self::ChosenTokens => ClusterVersion::V0_3,
             Self::SharedLocks | Self::ConfinedRoles => ClusterVersion::V0_4,
-            Self::StoredCounts | Self::CompressedTables | Self::Receipts | Self::Isolation => {
-                ClusterVersion::V0_5
-            }
+            Self::StoredCounts
+            | Self::CompressedTables
+            | Self::Receipts
+            | Self::Isolation
+            | Self::Documents => ClusterVersion::V0_5,
         }
     }
 }

@@ -49,6 +49,8 @@ pub enum Family {
     Stream,
     /// HyperLogLogs.
     HyperLogLog,
+    /// JSON documents.
+    Json,
     /// Scripts and functions, which call the commands of the other families.
     Script,
 }

@@ -350,6 +350,82 @@ commands! {
         "key increment";
     Info "info" -1 [0 0 0] Server One Read Open "1.0.0" []
         "Shows status and counters as text." "[section]...";
+    JsonArrAppend "json.arrappend" -3 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Appends values to the arrays at a path." "key path value...";
+    JsonArrIndex "json.arrindex" -4 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Short Touches Cacheable]
+        "Finds a value in the arrays at a path." "key path value [start [stop]]";
+    JsonArrInsert "json.arrinsert" -5 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Inserts values into the arrays at a path." "key path index value...";
+    JsonArrLen "json.arrlen" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Short Touches Cacheable]
+        "Gives the lengths of the arrays at a path." "key [path]";
+    JsonArrPop "json.arrpop" -2 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Long None Content Dependent]
+        "Takes an element out of the arrays at a path." "key [path [index]]";
+    JsonArrTrim "json.arrtrim" 5 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short None Content Dependent]
+        "Keeps only a range of the arrays at a path." "key path start stop";
+    JsonClear "json.clear" -2 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short None Content Dependent]
+        "Empties the containers at a path, and sets its numbers to 0." "key [path]";
+    JsonDebug "json.debug" -2 [2 2 1] Read One Read Selected "8.0.0"
+        [Json Values Short Touches Cacheable]
+        "Gives the stored size of the values at a path, in bytes." "(MEMORY|HELP) [key] [path]";
+    JsonDel "json.del" -2 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short None Content Dependent]
+        "Removes the values at a path." "key [path]";
+    JsonForget "json.forget" -2 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short None Content Dependent]
+        "The same as JSON.DEL." "key [path]";
+    JsonGet "json.get" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Long Touches Cacheable]
+        "Reads a JSON document, or the values at some paths."
+        "key [INDENT indent] [NEWLINE newline] [SPACE space] [path]...";
+    JsonMerge "json.merge" 4 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Applies a merge patch (RFC 7396) to the values at a path." "key path value";
+    JsonMGet "json.mget" -3 [1 -2 1] Read Together Read Selected "8.0.0"
+        [Json Values Long Touches Cacheable]
+        "Reads a path in several JSON documents." "key... path";
+    JsonMSet "json.mset" -4 [1 -1 3] Write Together Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Writes values into several JSON documents." "(key path value)...";
+    JsonNumIncrBy "json.numincrby" 4 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Long Data Content Dependent]
+        "Adds to the numbers at a path." "key path number";
+    JsonNumMultBy "json.nummultby" 4 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Long Data Content Dependent]
+        "Multiplies the numbers at a path." "key path number";
+    JsonNumPowBy "json.numpowby" 4 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Long Data Content Dependent]
+        "Raises the numbers at a path to a power." "key path number";
+    JsonObjKeys "json.objkeys" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Long Touches Cacheable]
+        "Lists the names in the objects at a path." "key [path]";
+    JsonObjLen "json.objlen" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Short Touches Cacheable]
+        "Counts the members of the objects at a path." "key [path]";
+    JsonResp "json.resp" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Long Touches Cacheable]
+        "Reads the values at a path as nested Redis replies." "key [path]";
+    JsonSet "json.set" -4 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Writes a JSON document, or the values at a path." "key path value [(NX|XX)]";
+    JsonStrAppend "json.strappend" -3 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Appends to the strings at a path." "key [path] value";
+    JsonStrLen "json.strlen" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Short Touches Cacheable]
+        "Gives the sizes of the strings at a path, in bytes." "key [path]";
+    JsonToggle "json.toggle" 3 [1 1 1] Write One Write Selected "8.0.0"
+        [Json Values Short Data Content Dependent]
+        "Inverts the Booleans at a path." "key path";
+    JsonType "json.type" -2 [1 1 1] Read One Read Selected "8.0.0"
+        [Json Values Long Touches Cacheable]
+        "Gives the types of the values at a path." "key [path]";
     Keys "keys" 2 [0 0 0] Range Elements Read Selected "1.0.0" []
         "Lists the keys on all shards that fit a glob." "pattern";
     Latency "latency" -2 [0 0 0] Server One Admin Open "2.8.13" []
