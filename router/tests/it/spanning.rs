@@ -33,6 +33,8 @@ fn commands_use_keys_on_any_shards() {
     let mut client = world.client();
     for (command, reply) in [
         (format!("MSETNX {near} 1 {far} 2"), "1"),
+        (format!("MSETEX 2 {near} 3 {far} 4 NX"), "0"),
+        (format!("MSETEX 2 {near} 1 {far} 2 XX KEEPTTL"), "1"),
         (format!("COPY {near} {far} DB 3"), "1"),
         (format!("RENAME {near} {far}"), "OK"),
         (format!("EXISTS {near} {far} {far}"), "2"),

@@ -42,7 +42,7 @@ const WRITE: &str = "\
     setrange {k}s 0 x; unlink {k}s; hexpire {k}h 999 FIELDS 1 f; hexpireat {k}h 1 FIELDS 1 f; \
     hgetdel {k}h FIELDS 1 f; hgetex {k}h PERSIST FIELDS 1 t; hpersist {k}h FIELDS 1 t; \
     hpexpire {k}h 999000 FIELDS 1 f; hpexpireat {k}h 1 FIELDS 1 f; hsetex {k}h FIELDS 1 f x; \
-    function flush";
+    delex {k}s IFEQ 1; delifeq {k}s 1; msetex 1 {k}s x; function flush";
 /// Here, `{k}l` is a list, `{k}m` a set, `{k}z` a sorted set, `{k}p` a HyperLogLog, and `{k}x` a
 /// stream whose group `g` has one pending and one undelivered entry.
 const READ_COLLECTIONS: &str = "\

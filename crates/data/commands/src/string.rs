@@ -1,22 +1,52 @@
 //! Pure. GET, SET and their variants.
 
 use bytes::Bytes;
+use resp::commands::{Id, arity_error};
 use resp::is_keyword;
 
 use super::expiry::{
     AT_MILLISECONDS, AT_SECONDS, ExpiryFormat, MILLISECONDS, SECONDS, read_expiry,
 };
-use super::{CommandError, CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR};
+use super::{
+    CommandError, CommandResult, Context, Entry, Kind, Reply, SYNTAX_ERROR, keys, parse_integer,
+};
+
+const NO_DIGESTS: &str = "ERR ringkv does not support IFDEQ and IFDNE; use IFEQ or IFNE";
 
 pub(super) fn get(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::value(ctx.get_string()?.map(|entry| entry.value)))
 }
 
-/// The options of SET and GETEX.
+/// IFEQ or IFNE, with the index of its argument.
+#[derive(Clone, Copy, Debug)]
+struct Comparison {
+    wants_equal: bool,
+    index: usize,
+}
+
+impl Comparison {
+    /// Returns `None` unless the argument at `index` is the keyword of a comparison, and has
+    /// another one after it.
+    fn parse(ctx: &Context<'_>, index: usize) -> Result<Option<Self>, CommandError> {
+        let is = |name| ctx.command.arg_is(index, name) && index + 1 < ctx.command.len();
+        if is("IFDEQ") || is("IFDNE") {
+            return Err(CommandError::limit(NO_DIGESTS));
+        }
+        Ok((is("IFEQ") || is("IFNE")).then(|| Self { wants_equal: is("IFEQ"), index: index + 1 }))
+    }
+
+    /// A missing key differs from every value.
+    fn holds(self, ctx: &Context<'_>, entry: Option<&Entry>) -> bool {
+        entry.is_some_and(|entry| entry.value == ctx.arg(self.index)) == self.wants_equal
+    }
+}
+
+/// The options of SET, MSETEX and GETEX.
 #[derive(Debug, Default)]
 struct Options {
     only_absent: bool,
     only_present: bool,
+    comparison: Option<Comparison>,
     get: bool,
     keep_ttl: bool,
     persist: bool,
@@ -25,7 +55,8 @@ struct Options {
 }
 
 impl Options {
-    fn parse(ctx: &Context<'_>, first: usize, is_set: bool) -> Result<Self, CommandError> {
+    fn parse(ctx: &Context<'_>, first: usize, id: Id) -> Result<Self, CommandError> {
+        let is_set = id != Id::GetEx;
         let mut options = Self::default();
         let mut indexes = first..ctx.command.len();
         while let Some(index) = indexes.next() {
@@ -34,7 +65,7 @@ impl Options {
                 options.only_absent = true;
             } else if is_set && is("XX") && !options.only_absent {
                 options.only_present = true;
-            } else if is_set && is("GET") {
+            } else if id == Id::Set && is("GET") {
                 options.get = true;
             } else if is_set && is("KEEPTTL") && options.expiry.is_none() {
                 options.keep_ttl = true;
@@ -48,6 +79,11 @@ impl Options {
                     ("PXAT", AT_MILLISECONDS),
                 ];
                 let form = forms.into_iter().find_map(|(name, form)| is(name).then_some(form));
+                if form.is_none() && id == Id::Set {
+                    options.add_comparison(Comparison::parse(ctx, index)?.ok_or(SYNTAX_ERROR)?)?;
+                    indexes.next();
+                    continue;
+                }
                 let is_allowed = !options.keep_ttl
                     && !options.persist
                     && options.expiry.is_none_or(|(other, _)| Some(other) == form);
@@ -55,7 +91,23 @@ impl Options {
                 options.expiry = Some(expiry.ok_or(SYNTAX_ERROR)?);
             }
         }
+        if options.comparison.is_some() && (options.only_absent || options.only_present) {
+            return Err(SYNTAX_ERROR.into());
+        }
         Ok(options)
+    }
+
+    /// As with the other options, the same one may be repeated, and its last argument counts.
+    fn add_comparison(&mut self, new: Comparison) -> Result<(), CommandError> {
+        match self.comparison.replace(new) {
+            Some(old) if old.wants_equal != new.wants_equal => Err(SYNTAX_ERROR.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether NX and XX allow writing a key.
+    const fn allow(&self, exists: bool) -> bool {
+        if exists { !self.only_absent } else { !self.only_present }
     }
 
     fn expiry_ms(&self, ctx: &mut Context<'_>, name: &str) -> Result<Option<u64>, CommandError> {
@@ -65,17 +117,19 @@ impl Options {
 }
 
 pub(super) fn set(ctx: &mut Context<'_>) -> CommandResult {
-    let options = Options::parse(ctx, 3, true)?;
+    let options = Options::parse(ctx, 3, Id::Set)?;
     let expiry_ms = options.expiry_ms(ctx, "set")?;
     let value = ctx.value(2)?;
     let is_conditional = options.only_absent || options.only_present;
-    if !is_conditional && !options.get && !options.keep_ttl {
+    let reads_value = options.get || options.comparison.is_some();
+    if !is_conditional && !reads_value && !options.keep_ttl {
         ctx.put_unless_expired(value, expiry_ms);
         return Ok(Reply::Ok);
     }
-    let returned = if options.get { ctx.get_string()? } else { None };
-    let old = if options.get { returned.as_ref().map(Entry::header) } else { ctx.header()? };
-    let refused = (options.only_absent && old.is_some()) || (options.only_present && old.is_none());
+    let returned = if reads_value { ctx.get_string()? } else { None };
+    let old = if reads_value { returned.as_ref().map(Entry::header) } else { ctx.header()? };
+    let refused = !options.allow(old.is_some())
+        || options.comparison.is_some_and(|comparison| !comparison.holds(ctx, returned.as_ref()));
     if !refused {
         let kept = old.and_then(|header| header.expiry_ms).filter(|_| options.keep_ttl);
         ctx.put_unless_expired(value, expiry_ms.or(kept));
@@ -119,8 +173,36 @@ pub(super) fn get_del(ctx: &mut Context<'_>) -> CommandResult {
     Ok(old)
 }
 
+pub(super) fn del_ex(ctx: &mut Context<'_>) -> CommandResult {
+    match ctx.command.len() {
+        2 => return keys::delete(ctx),
+        4 => {}
+        _ => return Err(arity_error("delex").into()),
+    }
+    let Some(entry) = ctx.entry()? else { return Ok(Reply::flag(false)) };
+    if entry.kind != Kind::String {
+        return Err("ERR Key should be of string type if conditions are specified".into());
+    }
+    let comparison = Comparison::parse(ctx, 2)?;
+    let comparison = comparison.ok_or("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")?;
+    Ok(remove_if(ctx, &entry, comparison))
+}
+
+pub(super) fn del_if_eq(ctx: &mut Context<'_>) -> CommandResult {
+    let Some(entry) = ctx.get_string()? else { return Ok(Reply::flag(false)) };
+    Ok(remove_if(ctx, &entry, Comparison { wants_equal: true, index: 2 }))
+}
+
+fn remove_if(ctx: &mut Context<'_>, entry: &Entry, comparison: Comparison) -> Reply {
+    let holds = comparison.holds(ctx, Some(entry));
+    if holds {
+        ctx.keyspace.remove(ctx.key);
+    }
+    Reply::flag(holds)
+}
+
 pub(super) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
-    let options = Options::parse(ctx, 2, false)?;
+    let options = Options::parse(ctx, 2, Id::GetEx)?;
     let Some(entry) = ctx.get_string()? else { return Ok(Reply::Null) };
     let expiry_ms = options.expiry_ms(ctx, "getex")?;
     if expiry_ms.is_some() || options.persist && entry.expiry_ms.is_some() {
@@ -160,6 +242,38 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> CommandResult {
         put_all(ctx, values);
     }
     Ok(Reply::flag(is_absent))
+}
+
+pub(super) fn mset_ex(ctx: &mut Context<'_>) -> CommandResult {
+    let n_keys =
+        parse_integer(ctx.arg(1)).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+    let n_keys = n_keys.ok_or("ERR invalid numkeys value")? as usize;
+    let first_option = 2 + 2 * n_keys;
+    if first_option > ctx.command.len() {
+        return Err("ERR wrong number of key-value pairs".into());
+    }
+    let options = Options::parse(ctx, first_option, Id::MSetEx)?;
+    let expiry_ms = options.expiry_ms(ctx, "msetex")?;
+    let reads_headers = options.only_absent || options.only_present || options.keep_ttl;
+    let mut writes = Vec::with_capacity(ctx.keys.len());
+    let mut is_allowed = true;
+    for (position, key) in (3..).step_by(2).zip(ctx.keys) {
+        let old = if reads_headers { ctx.keyspace.header(key)? } else { None };
+        is_allowed &= options.allow(old.is_some());
+        let kept = old.and_then(|header| header.expiry_ms).filter(|_| options.keep_ttl);
+        writes.push((key, ctx.value(position)?, expiry_ms.or(kept)));
+    }
+    if !is_allowed {
+        return Ok(Reply::flag(false));
+    }
+    for (key, value, expiry_ms) in writes {
+        if ctx.is_past(expiry_ms) {
+            ctx.keyspace.remove(key);
+        } else {
+            ctx.keyspace.put(key, value.into(), expiry_ms);
+        }
+    }
+    Ok(Reply::flag(true))
 }
 
 /// Runs RINGKV.INSERT, which has the effect of one `SET NX PXAT` for each key. A restore uses it to

@@ -131,9 +131,11 @@ impl CommandSpec {
     }
 
     /// Whether `words` arguments, including the name, satisfy the arity and give every key all of
-    /// its arguments, such as the value in MSET.
+    /// its arguments, such as the value in MSET. A command that states its number of keys checks
+    /// that itself.
     pub fn accepts_arg_count(&self, words: usize) -> bool {
-        let are_groups_complete = self.keys.step < 2 || words % self.keys.step == 1;
+        let are_groups_complete =
+            self.keys.step < 2 || self.keys.last == 0 || words % self.keys.step == 1;
         are_groups_complete && self.has_arity(words)
     }
 
@@ -177,7 +179,7 @@ impl CommandSpec {
             Ok(0) if first > 0 => {
                 let count = command.arg(first - 1).and_then(parse_integer);
                 let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-                first.saturating_add(count).min(words)
+                first.saturating_add(count.saturating_mul(step)).min(words)
             }
             Ok(last) => last.saturating_add(1).min(words),
             Err(_) => (words + 1).saturating_sub(last.unsigned_abs() as usize),

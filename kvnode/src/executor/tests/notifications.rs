@@ -42,22 +42,44 @@ fn a_write_that_drops_expired_fields_announces_them_once_and_first() {
         shard.call("HSET h a 1 b 1 live 1");
         shard.call("HPEXPIRE h 10 FIELDS 2 a b");
         shard.time.advance(10);
-        let mut events = shard.executor.open_feed(1).unwrap();
-        let broker = &mut shard.executor.data.broker;
-        broker.notified_classes = EventClasses::parse(b"KA").unwrap();
-        let topic = Topic::shared(TopicKind::Channel, "__keyspace@0__:h".into());
-        broker.set_count(1, &topic, 1);
-        broker.start(1, None);
-        events.try_recv().expect("the start of the feed");
-
-        shard.call(line);
-        let mut names = Vec::new();
-        while let Ok((_, frame)) = events.try_recv() {
-            let Some(Event::Message(message, _)) = Event::parse(&frame) else {
-                panic!("{frame:?}")
-            };
-            names.push(message.payload.escape_ascii().to_string());
-        }
-        assert_eq!(names.join(" "), expected, "{line}");
+        assert_eq!(events_of(&mut shard, line), expected, "{line}");
     }
+}
+
+#[test]
+fn a_conditional_write_announces_only_what_it_has_done() {
+    for (line, expected) in [
+        ("SET h 1 IFEQ other", ""),
+        ("SET h 1 IFEQ keepttl EX 9", "set expire"),
+        ("SET h 1 IFNE fields KEEPTTL", "set"),
+        ("MSETEX 1 h keepttl EX 9", "set expire"),
+        ("MSETEX 1 h 1 KEEPTTL", "set"),
+        ("MSETEX 1 h 1 NX", ""),
+        ("DELEX h IFNE keepttl", ""),
+        ("DELEX h IFEQ keepttl", "del"),
+        ("DELIFEQ h keepttl", "del"),
+    ] {
+        let mut shard = Fixture::new();
+        shard.call("SET h keepttl EX 99");
+        assert_eq!(events_of(&mut shard, line), expected, "{line}");
+    }
+}
+
+/// Runs a command, and returns the names of its events for the key `h`.
+fn events_of(shard: &mut Fixture, line: &str) -> String {
+    let mut events = shard.executor.open_feed(1).unwrap();
+    let broker = &mut shard.executor.data.broker;
+    broker.notified_classes = EventClasses::parse(b"KA").unwrap();
+    let topic = Topic::shared(TopicKind::Channel, "__keyspace@0__:h".into());
+    broker.set_count(1, &topic, 1);
+    broker.start(1, None);
+    events.try_recv().expect("the start of the feed");
+
+    shard.call(line);
+    let mut names = Vec::new();
+    while let Ok((_, frame)) = events.try_recv() {
+        let Some(Event::Message(message, _)) = Event::parse(&frame) else { panic!("{frame:?}") };
+        names.push(message.payload.escape_ascii().to_string());
+    }
+    names.join(" ")
 }

@@ -13,6 +13,7 @@ macro_rules! scripts {
 }
 
 mod bits;
+mod conditions;
 mod dump;
 mod expiry;
 mod geo;

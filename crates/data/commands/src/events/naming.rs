@@ -103,9 +103,8 @@ impl Outcome<'_> {
     /// The event that follows the main one, for a command that does two things to a key.
     fn second_event(&self, is_first: bool, effect: Effect) -> Option<EventName> {
         match self.id {
-            Id::Set | Id::SetEx | Id::PSetEx | Id::RingkvPut | Id::RingkvInsert => {
-                let is_new = effect == Effect::Put { has_expiry: true }
-                    && (self.id != Id::Set || self.find_option(3, "KEEPTTL").is_none());
+            Id::Set | Id::SetEx | Id::PSetEx | Id::MSetEx | Id::RingkvPut | Id::RingkvInsert => {
+                let is_new = effect == Effect::Put { has_expiry: true } && !self.keeps_ttl();
                 is_new.then_some(EXPIRE)
             }
             Id::HSetEx => self.field_expiry_event().map(|name| (HASH, name)),
@@ -124,14 +123,14 @@ impl Outcome<'_> {
         use Rule::{Generic, Leaves, Modifies, Replaces};
         let command = self.command;
         Some(match self.id {
-            Id::Del | Id::Unlink | Id::GetDel | Id::RingkvRemove
+            Id::Del | Id::Unlink | Id::GetDel | Id::DelEx | Id::DelIfEq | Id::RingkvRemove
             | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
             // Redis announces no deliveries. A new consumer is announced where it is created.
             | Id::XAck | Id::XAutoClaim | Id::XClaim | Id::XReadGroup
             // The commands that a script calls have their own events.
             | Id::Eval | Id::EvalSha | Id::FCall => Generic,
             Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx
-            | Id::BitOp | Id::RingkvPut | Id::RingkvInsert => Replaces((STRING, "set")),
+            | Id::MSetEx | Id::BitOp | Id::RingkvPut | Id::RingkvInsert => Replaces((STRING, "set")),
             Id::Append => Modifies((STRING, "append")),
             Id::SetRange => Modifies((STRING, "setrange")),
             Id::SetBit | Id::BitField => Modifies((STRING, "setbit")),
@@ -236,6 +235,20 @@ impl Outcome<'_> {
         })
     }
 
+    /// Whether the command is a SET or MSETEX with the option KEEPTTL.
+    fn keeps_ttl(&self) -> bool {
+        let mut at = match self.id {
+            Id::Set => 3,
+            Id::MSetEx => 2 + 2 * self.keys.len(),
+            _ => return false,
+        };
+        while at < self.command.len() && !self.command.arg_is(at, "KEEPTTL") {
+            let has_value = self.command.arg_is(at, "IFEQ") || self.command.arg_is(at, "IFNE");
+            at += 1 + usize::from(has_value);
+        }
+        at < self.command.len()
+    }
+
     /// Whether LMOVE or one of its variants pops from and pushes onto the same list.
     fn is_rotation(&self) -> bool {
         self.keys.first() == self.keys.get(1)
@@ -257,14 +270,14 @@ impl Outcome<'_> {
         let latest_past =
             [("EX", 0), ("PX", 0), ("EXAT", self.now_ms / 1_000), ("PXAT", self.now_ms)];
         latest_past.into_iter().find_map(|(option, past)| {
-            let time = parse_integer(self.command.arg(self.find_option(2, option)? + 1)?)?;
+            let time = parse_integer(self.command.arg(self.find_option(option)? + 1)?)?;
             Some(if time.cast_unsigned() <= past { "hdel" } else { "hexpire" })
         })
     }
 
-    /// The position of `option` among the arguments from `first` up to any list of fields.
-    fn find_option(&self, first: usize, option: &str) -> Option<usize> {
-        let positions = first..self.command.len();
+    /// The position of `option` among the arguments between the key and the list of fields.
+    fn find_option(&self, option: &str) -> Option<usize> {
+        let positions = 2..self.command.len();
         let mut positions = positions.take_while(|at| !self.command.arg_is(*at, "FIELDS"));
         positions.find(|at| self.command.arg_is(*at, option))
     }

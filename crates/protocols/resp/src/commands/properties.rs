@@ -148,7 +148,7 @@ impl CommandSpec {
 
     /// How much `command` is expected to read of its key with this index.
     pub fn extent(&self, command: &Command, index: usize) -> Extent {
-        if self.is_set_with(command, &["GET"]) {
+        if self.is_set_with(command, &["GET", "IFEQ", "IFNE"]) {
             return Extent::Whole;
         }
         if self.is_set_with(command, &["NX", "XX", "KEEPTTL"]) {
@@ -197,7 +197,7 @@ impl CommandSpec {
     pub fn is_independent(&self, command: &Command) -> bool {
         self.properties.dependence == Dependence::Independent
             && self.spread != Spread::Together
-            && !self.is_set_with(command, &["NX", "XX", "GET"])
+            && !self.is_set_with(command, &["NX", "XX", "GET", "IFEQ", "IFNE"])
     }
 
     fn is_set_with(&self, command: &Command, options: &[&str]) -> bool {

@@ -148,6 +148,12 @@ commands! {
     Del "del" -2 [1 -1 1] Write Sum Write Selected "1.0.0"
         [Generic Headers Short None Content Independent]
         "Removes keys and counts those that existed." "key...";
+    DelEx "delex" -2 [1 1 1] Write One Write Selected "8.4.0"
+        [String Values Short None Content Dependent]
+        "Removes a key, with an optional condition on its string." "key [IFEQ value|IFNE value]";
+    DelIfEq "delifeq" 3 [1 1 1] Write One Write Selected "9.0.0"
+        [String Values Short None Content Dependent]
+        "Removes a key if it holds the given string." "key value";
     Discard "discard" 1 [0 0 0] Connection One Read Open "2.0.0" []
         "Drops the commands queued since MULTI." "";
     Dump "dump" 2 [1 1 1] Read One Read Selected "2.6.0"
@@ -484,6 +490,11 @@ commands! {
         "Transfers a key to a database that lacks it." "key database";
     MSet "mset" -3 [1 -1 2] Write Ok Write Selected "1.0.1"
         [String Nothing Short Data Content Independent] "Writes several strings." "(key value)...";
+    MSetEx "msetex" -4 [2 0 2] Write Together Write Selected "8.4.0"
+        [String Headers Short Data Content Dependent]
+        "Writes several strings, with an optional condition and TTL."
+        "number-of-keys (key value)... [NX|XX] [EX seconds|PX milliseconds|\
+         EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]";
     MSetNx "msetnx" -3 [1 -1 2] Write Together Write Selected "1.0.1"
         [String Headers Short Data Content Dependent]
         "Writes several strings, or none if any of the keys is present." "(key value)...";
@@ -636,8 +647,8 @@ commands! {
     Set "set" -3 [1 1 1] Write One Write Selected "1.0.0"
         [String Nothing Short Data Content Independent]
         "Writes a string, with an optional condition and TTL."
-        "key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|\
-         PXAT unix-time-milliseconds|KEEPTTL]";
+        "key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds|PX milliseconds|\
+         EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]";
     SetBit "setbit" 4 [1 1 1] Write One Write Selected "2.2.0"
         [String Values Short Data Content Dependent]
         "Writes one bit of a string and replies with the old bit." "key offset value";

@@ -26,6 +26,7 @@ fn arity_is_exact_or_a_minimum() {
     assert!(!takes(b"get", 1) && takes(b"get", 2) && !takes(b"get", 3));
     assert!(!takes(b"set", 2) && takes(b"set", 3) && takes(b"set", 9));
     assert!(takes(b"mset", 3) && !takes(b"mset", 4) && takes(b"msetnx", 5));
+    assert!(!takes(b"msetex", 3) && takes(b"msetex", 4) && takes(b"msetex", 5));
 }
 
 #[test]
@@ -40,6 +41,9 @@ fn key_positions_lists_the_keys_of_a_command() {
     check("set a b ex 1", &[1]);
     check("mget a b c", &[1, 2, 3]);
     check("mset a 1 b 2", &[1, 3]);
+    check("msetex 2 a 1 b 2 ex 9", &[2, 4]);
+    check("msetex 9223372036854775807 a 1", &[2]);
+    check("msetex x a 1", &[2]);
     check("rename a b", &[1, 2]);
     check("eval x 2 a b c", &[3, 4]);
     check("evalsha_ro x 9 a", &[3]);
@@ -115,8 +119,8 @@ fn an_unsupported_command_names_the_missing_feature() {
 
 #[test]
 fn every_command_of_redis_is_either_present_or_missing() {
-    /// The 250 commands of Redis 7.4, and HGETDEL, HGETEX, HSETEX and SENTINEL.
-    const REDIS_COMMANDS: usize = 254;
+    /// The 250 commands of Redis 7.4, SENTINEL, and those of later versions and of Valkey.
+    const REDIS_COMMANDS: usize = 257;
     let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.starts_with("ringkv."));
     let missing = MISSING.iter().flat_map(|(_, commands)| commands.split(' '));
     let all: Vec<&str> = present.chain(missing).collect();
@@ -135,6 +139,8 @@ fn options_refine_the_properties_of_a_row() {
         ("set k v keepttl", [Extent::Header; 2], true, true),
         ("set k v nx", [Extent::Header; 2], true, false),
         ("set k v nx get", [Extent::Whole; 2], false, false),
+        ("set k v ifeq w keepttl", [Extent::Whole; 2], true, false),
+        ("set k v ifne w", [Extent::Whole; 2], true, false),
         ("rename a b", [Extent::Whole, Extent::Header], true, false),
         ("bitop not a b", [Extent::Header, Extent::Whole], true, false),
         ("mget a b", [Extent::Whole; 2], false, true),

@@ -23,7 +23,7 @@ enum Find {
     /// The first half.
     Half,
     /// The first argument is the number of keys that follow it.
-    Counted,
+    Counted { step: usize },
 }
 
 const ONE_KEY: Find = Find::Range { last: 0, step: 1 };
@@ -32,7 +32,7 @@ pub(super) fn of(spec: &CommandSpec) -> Vec<KeySpec> {
     let Keys { first, last, step } = spec.keys;
     let leading = KeySpec(Begin::Index(1), ONE_KEY);
     let option = |keyword, from| KeySpec(Begin::Keyword(keyword, from), ONE_KEY);
-    let counted = || KeySpec(Begin::Index(first - 1), Find::Counted);
+    let counted = || KeySpec(Begin::Index(first - 1), Find::Counted { step });
     match spec.id {
         _ if first == 0 => Vec::new(),
         Id::ZDiffStore | Id::ZInterStore | Id::ZUnionStore => vec![leading, counted()],
@@ -84,7 +84,9 @@ impl KeySpec {
                 numeric("range", [("lastkey", last), ("keystep", integer(step)), ("limit", 0)])
             }
             Find::Half => numeric("range", [("lastkey", -1), ("keystep", 1), ("limit", 2)]),
-            Find::Counted => numeric("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+            Find::Counted { step } => {
+                numeric("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", integer(step))])
+            }
         };
         Reply::fields([("flags", flags(spec)), ("begin_search", begin), ("find_keys", find)])
     }

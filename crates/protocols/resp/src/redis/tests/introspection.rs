@@ -79,6 +79,7 @@ fn key_specifications_have_the_format_of_redis() {
          flags RW access update begin_search type index spec index 2 \
          find_keys type keynum spec keynumidx 0 firstkey 1 keystep 1"
     );
+    assert!(key_specs("msetex").ends_with("keynumidx 0 firstkey 1 keystep 2"));
     assert_eq!(
         key_specs("xread"),
         "flags RO access begin_search type keyword spec keyword STREAMS startfrom 1 \
