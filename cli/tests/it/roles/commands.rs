@@ -72,6 +72,7 @@ const WRITE_COLLECTIONS: &str = "\
     zpopmax {k}z; zpopmin {k}z; zrangestore {k}n {k}z 0 1; zrem {k}z a; zremrangebylex {k}z - +; \
     zremrangebyrank {k}z 0 1; zremrangebyscore {k}z 0 1; zunionstore {k}n 1 {k}z; \
     ringkv.load {k}n 1 0 LAST 0 DATA \x01\x01\x01a; publish x y; spublish x y; \
+    xackdel {k}x g IDS 1 1; xdelex {k}x IDS 1 1; \
     geoadd {k}z 1 1 b; georadius {k}z 0 0 20000 km STORE {k}n; \
     georadiusbymember {k}z a 1 m STORE {k}n; geosearchstore {k}n {k}z FROMMEMBER a BYRADIUS 1 m";
 const ADMIN: &str = "\

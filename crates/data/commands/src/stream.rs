@@ -3,6 +3,7 @@
 
 mod batch;
 mod claim;
+mod delete;
 mod entries;
 mod group;
 mod id;
@@ -11,6 +12,7 @@ mod lag;
 pub(crate) mod layout;
 mod pending;
 mod read;
+mod references;
 mod trim;
 
 use std::ops::{Range, RangeInclusive};
@@ -36,10 +38,12 @@ const NO_SUCH_KEY: &str = "ERR no such key";
 pub(super) fn run(id: Id, ctx: &mut Context<'_>) -> CommandResult {
     match id {
         Id::XAck => pending::acknowledge(ctx),
+        Id::XAckDel => delete::acknowledge_and_delete(ctx),
         Id::XAdd => entries::add(ctx),
         Id::XAutoClaim => claim::auto_claim(ctx),
         Id::XClaim => claim::claim(ctx),
-        Id::XDel => entries::delete(ctx),
+        Id::XDel => delete::delete(ctx),
+        Id::XDelEx => delete::delete_ex(ctx),
         Id::XGroup => group::manage(ctx),
         Id::XInfo => info::info(ctx),
         Id::XLen => Ok(integer(Stream::open(ctx, ctx.key)?.len(ctx)?)),

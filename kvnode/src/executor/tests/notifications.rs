@@ -65,6 +65,25 @@ fn a_conditional_write_announces_only_what_it_has_done() {
     }
 }
 
+#[test]
+fn xdel_is_announced_only_if_an_entry_is_deleted() {
+    for (line, expected) in [
+        ("XACKDEL h g IDS 1 1", ""),
+        ("XACKDEL h g IDS 2 1 2", "xdel"),
+        ("XDELEX h DELREF IDS 1 1", ""),
+        ("XDELEX h ACKED IDS 1 2", ""),
+        ("XDELEX h IDS 1 2", "xdel"),
+    ] {
+        let mut shard = Fixture::new();
+        shard.call("XADD h 1 f v");
+        shard.call("XADD h 2 f v");
+        shard.call("XGROUP CREATE h g 0");
+        shard.call("XREADGROUP GROUP g c STREAMS h >");
+        shard.call("XDEL h 1");
+        assert_eq!(events_of(&mut shard, line), expected, "{line}");
+    }
+}
+
 /// Runs a command, and returns the names of its events for the key `h`.
 fn events_of(shard: &mut Fixture, line: &str) -> String {
     let mut events = shard.executor.open_feed(1).unwrap();

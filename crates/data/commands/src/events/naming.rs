@@ -127,6 +127,8 @@ impl Outcome<'_> {
             | Id::GetEx | Id::Persist | Id::Expire | Id::PExpire | Id::ExpireAt | Id::PExpireAt
             // Redis announces no deliveries. A new consumer is announced where it is created.
             | Id::XAck | Id::XAutoClaim | Id::XClaim | Id::XReadGroup
+            // These may change only pending entries, so they announce a deletion themselves.
+            | Id::XAckDel | Id::XDelEx
             // The commands that a script calls have their own events.
             | Id::Eval | Id::EvalSha | Id::FCall => Generic,
             Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx

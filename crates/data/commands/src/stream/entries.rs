@@ -1,11 +1,11 @@
-//! Pure. The stream commands that involve no consumer group, apart from XREAD.
+//! Pure. The stream commands that add, trim and list entries, and XSETID.
 
 use resp::commands::arity_error;
 
 use super::id::StreamId;
 use super::layout::{Prefix, encode_fields};
 use super::trim::Options;
-use super::{NO_SUCH_KEY, Stream, UNLIMITED, integer, parse_ids};
+use super::{NO_SUCH_KEY, Stream, UNLIMITED, integer};
 use crate::collection::Direction;
 use crate::{CommandError, CommandResult, Context, EventClasses, Reply, SYNTAX_ERROR, notify};
 
@@ -86,22 +86,6 @@ pub(super) fn trim(ctx: &mut Context<'_>) -> CommandResult {
         stream.save(ctx)?;
     }
     Ok(integer(n_removed))
-}
-
-pub(super) fn delete(ctx: &mut Context<'_>) -> CommandResult {
-    let mut stream = Stream::open(ctx, ctx.key)?;
-    if !stream.tree.exists() {
-        return Ok(Reply::Integer(0));
-    }
-    let mut n_removed = 0;
-    for id in parse_ids(ctx, 2)? {
-        if stream.tree.remove(ctx, &Prefix::entries().id(id))?.is_some() {
-            stream.metadata.max_deleted_id = stream.metadata.max_deleted_id.max(id);
-            n_removed += 1;
-        }
-    }
-    stream.save(ctx)?;
-    Ok(Reply::count(n_removed))
 }
 
 pub(super) fn range(ctx: &mut Context<'_>, direction: Direction) -> CommandResult {

@@ -3,6 +3,7 @@
 use super::Stream;
 use super::id::StreamId;
 use super::layout::Prefix;
+use super::references::{Groups, Policy};
 use crate::{CommandError, Context, SYNTAX_ERROR};
 
 /// Approximate trimming removes a multiple of this many entries, so that most XADDs remove none.
@@ -23,6 +24,7 @@ pub(super) struct Options {
     threshold: Option<Threshold>,
     is_approximate: bool,
     limit: Option<u64>,
+    policy: Option<Policy>,
     /// Whether NOMKSTREAM was given.
     pub(super) must_exist: bool,
     /// The position of the first argument that is not an option.
@@ -56,6 +58,9 @@ impl Options {
                 options.end += 2;
             } else if ctx.command.arg_is(at, "NOMKSTREAM") && ctx.command.name_is("XADD") {
                 options.must_exist = true;
+                options.end += 1;
+            } else if let (None, Some(policy)) = (options.policy, Policy::parse(ctx.arg(at))) {
+                options.policy = Some(policy);
                 options.end += 1;
             } else {
                 return Ok(options);
@@ -94,6 +99,21 @@ impl Options {
         };
         let limit = self.limit.unwrap_or(DEFAULT_LIMIT);
         let n_allowed = if limit == 0 { n_excess } else { n_excess.min(limit) };
+        if let Some(policy @ (Policy::Delete | Policy::Respect)) = self.policy
+            && n_excess > 0
+        {
+            // As in Redis, `~` only limits the number here, and does not round it.
+            let count = if self.is_approximate { n_allowed } else { n_excess };
+            let groups = Groups::affected_by(ctx, stream, policy)?;
+            if policy == Policy::Respect {
+                let is_by_length = matches!(threshold, Threshold::MaxLength(_));
+                let n_candidates = if is_by_length { len } else { n_excess };
+                return groups.remove_unneeded(ctx, stream, n_candidates, count);
+            }
+            groups.acknowledge_oldest(ctx, stream, count)?;
+            stream.tree.remove_range(ctx, 0..count)?;
+            return Ok(count);
+        }
         let n_removed = if !self.is_approximate {
             n_excess
         } else if n_allowed == len {

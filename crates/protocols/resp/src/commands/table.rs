@@ -744,9 +744,14 @@ commands! {
     XAck "xack" -4 [1 1 1] Write One Write Selected "5.0.0"
         [Stream Values Short None Deliveries Dependent]
         "Marks stream entries as processed by a consumer group." "key group id...";
+    XAckDel "xackdel" -6 [1 1 1] Write One Write Selected "8.2.0"
+        [Stream Values Short None Content Dependent]
+        "Acknowledges stream entries for a consumer group, and deletes them."
+        "key group [KEEPREF|DELREF|ACKED] IDS count id...";
     XAdd "xadd" -5 [1 1 1] Write One Write Selected "5.0.0"
         [Stream Values Short Data Content Dependent] "Adds an entry at the end of a stream."
-        "key [NOMKSTREAM] [(MAXLEN|MINID) threshold [LIMIT count]] id (field value)...";
+        "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [(MAXLEN|MINID) threshold [LIMIT count]] id \
+         (field value)...";
     XAutoClaim "xautoclaim" -6 [1 1 1] Write One Write Selected "6.2.0"
         [Stream Values Long Incidental Deliveries Dependent]
         "Like XCLAIM, but finds the idle entries itself."
@@ -758,6 +763,10 @@ commands! {
          [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]";
     XDel "xdel" -3 [1 1 1] Write One Write Selected "5.0.0"
         [Stream Values Short None Content Dependent] "Deletes entries from a stream." "key id...";
+    XDelEx "xdelex" -5 [1 1 1] Write One Write Selected "8.2.0"
+        [Stream Values Short None Content Dependent]
+        "Like XDEL, but can take the consumer groups into account."
+        "key [KEEPREF|DELREF|ACKED] IDS count id...";
     // Many consumers create their group at every start, and expect BUSYGROUP even on a full disk.
     XGroup "xgroup" -2 [2 2 1] Write One Write Selected "5.0.0"
         [Stream Values Long Incidental Groups Dependent] "Manages the consumer groups of a stream."
@@ -789,7 +798,7 @@ commands! {
         "key id [ENTRIESADDED count] [MAXDELETEDID id]";
     XTrim "xtrim" -4 [1 1 1] Write One Write Selected "5.0.0"
         [Stream Values Short None Content Dependent] "Deletes the oldest entries of a stream."
-        "key (MAXLEN|MINID) threshold [LIMIT count]";
+        "key (MAXLEN|MINID) threshold [LIMIT count] [KEEPREF|DELREF|ACKED]";
     ZAdd "zadd" -4 [1 1 1] Write One Write Selected "1.2.0"
         [SortedSet Values Short Data Content Dependent]
         "Puts members into a sorted set, or changes their scores."

@@ -120,7 +120,7 @@ fn an_unsupported_command_names_the_missing_feature() {
 #[test]
 fn every_command_of_redis_is_either_present_or_missing() {
     /// The 250 commands of Redis 7.4, SENTINEL, and those of later versions and of Valkey.
-    const REDIS_COMMANDS: usize = 257;
+    const REDIS_COMMANDS: usize = 259;
     let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.starts_with("ringkv."));
     let missing = MISSING.iter().flat_map(|(_, commands)| commands.split(' '));
     let all: Vec<&str> = present.chain(missing).collect();

@@ -160,3 +160,65 @@ fn deleting_a_consumer_keeps_the_pending_entries_of_others() {
     assert_eq!(fixture.call("XGROUP DELCONSUMER s g a"), "200");
     assert_eq!(fixture.call("XPENDING s g"), r#"[100, "0-101", "0-200", [["b", "100"]]]"#);
 }
+
+/// Like [`stream_of`], with the group `g`, in which all entries but the last are pending.
+fn delivered_stream_of(n_entries: usize) -> Fixture {
+    let mut fixture = stream_of(n_entries);
+    fixture.call("XGROUP CREATE s g 0");
+    fixture.call(&format!("XREADGROUP GROUP g c COUNT {} STREAMS s >", n_entries - 1));
+    fixture
+}
+
+#[test]
+fn deletions_by_id_keep_delete_or_respect_the_references_of_groups() {
+    let mut fixture = delivered_stream_of(5);
+    fixture.call("XGROUP CREATE s h 0");
+    fixture.call("XREADGROUP GROUP h c COUNT 4 STREAMS s >");
+    let script = r#"
+        XDELEX s IDS 2 0-1 x -> ERR Invalid stream ID specified as stream command argument
+        XDELEX s IDS 2 0-1 -> ERR The `numids` parameter must match the number of arguments
+        XDELEX s IDS 0 0-1 -> ERR Number of IDs must be a positive integer
+        XDELEX s ACKED DELREF IDS 1 0-1 -> ERR syntax error
+        XDELEX none IDS 2 1 2 -> [-1, -1]
+        XACKDEL s none IDS 1 0-1 -> [-1]
+        XACKDEL s g ACKED IDS 3 0-1 0-1 0-5 -> [2, -1, -1]
+        XDELEX s ACKED IDS 2 0-1 0-5 -> [2, 2]
+        XACKDEL s h IDS 1 0-1 ACKED -> [1]
+        XDELEX s IDS 2 0-2 0-2 -> [1, -1]
+        XACKDEL s g KEEPREF IDS 1 0-2 -> [1]
+        XACKDEL s g DELREF IDS 1 0-3 -> [1]
+        XDELEX s DELREF IDS 1 0-4 -> [1]
+        XPENDING s h -> [1, "0-2", "0-2", [["c", "1"]]]
+        XLEN s -> 1
+    "#;
+    check(&mut fixture, script);
+}
+
+#[test]
+fn trimming_with_acked_skips_the_entries_that_a_group_needs() {
+    let script = r#"
+        XTRIM s MAXLEN 0 ACKED -> 0
+        XACK s g 0-2 0-3 0-5 0-2500 0-2501 -> 5
+        XTRIM s ACKED MAXLEN 2999 -> 1
+        XRANGE s 0-2 0-3 -> [["0-3", ["f", "v"]]]
+        XTRIM s MINID 0-5 ACKED -> 1
+        XTRIM s MAXLEN ~ 0 LIMIT 2 ACKED -> 2
+        XADD s ACKED MAXLEN 0 1 f v -> "1-0"
+        XLEN s -> 2996
+        XTRIM s MAXLEN 0 ACKED ACKED -> ERR syntax error
+        XGROUP DESTROY s g -> 1
+        XTRIM s MAXLEN 1 ACKED -> 2995
+    "#;
+    check(&mut delivered_stream_of(3_000), script);
+}
+
+#[test]
+fn trimming_with_delref_acknowledges_the_entries_that_it_removes() {
+    let script = r#"
+        XTRIM s KEEPREF MINID 0-2 -> 1
+        XDEL s 0-3 -> 1
+        XTRIM s MAXLEN 2 DELREF -> 1496
+        XPENDING s g -> [3, "0-1", "0-1499", [["c", "3"]]]
+    "#;
+    check(&mut delivered_stream_of(1_500), script);
+}
