@@ -29,6 +29,7 @@ const READ: &str = "\
     client caching yes; client tracking off; client trackinginfo; cluster help; fcall f 0; \
     fcall_ro f 0; function dump; function help; function list; function stats; \
     hexpiretime {k}h FIELDS 1 t; hpexpiretime {k}h FIELDS 1 t; hpttl {k}h FIELDS 1 t; \
+    client capa redirect; \
     httl {k}h FIELDS 1 t; latency help; sentinel help; waitaof 0 0 0";
 const WRITE: &str = "\
     append {k}s x; bitfield {k}s SET u8 0 0; bitop NOT {k}n {k}s; copy {k}s {k}n; decr {k}s; \

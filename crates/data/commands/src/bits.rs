@@ -98,6 +98,7 @@ fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
 pub(super) fn bit_count(ctx: &mut Context<'_>) -> CommandResult {
     let [start, end] = match ctx.command.len() {
         2 => [0, -1],
+        3 => [ctx.integer(2)?, -1],
         4 | 5 => [ctx.integer(2)?, ctx.integer(3)?],
         _ => return Err(SYNTAX_ERROR.into()),
     };

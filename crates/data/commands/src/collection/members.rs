@@ -37,7 +37,7 @@ pub fn member_of(prefix: &[u8], key: &Bytes) -> Result<Bytes, Corrupt> {
 
 impl Collection {
     /// Runs SSCAN or ZSCAN on the members with `prefix`. `format` turns the names and values of
-    /// those that match into the reply's elements.
+    /// those that match into the reply's elements. NOSCORES drops every second one.
     pub fn scan(
         &self,
         ctx: &mut Context<'_>,
@@ -50,7 +50,11 @@ impl Collection {
         }
         let options = ScanOptions::parse(ctx)?;
         let (next, members) = self.scan_from(ctx, prefix, self.len(), cursor, &options)?;
-        Ok(scan_reply(next, format(members)?))
+        let mut words = format(members)?;
+        if !options.has_values {
+            words = words.into_iter().step_by(2).collect();
+        }
+        Ok(scan_reply(next, words))
     }
 
     /// Examines some of the members that have `prefix` and a rank below `end`. Returns the next
@@ -106,7 +110,7 @@ pub(crate) fn scan_reply(next: u32, words: Vec<Bytes>) -> Reply {
 pub(crate) struct ScanOptions {
     pattern: Option<Glob>,
     count: usize,
-    /// False with NOVALUES.
+    /// False with NOVALUES or NOSCORES.
     pub(crate) has_values: bool,
 }
 
@@ -119,6 +123,11 @@ impl ScanOptions {
                 options.pattern = Some(Glob::new(args.next().ok_or(SYNTAX_ERROR)?));
             } else if is_keyword(arg, "COUNT") {
                 options.count = parse_count(args.next().ok_or(SYNTAX_ERROR)?)?.min(MAX_SCAN_COUNT);
+            } else if is_keyword(arg, "NOSCORES") {
+                if !ctx.command.name_is("ZSCAN") {
+                    return Err("ERR NOSCORES option can only be used in ZSCAN".into());
+                }
+                options.has_values = false;
             } else if !is_keyword(arg, "NOVALUES") {
                 return Err(SYNTAX_ERROR.into());
             } else if ctx.command.arg_is(0, "HSCAN") {

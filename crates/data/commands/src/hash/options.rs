@@ -7,7 +7,7 @@ use resp::is_keyword;
 use crate::expiry::{
     AT_MILLISECONDS, AT_SECONDS, ExpiryFormat, MILLISECONDS, SECONDS, invalid_expiry,
 };
-use crate::{CommandError, Context, NOT_AN_INTEGER, parse_integer};
+use crate::{CommandError, Context, NOT_AN_INTEGER, SYNTAX_ERROR, parse_integer};
 
 /// The commands that have options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) enum Syntax {
     Set,
 }
 
-/// What HEXPIRE requires of a field's TTL, or HSETEX of the fields themselves.
+/// What HEXPIRE requires of a field's TTL, or HSETEX of the fields themselves or of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
     Absent,
@@ -40,6 +40,8 @@ pub(super) enum Lifetime {
 
 pub(super) struct Options<'a> {
     pub(super) condition: Option<Condition>,
+    /// NX or XX of HSETEX.
+    pub(super) key_condition: Option<Condition>,
     pub(super) lifetime: Option<Lifetime>,
     /// The names of the fields. For HSETEX, each is followed by its value.
     pub(super) words: Vec<&'a [u8]>,
@@ -49,6 +51,7 @@ pub(super) struct Options<'a> {
 #[derive(Clone, Copy)]
 enum Keyword {
     Condition(Condition),
+    KeyCondition(Condition),
     Lifetime(Lifetime),
     Expiry(ExpiryFormat),
 }
@@ -58,6 +61,8 @@ impl Keyword {
         Ok(match (syntax, arg.to_ascii_uppercase().as_slice()) {
             (Syntax::Expire, b"NX") | (Syntax::Set, b"FNX") => Self::Condition(Condition::Absent),
             (Syntax::Expire, b"XX") | (Syntax::Set, b"FXX") => Self::Condition(Condition::Present),
+            (Syntax::Set, b"NX") => Self::KeyCondition(Condition::Absent),
+            (Syntax::Set, b"XX") => Self::KeyCondition(Condition::Present),
             (Syntax::Expire, b"GT") => Self::Condition(Condition::Greater),
             (Syntax::Expire, b"LT") => Self::Condition(Condition::Less),
             (Syntax::Get, b"PERSIST") => Self::Lifetime(Lifetime::Forever),
@@ -76,7 +81,8 @@ impl Keyword {
 
 impl<'a> Options<'a> {
     pub(super) fn parse(ctx: &mut Context<'a>, syntax: Syntax) -> Result<Self, CommandError> {
-        let mut options = Self { condition: None, lifetime: None, words: Vec::new() };
+        let mut options =
+            Self { condition: None, key_condition: None, lifetime: None, words: Vec::new() };
         let mut has_conflict = false;
         let args: Vec<_> = ctx.command.args().collect();
         let mut rest = args.get(if syntax == Syntax::Expire { 3.. } else { 2.. }).unwrap_or(&[]);
@@ -96,6 +102,12 @@ impl<'a> Options<'a> {
                     has_conflict |=
                         options.condition.replace(condition).unwrap_or(condition) != condition;
                 }
+                Keyword::KeyCondition(new)
+                    if options.key_condition.is_some_and(|old| old != new) =>
+                {
+                    return Err(SYNTAX_ERROR.into());
+                }
+                Keyword::KeyCondition(condition) => options.key_condition = Some(condition),
                 _ if options.lifetime.is_some() => {
                     let last = if syntax == Syntax::Set { "KEEPTTL" } else { "PERSIST" };
                     return Err(format!(

@@ -122,8 +122,13 @@ pub(crate) fn get_ex(ctx: &mut Context<'_>) -> CommandResult {
 }
 
 pub(crate) fn set_ex(ctx: &mut Context<'_>) -> CommandResult {
-    let Options { condition, lifetime, words } = Options::parse(ctx, Syntax::Set)?;
+    let Options { condition, key_condition, lifetime, words } = Options::parse(ctx, Syntax::Set)?;
     let hash = Hash::read(ctx)?;
+    if let Some(condition) = key_condition
+        && ctx.exists(ctx.key)? != (condition == Condition::Present)
+    {
+        return Ok(UNCHANGED);
+    }
     let mut updates = Vec::new();
     for &[name, value] in words.as_chunks::<2>().0 {
         if let Some(condition) = condition {

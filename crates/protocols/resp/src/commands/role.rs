@@ -45,6 +45,7 @@ impl CommandSpec {
             // These concern only the caller's connection. LIST also shows others of the same user.
             Id::Client => &[
                 "caching",
+                "capa",
                 "getname",
                 "getredir",
                 "help",

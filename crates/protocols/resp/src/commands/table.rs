@@ -86,7 +86,7 @@ commands! {
         "Logs in with a password." "[username] password";
     BitCount "bitcount" -2 [1 1 1] Read One Read Selected "2.6.0"
         [String Values Short Touches Cacheable] "Counts the 1 bits of a string."
-        "key [start end [BYTE|BIT]]";
+        "key [start [end [BYTE|BIT]]]";
     BitField "bitfield" -2 [1 1 1] Write One Write Selected "3.2.0"
         [String Values Long Data Content Dependent]
         "Reads and updates integers of any bit width packed into a string."
@@ -326,14 +326,14 @@ commands! {
     HScan "hscan" -3 [1 1 1] Read One Read Selected "2.8.0"
         [Hash Values Long Touches Nondeterministic]
         "Lists the fields and values of a hash, one page per call."
-        "key cursor [MATCH pattern] [COUNT count]";
+        "key cursor [MATCH pattern] [COUNT count] [NOVALUES]";
     HSet "hset" -4 [1 1 1] Write One Write Selected "2.0.0"
         [Hash Values Short Data Content Independent] "Writes hash fields and counts the new ones."
         "key (field value)...";
     HSetEx "hsetex" -6 [1 1 1] Write One Write Selected "8.0.0"
         [Hash Values Short Data Content Dependent]
         "Writes hash fields, with an optional condition and TTL."
-        "key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT \
+        "key [NX|XX] [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT \
          unix-time-milliseconds|KEEPTTL] FIELDS number-of-fields (field value)...";
     HSetNx "hsetnx" 4 [1 1 1] Write One Write Selected "2.0.0"
         [Hash Values Short Data Content Dependent] "Writes a hash field unless it is present."
@@ -893,7 +893,7 @@ commands! {
     ZScan "zscan" -3 [1 1 1] Read One Read Selected "2.8.0"
         [SortedSet Values Long Touches Nondeterministic]
         "Lists the members and scores of a sorted set, one page per call."
-        "key cursor [MATCH pattern] [COUNT count]";
+        "key cursor [MATCH pattern] [COUNT count] [NOSCORES]";
     ZScore "zscore" 3 [1 1 1] Read One Read Selected "1.2.0"
         [SortedSet Values Short Touches Cacheable] "Reads a member's score." "key member";
     ZUnion "zunion" -3 [2 0 1] Read Together Read Selected "6.2.0"

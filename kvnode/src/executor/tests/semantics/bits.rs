@@ -34,9 +34,10 @@ scripts! {
         BITCOUNT k 5 30 BIT -> 17
         BITCOUNT k 5 6 BIT -> 2
         BITCOUNT k -5 -6 -> 0
-        BITCOUNT k 0 -> ERR syntax error
+        BITCOUNT k 1 -> 22
         BITCOUNT none -> 0
-        BITCOUNT none 0 -> ERR syntax error
+        BITCOUNT none 0 -> 0
+        BITCOUNT none 0 1 BIT x -> ERR syntax error
         BITPOS none 0 x -> ERR value is not an integer or out of range
         BITPOS k 1 -> 1
         BITPOS k 0 -> 0

@@ -57,4 +57,14 @@ scripts! {
         MSETEX 1 a 1 IFEQ 1 -> ERR syntax error
         MSETEX 1 a 1 EX 0 -> ERR invalid expire time in 'msetex' command
     "#
+    hsetex_can_require_the_key_to_be_absent_or_present r#"
+        HSETEX h XX FIELDS 1 a 1 -> 0
+        HSETEX h NX FXX FIELDS 1 a 1 -> 0
+        HSETEX h NX PX 10 FIELDS 1 a 1 -> 1
+        HSETEX h NX FIELDS 1 b 1 -> 0
+        HSETEX h PX 10 XX FNX FIELDS 1 b 1 -> 1
+        HSETEX h NX XX FIELDS 1 a 1 -> ERR syntax error
+        +10
+        HSETEX h XX FIELDS 1 c 1 -> 0
+    "#
 }

@@ -70,3 +70,12 @@ fn an_intersection_is_the_same_at_any_ratio_of_sizes() {
         }
     }
 }
+
+scripts! {
+    a_scan_can_omit_the_scores r#"
+        ZADD z 1 a 2 b -> 2
+        ZSCAN z 0 NOSCORES -> ["0", ["a", "b"]]
+        SADD s a -> 1
+        SSCAN s 0 NOSCORES -> ERR NOSCORES option can only be used in ZSCAN
+    "#
+}

@@ -13,6 +13,8 @@ use crate::{Command, is_keyword};
 
 const CLIENT_HELP: &str = "\
 CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+CAPA <capability> [...]
+    Announce capabilities of the client. None has an effect.
 GETNAME
     Return the name of the current connection.
 ID
@@ -87,6 +89,8 @@ impl Session {
                 let status = ConnectionStatus { command: Some("client"), ..Default::default() };
                 Ok(Reply::Verbatim(self.describe(now_ms, &status)))
             }
+            // Valkey defines only `redirect`, and a router never redirects a client.
+            (b"capa", 3..) => Ok(Reply::Ok),
             (b"getredir", 2) => Ok(Reply::Integer(-1)),
             (b"no-evict", 3) if on_off(2) => Ok(Reply::Ok),
             (b"no-touch", 3) if on_off(2) => {
@@ -98,7 +102,7 @@ impl Session {
             (b"help", 2) => Ok(Reply::lines(CLIENT_HELP)),
             (
                 b"id" | b"getname" | b"setname" | b"setinfo" | b"info" | b"getredir" | b"no-evict"
-                | b"no-touch" | b"reply" | b"help",
+                | b"no-touch" | b"reply" | b"capa" | b"help",
                 _,
             ) => {
                 let name = format!("client|{}", String::from_utf8_lossy(&subcommand));
