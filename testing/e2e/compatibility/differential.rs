@@ -37,7 +37,12 @@ impl Redis {
     async fn start_flavor(flavor: Flavor) -> anyhow::Result<Option<Self>> {
         let seed = number("RINGKV_COMPATIBILITY_SEED", SEED)?;
         // The cluster has no password either, and both sides must reply alike.
-        let server = RedisServer::start(flavor, &["--requirepass", ""]).await?;
+        let mut options = vec!["--requirepass", ""];
+        if flavor == Flavor::Valkey {
+            // HELLO then calls the server `redis`, as ringkv does.
+            options.extend(["--extended-redis-compatibility", "yes"]);
+        }
+        let server = RedisServer::start(flavor, &options).await?;
         let Some(server) = server else { return Ok(None) };
         let info = server.client().await?.words("INFO server").await?;
         let version = info.lines().find(|line| line.starts_with("redis_version:"));
@@ -47,8 +52,11 @@ impl Redis {
 }
 
 async fn compare(ours: &str, share: usize, workload: Workload) -> anyhow::Result<()> {
-    let flavor =
-        if matches!(workload, Workload::FieldTtls) { Flavor::Redis8 } else { Flavor::Redis };
+    let flavor = match workload {
+        Workload::FieldTtls | Workload::RedisAdditions => Flavor::Redis8,
+        Workload::ValkeyAdditions => Flavor::Valkey,
+        Workload::General | Workload::WithinSlots | Workload::Collections(_) => Flavor::Redis,
+    };
     let Some(redis) = Redis::start_flavor(flavor).await? else { return Ok(()) };
     let commands =
         usize::try_from(number("RINGKV_COMPATIBILITY_COMMANDS", COMMANDS as u64)?)? / share;
@@ -73,6 +81,16 @@ fn random_commands_on_collections() -> anyhow::Result<()> {
 #[test]
 fn random_commands_on_field_ttls() -> anyhow::Result<()> {
     Target::Sharded.run(async |address| compare(address, 2, Workload::FieldTtls).await)
+}
+
+#[test]
+fn random_commands_added_by_redis_8() -> anyhow::Result<()> {
+    Target::Sharded.run(async |address| compare(address, 2, Workload::RedisAdditions).await)
+}
+
+#[test]
+fn random_commands_added_by_valkey() -> anyhow::Result<()> {
+    Target::Sharded.run(async |address| compare(address, 4, Workload::ValkeyAdditions).await)
 }
 
 #[test]

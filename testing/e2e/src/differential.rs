@@ -1,6 +1,7 @@
 //! Shell. Differential test: sends the same random commands to ringkv and Redis and compares
 //! replies.
 
+mod additions;
 mod arguments;
 mod collections;
 mod compare;
@@ -63,6 +64,10 @@ pub enum Workload {
     Collections(Option<String>),
     /// Hashes whose fields have TTLs. This needs Redis 8.
     FieldTtls,
+    /// The conditional writes and the deletions from streams of Redis 8.
+    RedisAdditions,
+    /// The commands and options of Valkey 9.
+    ValkeyAdditions,
 }
 
 /// Statistics of a differential run.
@@ -132,6 +137,14 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
             let mut steps = collections::Steps::of(plan.seed, vec![("h", field_ttls::FAMILY)]);
             let mut random = arguments::ArgGenerator::new(plan.seed);
             Box::new(move || field_ttls::expiring(&mut random).unwrap_or_else(|| steps.step()))
+        }
+        Workload::RedisAdditions => {
+            let mut steps = collections::Steps::of(plan.seed, additions::REDIS.to_vec());
+            Box::new(move || steps.step())
+        }
+        Workload::ValkeyAdditions => {
+            let mut steps = collections::Steps::of(plan.seed, additions::VALKEY.to_vec());
+            Box::new(move || steps.step())
         }
     };
     let mut sent = Vec::new();

@@ -163,8 +163,9 @@ impl ArgGenerator {
         self.expand(template, |_, _| Args::new())
     }
 
-    /// Mutates a command, which usually makes it invalid.
+    /// Mutates a command, which usually makes it invalid. It never becomes valid only in Valkey.
     pub(super) fn mutate(&mut self, args: &mut Args) {
+        let original = args.clone();
         let len = u32::try_from(args.len()).unwrap_or(u32::MAX);
         let index = self.below(len) as usize;
         match self.below(5) {
@@ -178,6 +179,14 @@ impl ArgGenerator {
             2 if index > 0 => args[index] = self.word_of(&BAD_WORDS),
             3 if args.len() > 2 && index > 0 => args.swap(1, index),
             _ => args.push(self.word_of(&BAD_WORDS)),
+        }
+        let needs_valkey = match args[0].to_ascii_uppercase().as_slice() {
+            b"BITCOUNT" => args.len() == 3,
+            b"HSETEX" => args.iter().any(|arg| arg == b"NX" || arg == b"XX"),
+            _ => false,
+        };
+        if needs_valkey {
+            *args = original;
         }
     }
 
