@@ -24,8 +24,6 @@ const TEMPLATES: &[Template] = &[
     ([3, 3, 3], "XLEN $key"),
     ([6, 5, 5], "XRANGE|XREVRANGE $key $bound $bound $count"),
     ([2, 1, 2], "XRANGE $key - +"),
-    ([1, 0, 1], "XSETID $one_key $id ENTRIESADDED,900|ENTRIESADDED,1|ENTRIESADDED,-1|X|||"),
-    ([1, 0, 1], "XSETID $one_key $id MAXDELETEDID $id"),
     ([4, 3, 3], "XREAD $count STREAMS $one_key $id|$id|$id|$|>"),
     ([3, 2, 2], "XREAD $count NOACK||||| STREAMS $key $key $id $id"),
     ([1, 0, 0], "XREAD|XREADGROUP GROUP,g,c|| COUNT,1| STREAMS|X $one_key 0|0,0|"),

@@ -129,6 +129,10 @@ pub(super) fn set_id(ctx: &mut Context<'_>) -> CommandResult {
     if !stream.tree.exists() {
         return Err(NO_SUCH_KEY.into());
     }
+    if last_id < stream.metadata.max_deleted_id {
+        let text = "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id";
+        return Err(text.into());
+    }
     let len = stream.len(ctx)?;
     if stream.ranks_of(ctx, &Prefix::entries(), &(StreamId::MIN..=last_id))?.end < len {
         return too_small("ID", "target stream top item");

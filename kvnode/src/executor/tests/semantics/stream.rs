@@ -222,3 +222,13 @@ fn trimming_with_delref_acknowledges_the_entries_that_it_removes() {
     "#;
     check(&mut delivered_stream_of(1_500), script);
 }
+
+#[test]
+fn the_id_of_a_deleted_entry_cannot_be_used_again() {
+    let script = "
+        XDEL s 0-2 -> 1
+        XSETID s 0-1 -> ERR The ID specified in XSETID is smaller than current max_deleted_entry_id
+        XSETID s 0-2 -> OK
+    ";
+    check(&mut stream_of(2), script);
+}
