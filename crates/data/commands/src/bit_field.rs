@@ -155,7 +155,7 @@ pub(super) fn bit_field(ctx: &mut Context<'_>, read_only: bool) -> CommandResult
     let mut bytes = value.to_vec();
     bytes.resize(value.len().max(end.unwrap_or(0)), 0);
     let replies = operations.iter().map(|operation| operation.apply(&mut bytes)).collect();
-    if end.is_some() {
+    if end.is_some() && value != bytes {
         ctx.put(bytes, expiry_ms);
     }
     Ok(Reply::Array(replies))

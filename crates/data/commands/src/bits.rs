@@ -45,6 +45,10 @@ pub(super) fn set_bit(ctx: &mut Context<'_>) -> CommandResult {
     ctx.check_length(offset / 8 + 1)?;
     let (value, expiry_ms) = ctx.get_string_or("")?;
     let old = bit_at(&value, offset);
+    // A write that changes nothing would abort WATCH and send events, unlike in Redis.
+    if old == bit && offset / 8 < value.len() {
+        return Ok(Reply::flag(old));
+    }
     let mut new = value.to_vec();
     new.resize(value.len().max(offset / 8 + 1), 0);
     put_bit(&mut new, offset, bit);

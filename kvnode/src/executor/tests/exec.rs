@@ -117,6 +117,23 @@ fn creating_and_deleting_a_watched_key_aborts_the_transaction() {
 }
 
 #[test]
+fn writing_bits_aborts_the_transaction_only_if_the_value_changes() {
+    for (change, is_aborted) in [
+        ("SETBIT k 1 1", false),
+        ("SETBIT k 1 0", true),
+        ("SETBIT k 8 0", true),
+        ("BITFIELD k SET u8 0 97", false),
+        ("BITFIELD k SET u8 8 0", true),
+    ] {
+        let mut fixture = Fixture::new();
+        fixture.call("SET k a");
+        check(&mut fixture, &[("WATCH k", "OK"), ("MULTI", "OK"), ("PING", "QUEUED")]);
+        fixture.call_as_router(change);
+        assert_eq!(fixture.reply("EXEC") == Reply::NullArray, is_aborted, "{change}");
+    }
+}
+
+#[test]
 fn a_missing_key_counts_as_changed_after_a_restart_or_a_handoff() {
     let mut fixture = Fixture::new();
     let exec = |fixture: &mut Fixture, watched: &str| {
