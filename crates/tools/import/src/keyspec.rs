@@ -81,6 +81,12 @@ impl KeySpecs {
                 };
                 vec![Effect::Changed(database, word(2)?)]
             }
+            // By the table, its values could be keys too, and a huge one would cause a rescan.
+            b"msetex" => (2..words.len())
+                .step_by(2)
+                .take(usize::try_from(number(1)?).ok()?)
+                .map(|index| Some(Effect::Changed(None, word(index)?)))
+                .collect::<Option<_>>()?,
             b"hdel" => vec![Effect::Deleted(word(1)?)],
             b"del" | b"unlink" => (1..words.len())
                 .map(|index| word(index).map(Effect::Deleted))
@@ -155,6 +161,7 @@ mod tests {
     fn keys_are_where_the_table_says() {
         assert_eq!(effects("SET a huge PXAT 1"), changed("a"));
         assert_eq!(effects("mset a 1 b huge"), changed("a b"));
+        assert_eq!(effects("MSETEX 2 a 1 b huge PXAT 1"), changed("a b"));
         assert_eq!(effects("RENAME a b"), changed("a b"));
         assert_eq!(effects("LMOVE a b LEFT RIGHT"), changed("a b"));
         assert_eq!(effects("SORT a STORE b"), changed("a STORE b"));
