@@ -132,7 +132,8 @@ impl Outcome<'_> {
             // The commands that a script calls have their own events.
             | Id::Eval | Id::EvalSha | Id::FCall => Generic,
             Id::Set | Id::SetNx | Id::SetEx | Id::PSetEx | Id::GetSet | Id::MSet | Id::MSetNx
-            | Id::MSetEx | Id::BitOp | Id::RingkvPut | Id::RingkvInsert => Replaces((STRING, "set")),
+            | Id::MSetEx | Id::BitOp | Id::RingkvPut
+            | Id::RingkvInsert => Replaces((STRING, "set")),
             Id::Append => Modifies((STRING, "append")),
             Id::SetRange => Modifies((STRING, "setrange")),
             Id::SetBit | Id::BitField => Modifies((STRING, "setbit")),
