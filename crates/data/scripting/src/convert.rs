@@ -11,10 +11,6 @@ use crate::number::{LUA_DIGITS, as_number, number_text, to_i64};
 
 /// The metatable field that marks the prelude's read-only tables.
 pub(crate) const READ_ONLY_MARK: &str = "__ringkv_read_only";
-/// Lua skips bytes when it hashes a string of at least this length.
-const MIN_SAMPLED_BYTES: usize = 32;
-/// Among this many elements of an array, hash collisions cost little.
-const MAX_UNGROUPED_ELEMENTS: usize = 1_024;
 
 /// Truncates `bytes` at the first NUL, as C code would see the string.
 pub(crate) fn c_string(bytes: &[u8]) -> &[u8] {
@@ -80,7 +76,7 @@ pub(crate) fn to_lua(
     let array = |values: &mut dyn Iterator<Item = &Reply>| {
         // Only RESP3 yields nil elements, around which a table grows differently.
         let table = new_array(lua, if is_resp3 { 0 } else { values.size_hint().0 })?;
-        reply_array(table, values, convert)
+        sequence(table, values.map(convert))
     };
     let nested = |pairs: &[(Reply, Reply)]| {
         let pair = |(a, b): &(Reply, Reply)| array(&mut [a, b].into_iter()).map(Value::Table);
@@ -128,40 +124,6 @@ pub(crate) fn to_lua(
             return Err(Abort::Unsupported("this type of reply".into()));
         }
     }))
-}
-
-/// Converts the elements of an array.
-///
-/// Lua compares each new string with all others that have its hash, and long keys that differ in a
-/// few digits have few distinct hashes. Creating those of one hash together keeps them in the CPU's
-/// cache.
-fn reply_array<'a>(
-    table: Table,
-    elements: impl Iterator<Item = &'a Reply>,
-    convert: impl Fn(&Reply) -> Result<Value, Abort>,
-) -> Result<Table, Abort> {
-    let mut deferred = Vec::new();
-    let values = (1..).zip(elements).map(|(index, element)| match element {
-        Reply::Bulk(text) if index > MAX_UNGROUPED_ELEMENTS && text.len() >= MIN_SAMPLED_BYTES => {
-            deferred.push((string_hash(text), index, element));
-            Ok(Value::Boolean(false))
-        }
-        _ => convert(element),
-    });
-    let table = sequence(table, values)?;
-    deferred.sort_unstable_by_key(|(hash, ..)| *hash);
-    for (_, index, element) in deferred {
-        table.raw_seti(index, convert(element)?)?;
-    }
-    Ok(table)
-}
-
-/// The hash of `luaS_newlstr` in Lua 5.1.
-fn string_hash(text: &[u8]) -> u32 {
-    let sampled = text.rchunks_exact(text.len() / MIN_SAMPLED_BYTES + 1).filter_map(<[u8]>::last);
-    sampled.fold(text.len() as u32, |hash, byte| {
-        hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte))
-    })
 }
 
 /// Creates a table with the capacity that it has in Redis after `length` elements were appended. If

@@ -284,3 +284,23 @@ fn a_reply_with_a_hole_is_as_long_as_a_table_that_has_grown() {
         reply[2], grown[2] = nil, nil return #reply == #grown";
     assert_eq!(run(text), ":1 after MANY");
 }
+
+/// Keys with one hash take neighbouring free nodes of a table, so `pairs` visits them in a row.
+#[test]
+fn strings_that_differ_in_any_position_rarely_collide() {
+    for position in 500..540 {
+        let text = format!(
+            "local keys, n_collisions, last = {{}}, 0, 0 \
+             for n = 1, 200 do \
+               keys[('x'):rep({position}) .. string.char(n) .. ('x'):rep(999 - {position})] = n \
+             end \
+             for _, n in pairs(keys) do \
+               n_collisions = n_collisions + (math.abs(n - last) == 1 and 1 or 0) \
+               last = n \
+             end \
+             return n_collisions"
+        );
+        let n_collisions: usize = run(&text)[1..].parse().unwrap();
+        assert!(n_collisions < 50, "{n_collisions} collisions at {position}");
+    }
+}
