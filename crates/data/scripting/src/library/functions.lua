@@ -77,7 +77,7 @@ local function register_function(...)
   registered[#registered + 1] = { name = name, description = description, flags = flags or 0 }
 end
 
--- While a library loads, it sees only this part of `redis`, and no other global.
+-- While a library loads, it sees only this part of `redis`, also as `server`, and no other global.
 local loading_redis = { register_function = register_function, log = offered.redis.log }
 for name, value in offered.pairs(offered.redis) do
   if find(name, '^LOG_') or find(name, '^REDIS_VERSION') then
@@ -86,6 +86,7 @@ for name, value in offered.pairs(offered.redis) do
 end
 local strict = { __index = missing_global }
 local loading_globals = { redis = read_only(setmetatable(loading_redis, strict)) }
+loading_globals.server = loading_globals.redis
 setmetatable(loading_globals, strict)
 
 -- Runs the code of a library, which starts with a newline and so cannot be bytecode. Returns a

@@ -79,3 +79,10 @@ fn the_shebang_names_the_library() {
         assert_eq!(name.as_deref().map_err(String::as_str), expected);
     }
 }
+
+#[test]
+fn a_library_may_use_the_alias_server() {
+    let source = "#!lua name=a\nserver.register_function('f', function() end)";
+    let libraries = crate::load_libraries(vec![source.into()], || 1).unwrap();
+    assert!(libraries[0].function(b"f").is_some());
+}
