@@ -7,6 +7,7 @@ pub(crate) mod catalog_cache;
 pub(crate) mod footprint;
 pub(crate) mod functions;
 pub(crate) mod merge;
+pub(crate) mod queued_answers;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod script_history;

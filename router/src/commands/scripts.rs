@@ -9,7 +9,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
 use resp::redis::{
-    CommandResult, ScriptCache, ScriptSource, Sha, is_function_call, store_script_command,
+    CommandResult, RepeatedScripts, ScriptCache, ScriptSource, Sha, is_function_call,
+    script_digest, store_script_command,
 };
 use resp::{Command, Value};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, mpsc};
@@ -23,7 +24,8 @@ const MAX_PENDING_STORES: usize = 256;
 /// A script that is waiting to be stored in the cluster.
 #[derive(Debug)]
 pub(crate) struct QueuedScript {
-    pub(crate) text: Bytes,
+    /// The text stays in the cache, so that the queue holds little memory.
+    pub(crate) digest: Sha,
     /// The number of flushes before it was queued.
     n_flushes: u64,
 }
@@ -55,33 +57,32 @@ impl SharedScripts {
     }
 
     /// How many bytes [`Self::resolve_all`] would add to these commands.
-    pub(crate) fn expansion_bytes(&self, commands: &[Command]) -> usize {
-        let texts = self.texts.lock();
-        commands.iter().map(|command| texts.expansion_bytes(command)).sum()
+    pub(crate) fn expansion_bytes(&self, commands: &[Command], repeated: RepeatedScripts) -> usize {
+        self.texts.lock().expansion_bytes(commands, repeated)
     }
 
     /// Returns the commands that must run first, to fetch the scripts that are not cached and to
-    /// store those given to SCRIPT LOAD, if `role` may write.
+    /// store those given to SCRIPT LOAD, if `role` may write. A [long](long_script_to_load) one
+    /// must have been checked.
     pub(crate) fn lookups(
         &self,
         request: &ClientRequest,
         role: Role,
     ) -> Vec<(&'static CommandSpec, Command)> {
-        let texts = self.texts.lock();
         let mut requests: Vec<Command> = Vec::new();
+        let is_single = matches!(request, ClientRequest::Command(_));
         for command in request.commands() {
-            let shas = texts.missing_digests(command);
-            requests.extend(shas.map(|sha| Command::new(&["GET", &sha])));
             if role >= Role::Write
-                && command.name_is("SCRIPT")
-                && command.arg_is(1, "LOAD")
-                && let Some(text) = command.arg_bytes(2)
-                && scripting::check(&text).is_ok()
+                && let Some(text) = script_to_load(command)
+                && if scripting::is_long(text) { is_single } else { scripting::check(text).is_ok() }
             {
-                requests.push(store_script_command(&text));
+                requests.push(store_script_command(text));
             }
         }
-        requests.dedup();
+        let texts = self.texts.lock();
+        let mut missing = BTreeSet::new();
+        request.commands().iter().for_each(|it| missing.extend(texts.missing_digests(it)));
+        requests.extend(missing.iter().map(|sha| Command::new(&["GET", sha.as_str()])));
         let spec = |command: Command| Some((lookup(command.name())?, command));
         requests.into_iter().filter_map(spec).collect()
     }
@@ -119,8 +120,9 @@ impl SharedScripts {
         &self,
         commands: &mut [Command],
         role: Role,
+        repeated: RepeatedScripts,
     ) -> Result<(), &'static str> {
-        let to_store = self.texts.lock().resolve_all(commands, role)?;
+        let to_store = self.texts.lock().resolve_all(commands, role, repeated)?;
         self.queue_for_storing(to_store);
         Ok(())
     }
@@ -130,12 +132,10 @@ impl SharedScripts {
         scripts.iter().for_each(|text| self.texts.lock().insert(text));
     }
 
-    /// Rewrites another worker's EVALSHA as EVAL. Returns `None` if its script is not cached.
-    pub(crate) fn expand(&self, command: Command) -> Option<Command> {
-        if !command.name_is("EVALSHA") && !command.name_is("EVALSHA_RO") {
-            return Some(command);
-        }
-        self.texts.lock().expand(&command)
+    /// Puts the texts of its scripts into another worker's request. Returns `None` if one is not
+    /// cached.
+    pub(crate) fn include_scripts(&self, commands: &mut [Command]) -> Option<()> {
+        self.texts.lock().include_scripts(commands)
     }
 
     /// Makes each FCALL refer to the current version of its library.
@@ -157,8 +157,12 @@ impl SharedScripts {
         request.frame()
     }
 
+    /// Executes a SCRIPT command. A [long script](long_script_to_load) must have been checked.
     pub(crate) fn execute(&self, command: &Command) -> CommandResult {
-        self.texts.lock().execute(command, scripting::check)
+        // Other threads must not wait for the compiler.
+        let unchecked = script_to_load(command).filter(|text| !scripting::is_long(text));
+        let outcome = unchecked.map_or(Ok(()), scripting::check);
+        self.texts.lock().execute(command, |_| outcome)
     }
 
     /// Causes each script to be stored again the next time it is used.
@@ -183,7 +187,19 @@ impl SharedScripts {
         for text in to_store {
             let n_flushes = self.n_flushes.load(Relaxed);
             // If the queue is full, the script is stored after the next periodic refresh.
-            drop(self.to_store.try_send(QueuedScript { text, n_flushes }));
+            drop(self.to_store.try_send(QueuedScript { digest: script_digest(&text), n_flushes }));
         }
     }
+}
+
+/// The script of a SCRIPT LOAD.
+fn script_to_load(command: &Command) -> Option<&[u8]> {
+    let is_load = command.len() == 3 && command.name_is("SCRIPT") && command.arg_is(1, "LOAD");
+    command.arg(2).filter(|_| is_load)
+}
+
+/// The script of a SCRIPT LOAD, if a data thread must not compile it, which can take seconds.
+pub(crate) fn long_script_to_load(command: &Command) -> Option<Bytes> {
+    script_to_load(command).filter(|text| scripting::is_long(text))?;
+    command.arg_bytes(2)
 }

@@ -7,6 +7,7 @@
 //! another shard.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -20,6 +21,7 @@ use shard_api::Users;
 use tokio::time::Instant;
 
 use crate::commands::blocking::Hint;
+use crate::commands::queued_answers::QueuedAnswers;
 use crate::commands::script_history::Trials;
 use crate::commands::tracking::Tracking;
 use crate::data::thread::Thread;
@@ -108,6 +110,8 @@ pub(crate) struct ClientState {
     pub(super) retry: Retry,
     pub(super) routing: Routing,
     pub(super) trials: Trials,
+    /// The router's own replies for the transactions in the pipeline, by sequence number.
+    pub(super) answers: BTreeMap<u64, QueuedAnswers>,
     /// Set from the first attempt of a blocking command until its reply.
     pub(super) waiter: Option<Waiter>,
     pub(super) memory: Memory,
@@ -125,7 +129,7 @@ impl Client {
         let is_stream = matches!(sink, Sink::Stream(_));
         let id = if is_stream { thread.next_connection_id() } else { thread.next_client_id() };
         let discovery = Discovery::new(local.parse().ok());
-        let mut session = Session::new(id, peer, local, thread.clock.unix_ms());
+        let mut session = Session::new(id, peer, local, thread.clock.unix_ms()).on_router();
         if is_stream {
             // Each command of a transaction is charged to the memory budget.
             session = session.without_transaction_limit();
@@ -148,6 +152,7 @@ impl Client {
             retry: Retry::default(),
             routing: Routing::new(thread.routing_generation(), thread.key_hash.get()),
             trials: Trials::default(),
+            answers: BTreeMap::new(),
             waiter: None,
             memory: Memory::new(thread.router.budget.account(), thread.allowance.get()),
             tracking: None,
@@ -363,10 +368,22 @@ impl ClientState {
             counters.errors.observe(reply.start());
             command.into_iter().for_each(|command| counters.calls.record_failure(command));
         }
+        if !self.answers.is_empty() {
+            reply = self.add_answers(position, reply);
+        }
         if drops_reply {
             reply = Bytes::new().into();
         }
         self.pipeline.complete(position, reply, &mut self.connection.output);
+    }
+
+    #[cold]
+    fn add_answers(&mut self, position: usize, reply: Rope) -> Rope {
+        let answers = self.answers.remove(&self.pipeline.sequence_of(position));
+        match answers.zip(self.pipeline.entry(position)) {
+            Some((answers, entry)) => answers.insert_into(reply, entry.protocol),
+            None => reply,
+        }
     }
 
     /// Whether the commands are the cluster's own, so that no application sees their replies.

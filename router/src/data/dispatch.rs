@@ -6,7 +6,7 @@ use std::rc::Rc;
 use planted::Bug;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, lookup};
-use resp::redis::{Blocking, DATABASES, Reply, Transaction};
+use resp::redis::{Blocking, DATABASES, Reply, Transaction, is_answered_by_router};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
 use router_protocol::{Caller, MARKER_DATABASE};
@@ -20,6 +20,7 @@ use self::scripts::ScriptResolver;
 use crate::PipelineOrder;
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::KEY_BYTES;
+use crate::commands::queued_answers::QueuedAnswers;
 use crate::commands::request::ClientRequest;
 use crate::commands::route::{Route, route};
 use crate::commands::tracking::invalidation;
@@ -219,17 +220,37 @@ impl ClientState {
         true
     }
 
-    fn accept_exec(&mut self, transaction: Transaction, ctx: &DispatchContext) {
+    fn accept_exec(&mut self, mut transaction: Transaction, ctx: &DispatchContext) {
         let is_pubsub = |it: &Command| lookup(it.name()).is_some_and(|it| it.kind == Kind::PubSub);
         if let Err(reply) = check_messaging(ctx.worker)
             && transaction.commands.iter().any(is_pubsub)
         {
             return self.reply_with(&reply, false);
         }
-        for spec in transaction.commands.iter().filter_map(|command| lookup(command.name())) {
+        let mut needs_answers = false;
+        for command in &transaction.commands {
+            let Some(spec) = lookup(command.name()) else { continue };
             self.thread.counters.calls.record_untimed(spec.id);
+            needs_answers |= is_answered_by_router(spec, command);
+        }
+        let sequence = self.pipeline.sequence_of(self.pipeline.len());
+        if needs_answers {
+            // SCRIPT is answered once its scripts have been looked up.
+            let mut answers = QueuedAnswers::default();
+            answers.answer(
+                &mut transaction.commands,
+                |id| id != Id::Script,
+                |spec, command| self.execute_immediately(spec, command, ctx),
+            );
+            if !answers.is_empty() || transaction.commands.iter().any(|it| it.name_is("SCRIPT")) {
+                self.answers.insert(sequence, answers);
+            }
         }
         self.accept_script_request(Id::Exec, ClientRequest::Transaction(transaction), None, ctx);
+        if needs_answers && let Some(answers) = self.answers.get(&sequence) {
+            let position = self.pipeline.position_of(sequence);
+            self.pipeline.resize_partial(position, 0, answers.n_bytes());
+        }
         self.connection.awaits_exec = self.retry.is_collecting() || self.in_flight.count() > 0;
     }
 
@@ -238,15 +259,18 @@ impl ClientState {
     fn accept_script_request(
         &mut self,
         id: Id,
-        mut request: ClientRequest,
+        request: ClientRequest,
         route: Option<Route>,
         ctx: &DispatchContext,
     ) {
-        local::answer_info(&mut request, self.session.database(), ctx.worker);
+        let position = self.pipeline.len();
         let len = request.n_bytes();
-        match self.script_resolver().look_up_or_plan(request, route) {
+        match self.script_resolver(position).look_up_or_plan(request, route) {
             Ok((database, work)) => self.enqueue(Some(id), database, len, work, ctx),
-            Err(reply) => self.reply_with(&reply, false),
+            Err(reply) => {
+                self.answers.remove(&self.pipeline.sequence_of(position));
+                self.reply_with(&reply, false);
+            }
         }
     }
 
@@ -258,9 +282,9 @@ impl ClientState {
         let planned = match gather {
             Some(gather) => {
                 self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
-                self.script_resolver().plan(then, None)
+                self.script_resolver(position).plan(then, None)
             }
-            None => self.script_resolver().plan_after_task(then),
+            None => self.script_resolver(position).plan_after_task(then),
         };
         match planned {
             Ok((database, work)) => self.pipeline.replace_work(position, database, work),
@@ -296,8 +320,11 @@ impl ClientState {
         self.push_reply(|out| encode::error(out, error));
     }
 
-    fn script_resolver(&mut self) -> ScriptResolver<'_> {
-        ScriptResolver::new(&self.thread, self.session.rights(), self.key_hash(), &mut self.trials)
+    /// A resolver for the request that is, or will be, at this position in the pipeline.
+    fn script_resolver(&mut self, position: usize) -> ScriptResolver<'_> {
+        let hash = self.key_hash();
+        let answers = self.answers.get_mut(&self.pipeline.sequence_of(position));
+        ScriptResolver::new(&self.thread, self.session.rights(), hash, &mut self.trials, answers)
     }
 
     /// The hash function for the keys of the next command.

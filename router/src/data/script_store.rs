@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use resp::redis::{SCRIPT_DATABASE, store_script_command};
+use ring::Feature;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -37,7 +38,11 @@ async fn store(script: &QueuedScript, worker: &Rc<Worker>) {
         return;
     }
     let Some(_storing) = worker.thread.scripts.start_storing(script).await else { return };
-    let reply = submit(SCRIPT_DATABASE, store_script_command(&script.text), worker).await;
+    let Some(text) = worker.thread.scripts.text_of(&script.digest) else { return };
+    if scripting::is_long(&text) && !worker.thread.allows(Feature::LargeScripts) {
+        return;
+    }
+    let reply = submit(SCRIPT_DATABASE, store_script_command(&text), worker).await;
     if !reply.as_deref().is_some_and(|reply| reply.starts_with(b"+")) {
         tracing::debug!(?reply, "cannot store a script in the cluster");
     }

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use resp::Limits;
-use resp::redis::{OwnDatabases, Session, TOO_MANY_CLIENTS, User, limits_before_auth};
+use resp::redis::{
+    OwnDatabases, RepeatedScripts, Session, TOO_MANY_CLIENTS, User, limits_before_auth,
+};
 use ring::{ClusterVersion, Feature, HashTags, KeyHash};
 use shell::clock::Clock;
 use tokio::sync::watch;
@@ -110,6 +112,15 @@ impl Thread {
     #[inline]
     pub(crate) const fn allows(&self, feature: Feature) -> bool {
         self.version.get().allows(feature)
+    }
+
+    /// How a transaction may repeat a script, given the releases that may run it.
+    pub(crate) fn repeated_scripts(&self) -> RepeatedScripts {
+        if self.allows(Feature::LargeScripts) {
+            RepeatedScripts::Referenced
+        } else {
+            RepeatedScripts::Expanded
+        }
     }
 
     /// The databases to which a client is confined, and whether it has private channels.

@@ -241,9 +241,9 @@ fn functions_wait_for_the_upgrade() {
 fn a_transaction_answers_a_limited_number_of_infos() {
     let world = World::start(1);
     let mut client = world.client();
-    client.send_all(["MULTI"].into_iter().chain(["INFO server"; 17]).chain(["INCR k", "EXEC"]));
-    client.expect(["OK"].into_iter().chain(["QUEUED"; 18]));
+    client.send_all(["MULTI"].into_iter().chain(vec!["INFO all"; 1_000]).chain(["INCR k", "EXEC"]));
+    client.expect(["OK"].into_iter().chain(vec!["QUEUED"; 1_001]));
     let replies = client.reply();
-    assert_eq!(replies.matches("redis_version:").count(), 16);
-    assert!(replies.ends_with("send it outside MULTI 1]"), "{replies}");
+    assert!((16..1_000).contains(&replies.matches("redis_version:").count()));
+    assert!(replies.ends_with("send this one outside MULTI 1]"));
 }

@@ -160,3 +160,59 @@ fn a_long_script_that_is_called_by_digest_may_leave_its_shard() {
         assert_eq!(client.call(&format!("EVALSHA {sha} 1 {near} {key}")), expected);
     }
 }
+
+#[test]
+fn a_transaction_calls_a_script_many_times_in_one_slot_or_across_shards() {
+    const N_CALLS: usize = 600;
+    let world = World::start_with(2, |config| config.script_time_max = testkit::TIMEOUT);
+    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+    let mut client = world.client();
+    let sha = client.call_with(&["SCRIPT", "LOAD", &long_script(0)]);
+    for keys in [format!("1 {near}"), format!("2 {near} {far}")] {
+        let call = format!("EVALSHA {sha} {keys}");
+        client.send_all([&["MULTI"], &vec![call.as_str(); N_CALLS][..], &["EXEC"]].concat());
+        client.expect(["OK"]);
+        client.expect(vec!["QUEUED"; N_CALLS]);
+        client.reply();
+        assert_eq!(client.call(&format!("GETDEL {near}")), N_CALLS.to_string());
+    }
+}
+
+#[test]
+fn a_script_over_64_kib_is_stored_from_cluster_version_0_5() {
+    let text = long_script(0) + &"x".repeat(60_000);
+    let world = World::start(2);
+    let mut client = world.client();
+    let sha = client.call_with(&["SCRIPT", "LOAD", &text]);
+    assert_eq!(client.call(&format!("EVALSHA {sha} 1 n")), "1");
+    assert!(client.call(&format!("SCRIPT SHOW {sha}")) == text);
+    let reply = client.call_with(&["SCRIPT", "LOAD", &format!("+{text}")]);
+    assert!(reply.contains("Error compiling script"), "{reply}");
+
+    let world = World::start_without_receipts(1, |_| {});
+    let reply = world.client().call_with(&["SCRIPT", "LOAD", &text]);
+    assert!(reply.contains("--cluster-version to 0.5"), "{reply}");
+}
+
+#[test]
+fn a_transaction_may_contain_harmless_commands_without_keys() {
+    let world = World::start(2);
+    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+    let mut client = world.client();
+    let id = client.call("CLIENT ID");
+    let sha = resp::redis::script_sha(b"return(7)");
+    for write in [format!("MSET {near} 1"), format!("MSET {near} 1 {far} 1")] {
+        let call = format!("EVALSHA {sha} 0");
+        let exists = format!("SCRIPT EXISTS {sha} 0");
+        client.send_all(["MULTI", "SCRIPT LOAD return(7)", &exists, &call, "SELECT 0", &write]);
+        client.send_all(["CLIENT ID", "EXEC"]);
+        client.expect(["OK"]);
+        client.expect(["QUEUED"; 6]);
+        assert_eq!(client.reply(), format!("[{sha} [1 0] 7 OK OK {id}]"));
+    }
+    for line in ["SELECT 1", "SCRIPT FLUSH", "CONFIG RESETSTAT"] {
+        assert_eq!(client.call("MULTI"), "OK");
+        assert!(client.call(line).contains("transaction"), "{line}");
+        assert!(client.call("EXEC").contains("EXECABORT"), "{line}");
+    }
+}

@@ -24,6 +24,7 @@ const READ: &str = "\
     info; keys *; lcs {k}s {k}t; memory usage {k}s; mget {k}s other; module list; module help; \
     multi; object encoding {k}s; pexpiretime {k}t; ping; pttl {k}t; quit; randomkey; readonly; \
     readwrite; reset; ringkv.get {k}s; role; scan 0; script exists 0; script help; \
+    script show 0; \
     script load return(1); select 1; slowlog help; strlen {k}s; substr {k}s 0 1; time; \
     touch {k}s; ttl {k}t; type {k}s; unwatch; wait 0 0; watch {k}s; config help; asking; \
     client caching yes; client tracking off; client trackinginfo; cluster help; fcall f 0; \
@@ -83,7 +84,7 @@ const ADMIN: &str = "\
 /// The commands above that fail for other reasons than the role.
 const FAILING: &str = "\
     discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill; fcall f 0; \
-    fcall_ro f 0; client caching yes";
+    fcall_ro f 0; client caching yes; script show 0";
 
 /// Creates the keys that the commands above expect.
 const CREATE_KEYS: &str = "\

@@ -1,16 +1,46 @@
 //! Pure. Runs the commands that were queued between MULTI and EXEC.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use commands::CommandError;
 use resp::commands::{Id, Kind};
-use resp::redis::{Reply, time_reply};
+use resp::redis::{Reply, Sha, parse_sha, script_digest, time_reply};
 
 use crate::backend::Backend;
 use crate::call::Call;
 use crate::limits::Limits;
 use crate::script::Scripts;
 
-/// A router replaces INFO with its reply, up to a limit. A shard does not.
+/// A router answers INFO itself. A shard does not.
 const INFO_NOT_ANSWERED: &str = "ERR this transaction cannot run INFO; send it outside MULTI";
+
+/// The texts in a transaction's EVAL commands so far, to which a later EVALSHA may refer.
+#[derive(Default)]
+struct IncludedScripts {
+    /// Most transactions never need their digests.
+    unhashed: Vec<Bytes>,
+    by_digest: BTreeMap<Sha, Bytes>,
+}
+
+impl IncludedScripts {
+    /// Takes note of the next call. Returns its script if it refers to an earlier one.
+    #[inline]
+    fn resolve(&mut self, Call { command, spec, .. }: Call<'_>) -> Option<&Bytes> {
+        match spec.id {
+            Id::Eval | Id::EvalRo => {
+                self.unhashed.extend(command.arg_bytes(1));
+                None
+            }
+            Id::EvalSha | Id::EvalShaRo => {
+                let texts = self.unhashed.drain(..);
+                self.by_digest.extend(texts.map(|text| (script_digest(&text), text)));
+                self.by_digest.get(&parse_sha(command.arg(1)?)?)
+            }
+            _ => None,
+        }
+    }
+}
 
 /// Runs the commands of an EXEC, and returns the array of their replies. An error aborts them all.
 pub fn run_queued<'a>(
@@ -21,6 +51,7 @@ pub fn run_queued<'a>(
 ) -> Result<Reply, CommandError> {
     let mut replies = Vec::with_capacity(calls.len());
     let mut reply_bytes_left = limits.max_reply_bytes;
+    let mut included = IncludedScripts::default();
     for call in calls {
         let reply_bytes = limits.max_reply_bytes - reply_bytes_left;
         let remaining = Limits {
@@ -28,7 +59,10 @@ pub fn run_queued<'a>(
             max_working_bytes: limits.max_working_bytes.saturating_sub(reply_bytes),
             ..limits
         };
-        let mut reply = run_one(call, backend, scripts, remaining)?;
+        let mut reply = match included.resolve(call) {
+            Some(text) => reply_unless_aborted(scripts.run_text(call, text, backend, remaining))?,
+            None => run_one(call, backend, scripts, remaining)?,
+        };
         reply_bytes_left = reply_bytes_left.checked_sub(reply.n_bytes()).ok_or_else(|| {
             let limit = limits.max_reply_bytes;
             let text = format!("ERR reply is over the limit of {limit} bytes; read less");
@@ -58,10 +92,15 @@ pub(crate) fn run_one(
         Id::Ping if command.len() > 2 => Err(spec.arity_error().into()),
         Id::Ping | Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
         Id::Info => Err(INFO_NOT_ANSWERED.into()),
-        // EXEC has already ended the watch.
-        Id::Unwatch => Ok(Reply::Ok),
+        // EXEC has already ended the watch, and SELECT is queued only for the current database.
+        Id::Unwatch | Id::Select => Ok(Reply::Ok),
         _ => backend.run(call, limits),
     };
+    reply_unless_aborted(result)
+}
+
+#[inline]
+fn reply_unless_aborted(result: Result<Reply, CommandError>) -> Result<Reply, CommandError> {
     match result {
         Err(error) if !error.aborts() => Ok(error.into_reply()),
         result => result,

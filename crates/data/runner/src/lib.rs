@@ -8,6 +8,7 @@ mod attempt;
 mod backend;
 mod call;
 mod exec;
+mod keyless;
 mod libraries;
 mod limits;
 mod local_interpreter;

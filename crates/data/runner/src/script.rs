@@ -18,6 +18,7 @@ use store::RecordKey;
 
 use crate::backend::Backend;
 use crate::call::{Call, collect_keys};
+use crate::keyless::{constant_info, select, wait};
 use crate::libraries::LibraryCache;
 use crate::limits::Limits;
 use crate::local_interpreter::LocalInterpreter;
@@ -98,18 +99,27 @@ impl Scripts {
                     lua.call_function(&function, max_bytes, host)
                 })
             }
-            _ => {
-                let [keys, arguments] = split_words(command, NOT_AN_INTEGER)?;
-                let text = command.arg_bytes(1).unwrap_or_default();
-                let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(&text));
-                let read_only = is_read_only(spec, no_writes)?;
-                let script = Script { text: &text, keys, arguments };
-                let source = Source::Script(text.clone());
-                self.interpret(call, source, read_only, backend, limits, |lua, max_bytes, host| {
-                    lua.run(&script, max_bytes, host)
-                })
-            }
+            _ => self.run_text(call, &command.arg_bytes(1).unwrap_or_default(), backend, limits),
         }
+    }
+
+    /// Like [`Self::run`], for an EVAL or EVALSHA of the script `text`.
+    #[inline]
+    pub(crate) fn run_text(
+        &mut self,
+        call: Call<'_>,
+        text: &Bytes,
+        backend: &mut impl Backend,
+        limits: Limits,
+    ) -> Result<Reply, CommandError> {
+        let [keys, arguments] = split_words(call.command, NOT_AN_INTEGER)?;
+        let no_writes = text.starts_with(b"#!").then(|| scripting::is_read_only(text));
+        let read_only = is_read_only(call.spec, no_writes)?;
+        let script = Script { text, keys, arguments };
+        let source = Source::Script(text.clone());
+        self.interpret(call, source, read_only, backend, limits, |lua, max_bytes, host| {
+            lua.run(&script, max_bytes, host)
+        })
     }
 
     /// Sets up the interpreter and its host for `body`, which also gets the reply's maximum size.
@@ -215,6 +225,9 @@ impl<'a, B: Backend> Run<'a, B> {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
+            Id::Select => return select(command, self.backend.hash().database),
+            Id::Info => return Ok(constant_info(command)),
+            Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {
                 self.backend.check_limits()?;
                 return self.backend.list(spec.id, command, self.limits);
@@ -274,11 +287,11 @@ fn unknown(command: &Command) -> CommandError {
     }
 }
 
-/// Scripts may only use keys and channels. The error is catchable if Redis rejects the call too.
+/// Other calls may only use keys and channels. The error is catchable if Redis rejects them too.
 fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     let is_refused_by_redis = spec.is_script()
         || Subscriptions::are_changed_by(spec.id)
-        || spec.kind == Kind::Connection && spec.id != Id::Select
+        || spec.kind == Kind::Connection
         || matches!(
             spec.id,
             Id::Watch | Id::Script | Id::Function | Id::Config | Id::Acl | Id::Module

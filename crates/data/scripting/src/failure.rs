@@ -1,5 +1,7 @@
 //! Pure. The two ways in which a script fails: catchable errors and uncatchable aborts.
 
+use resp::redis::MAX_SCRIPT_BYTES;
+
 use crate::limits::{
     MAX_BUFFER_BYTES, MAX_MEMORY_BYTES, MAX_REPLY_DEPTH, MAX_TEXT_BYTES, MAX_VALUES,
 };
@@ -26,8 +28,12 @@ pub(crate) enum Abort {
     Nesting,
     #[error("the script passes too many values to or from a function (at most {MAX_VALUES})")]
     Values,
-    #[error("a script is limited to {MAX_TEXT_BYTES} bytes")]
+    #[error("loadstring and load are limited to {MAX_TEXT_BYTES} bytes")]
     TextSize,
+    #[error("a script is limited to {MAX_SCRIPT_BYTES} bytes")]
+    ScriptSize,
+    #[error("the script takes too long to compile")]
+    CompileTime,
     #[error("the names and descriptions of the functions are too long")]
     RegistrationSize,
     #[error("the reply of the script is too long")]
@@ -54,6 +60,9 @@ impl Abort {
             ),
             Self::Memory | Self::ShardMemory(_) | Self::ReplySize | Self::Values => {
                 format!("ERR {self}; nothing was applied; do less work per script")
+            }
+            Self::ScriptSize | Self::CompileTime => {
+                format!("ERR {self}; nothing was applied; split the script")
             }
             _ => format!("ERR {self}; nothing was applied"),
         }

@@ -1,6 +1,7 @@
 //! Shell. The Lua interpreter and its cache of compiled scripts.
 
 mod functions;
+mod long_scripts;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -20,8 +21,8 @@ use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
 use crate::meter::{DEFAULT_TIME_LIMIT, Meter};
 use crate::progress::Progress;
-use crate::source::{compile, tail_call_line};
-use functions::LoadedLibraries;
+use crate::source::{compile, is_long, tail_call_line};
+use functions::{LoadedLibraries, MEMORY_PER_SOURCE_BYTE};
 
 pub use functions::{FunctionCall, load_libraries};
 
@@ -29,10 +30,25 @@ pub use functions::{FunctionCall, load_libraries};
 const MAX_CACHED_BYTES: usize = 4 << 20;
 /// Maximum number of cached scripts. Each uses one of the [`MAX_REFERENCES`].
 const MAX_CACHED_SCRIPTS: usize = 1_000;
-/// Maximum live memory between scripts, besides libraries. More recreates the interpreter.
+/// Maximum live memory between scripts, besides libraries and the longest script. More recreates
+/// the interpreter.
 const MAX_IDLE_BYTES: usize = MAX_MEMORY_BYTES / 8;
 /// Less garbage than this does not trigger a collection between scripts.
 const MIN_RELEASED_BYTES: usize = 1 << 20;
+
+/// Checks that a script compiles, without running it.
+///
+/// # Errors
+/// Returns the text of the error reply if the script is invalid or too long.
+pub fn check(text: &[u8]) -> Result<(), String> {
+    let outcome = if is_long(text) {
+        Interpreter::new()?.compile_long(text).map(|outcome| outcome.map(drop))
+    } else {
+        let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
+        lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
+    };
+    outcome.map_err(Abort::into_text)?
+}
 
 /// One invocation of a script.
 #[derive(Clone, Debug)]
@@ -148,11 +164,13 @@ impl Interpreter {
         max_reply_bytes: usize,
         host: &mut dyn Host,
     ) -> Result<Reply, String> {
-        self.start_timer(host);
         let origin = Origin::Script(script.text);
         let words = [&script.keys[..], &script.arguments];
         let outcome = self.compile(script.text).and_then(|compiled| match compiled {
-            Ok(compiled) => self.call(compiled, origin, words, max_reply_bytes, host),
+            Ok(compiled) => {
+                self.start_timer(host);
+                self.call(compiled, origin, words, max_reply_bytes, host)
+            }
             Err(error) => Ok(Reply::Error(error.into())),
         });
         self.finish(outcome)
@@ -192,7 +210,9 @@ impl Interpreter {
         if let Some(compiled) = self.compiled.get(text) {
             return Ok(Ok(compiled.clone()));
         }
-        let compiled = match compile(&self.lua, text)? {
+        let outcome =
+            if is_long(text) { self.compile_long(text) } else { compile(&self.lua, text) };
+        let compiled = match outcome? {
             Ok(function) => Compiled { function, tail_call_line: tail_call_line(text) },
             Err(error) => return Ok(Err(error)),
         };
@@ -278,6 +298,9 @@ impl Interpreter {
             n_bytes = self.lua.used_memory();
         }
         self.n_idle_bytes = self.lua.used_memory();
-        self.n_idle_bytes <= MAX_IDLE_BYTES + self.libraries.max_idle_bytes()
+        // A long script would otherwise be compiled again for each call.
+        let longest = self.cache_order.iter().map(Bytes::len).max().unwrap_or(0);
+        let code_bytes = longest * MEMORY_PER_SOURCE_BYTE + self.libraries.max_idle_bytes();
+        self.n_idle_bytes <= MAX_IDLE_BYTES + code_bytes
     }
 }

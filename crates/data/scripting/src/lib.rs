@@ -24,11 +24,11 @@ use std::time::Duration;
 use resp::Command;
 use resp::redis::Reply;
 
-pub use interpreter::{FunctionCall, Interpreter, Script, load_libraries};
+pub use interpreter::{FunctionCall, Interpreter, Script, check, load_libraries};
 pub use limits::MAX_MEMORY_BYTES;
 pub use meter::DEFAULT_TIME_LIMIT;
 pub use progress::Progress;
-pub use source::{check, is_read_only};
+pub use source::{is_long, is_read_only};
 
 /// Executes the commands that a script issues.
 pub trait Host {

@@ -43,6 +43,8 @@ pub(crate) struct Sandbox {
     pub(crate) run: Function,
     /// Loads a library of functions. See `library/functions.lua`.
     pub(crate) load_library: Function,
+    /// Takes long code and its name. Returns the chunk, or nil and the syntax error.
+    pub(crate) compile_in_pieces: Function,
     /// The state of `math.random`.
     pub(crate) random: Rc<Cell<u64>>,
     /// The metatable whose finalizer reports garbage collections.
@@ -80,10 +82,10 @@ pub(crate) fn install(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Sandbox> {
     let make_redis = compile(include_str!("library/redis.lua"))?;
     let make_loader = compile(include_str!("library/functions.lua"))?;
     let prelude = compile(include_str!("library/prelude.lua"))?;
-    let (globals, run, load_library, sentinel) =
+    let (globals, run, load_library, compile_in_pieces, sentinel) =
         prelude.call((libraries, internal.table, bound_functions, make_redis, make_loader))?;
     lua.set_globals(globals)?;
-    Ok(Sandbox { run, load_library, random, sentinel })
+    Ok(Sandbox { run, load_library, compile_in_pieces, random, sentinel })
 }
 
 /// Registers what the prelude needs to enforce limits and report errors.

@@ -4,7 +4,8 @@
 pub const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// Maximum size of a command, or of a string that a library function builds.
 pub(crate) const MAX_BUFFER_BYTES: usize = MAX_MEMORY_BYTES / 2;
-/// Maximum source size. Compilation can take quadratic time and cannot be interrupted.
+/// Maximum size of code that is compiled at once, which can take quadratic time and cannot be
+/// interrupted. A longer script is compiled in pieces.
 pub(crate) const MAX_TEXT_BYTES: usize = 64 << 10;
 /// Maximum number of arguments and results in one library call. Each counts once toward
 /// [`MAX_REFERENCES`].

@@ -1,7 +1,7 @@
 //! Pure. Parses the shebang line of a script or a library, and compiles a script.
 
-use mlua::{ChunkMode, Function, Lua, LuaOptions, StdLib};
-use resp::redis::SCRIPT_FLAGS;
+use mlua::{ChunkMode, Function, Lua};
+use resp::redis::{MAX_SCRIPT_BYTES, SCRIPT_FLAGS};
 
 use crate::failure::Abort;
 use crate::limits::MAX_TEXT_BYTES;
@@ -16,42 +16,38 @@ pub(crate) const INVALID_NAME: &str = "Library names can only contain letters, n
 
 const READ_ONLY: &str = SCRIPT_FLAGS[0];
 
-/// Checks that a script compiles, without running it.
-///
-/// # Errors
-/// Returns the text of the error reply if the script is invalid or too long.
-pub fn check(text: &[u8]) -> Result<(), String> {
-    let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
-    lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
-        .map_err(Abort::into_text)?
+/// Whether a script is compiled in pieces, which may take seconds.
+pub const fn is_long(text: &[u8]) -> bool {
+    text.len() > MAX_TEXT_BYTES
 }
 
 /// Whether a script declares the `no-writes` flag in its shebang line.
 pub fn is_read_only(text: &[u8]) -> bool {
-    text.len() <= MAX_TEXT_BYTES && split_shebang(text).is_ok_and(|(is_read_only, _)| is_read_only)
+    text.len() <= MAX_SCRIPT_BYTES
+        && split_shebang(text).is_ok_and(|(is_read_only, _)| is_read_only)
 }
 
-/// Compiles a script. The inner error is the reply with which Redis would reject it.
+/// Compiles a short script. The inner error is the reply with which Redis would reject it.
 pub(crate) fn compile(lua: &Lua, text: &[u8]) -> Result<Result<Function, String>, Abort> {
-    if text.len() > MAX_TEXT_BYTES {
-        return Err(Abort::TextSize);
-    }
     let code = match split_shebang(text) {
         Ok((_, code)) => code,
         Err(error) => return Ok(Err(error)),
     };
     match lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).into_function() {
         Ok(function) => Ok(Ok(function)),
-        Err(mlua::Error::SyntaxError { message, .. }) => {
-            Ok(Err(format!("ERR Error compiling script (new function): {message}")))
-        }
+        Err(mlua::Error::SyntaxError { message, .. }) => Ok(Err(syntax_error(&message))),
         Err(error) => Err(error.into()),
     }
 }
 
+/// The reply to a script that Lua rejects with `message`.
+pub(crate) fn syntax_error(message: &str) -> String {
+    format!("ERR Error compiling script (new function): {message}")
+}
+
 /// Returns whether a shebang such as `#!lua flags=no-writes` forbids writes, and the code after it.
 /// The code keeps the shebang's newline, so that line numbers in errors stay correct.
-fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
+pub(crate) fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Ok((false, text));
     }

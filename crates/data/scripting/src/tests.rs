@@ -304,3 +304,26 @@ fn strings_that_differ_in_any_position_rarely_collide() {
         assert!(n_collisions < 50, "{n_collisions} collisions at {position}");
     }
 }
+
+#[test]
+fn a_long_script_behaves_like_a_short_one() {
+    let padding = " ".repeat(resp::redis::MAX_SCRIPT_BYTES - 100);
+    // The digest in an error differs.
+    let outcome = |text: &str| run(text).split(" script: ").next().map(str::to_owned);
+    for text in [
+        "return redis.call('ECHO', KEYS[1])",
+        "#!lua flags=no-writes\nreturn 1",
+        "#!python\nreturn 1",
+        "\nreturn +",
+        "\nerror('x')",
+        "x = 1",
+        "return os",
+        "return getfenv",
+    ] {
+        let long = format!("{text}{padding}");
+        assert_eq!(outcome(&long), outcome(text), "{text}");
+        assert_eq!(crate::check(long.as_bytes()), crate::check(text.as_bytes()), "{text}");
+    }
+    let bytecode = crate::check(format!("\x1bLuaQ{padding}").as_bytes()).unwrap_err();
+    assert!(bytecode.contains("unexpected symbol"), "{bytecode}");
+}

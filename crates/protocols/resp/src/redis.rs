@@ -68,8 +68,8 @@ pub use pubsub::{
 pub use reply::{Reply, ReplySink};
 pub use scan::{ScanOptions, parse_count};
 pub use script_cache::{
-    SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, script_digest, script_sha,
-    store_script_command,
+    MAX_SCRIPT_BYTES, RepeatedScripts, SCRIPT_DATABASE, ScriptCache, ScriptSource, Sha, parse_sha,
+    script_digest, script_sha, store_script_command,
 };
 pub use server::{execute_acl, execute_server_command, time_reply};
 pub use server_info::{
@@ -80,7 +80,7 @@ pub use slow_log::{
 };
 pub use subcommands::subcommand_help;
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
-pub use transaction::{Transaction, WatchedKey, may_be_queued};
+pub use transaction::{Transaction, WatchedKey, is_answered_by_router, may_be_queued};
 pub use unlisted::Unlisted;
 
 /// A reply, or the text of an error reply starting with its code.

@@ -81,6 +81,51 @@ impl Rope {
         let is_at_end = reader.rest.is_empty() && reader.more.as_slice().is_empty();
         if is_at_end { Ok(writer.finish()) } else { Err(NOT_ONE) }
     }
+
+    /// Replaces elements of an array, given their ascending indexes and their new encodings. The
+    /// old ones must not be aggregates. Any other reply is returned as it is.
+    #[must_use]
+    pub fn replace_elements(self, replacements: &[(usize, Bytes)]) -> Self {
+        if !self.start().starts_with(b"*") {
+            return self;
+        }
+        // Joining the pieces is needed only if one ends inside an element.
+        let pieces = splice(self.pieces(), replacements)
+            .or_else(|| splice(&[self.pieces().concat().into()], replacements));
+        pieces.map_or(self, Self::Pieces)
+    }
+}
+
+/// Returns `None` unless each piece consists of whole elements.
+fn splice(pieces: &[Bytes], replacements: &[(usize, Bytes)]) -> Option<Vec<Bytes>> {
+    let mut replacements = replacements.iter().peekable();
+    let mut spliced = Vec::new();
+    let mut index = 0;
+    // How many nested values precede the element with this index. `None` before the header.
+    let mut n_skipped: Option<u64> = None;
+    for piece in pieces {
+        let mut start = 0;
+        let mut position = 0;
+        while let Some(rest @ [_, ..]) = piece.get(position..) {
+            let Element { size, values } = read_element(rest, &mut 0).ok()??;
+            n_skipped = Some(match n_skipped {
+                None => 0,
+                Some(0) => {
+                    if let Some((_, new)) = replacements.next_if(|(at, _)| *at == index) {
+                        spliced.extend([piece.slice(start..position), new.clone()]);
+                        start = position + size;
+                    }
+                    index += 1;
+                    values.unwrap_or(0)
+                }
+                Some(n_left) => (n_left - 1).checked_add(values.unwrap_or(0))?,
+            });
+            position += size;
+        }
+        spliced.push(piece.slice(start..));
+    }
+    spliced.retain(|piece| !piece.is_empty());
+    Some(spliced)
 }
 
 /// The unread part of a rope.

@@ -35,6 +35,8 @@ pub enum Feature {
     Receipts,
     /// Limits on users' connections and databases' sizes, and private channels.
     Isolation,
+    /// Stored scripts over 64 KiB, and transactions that carry the text of each script only once.
+    LargeScripts,
     /// JSON documents.
     Documents,
 }
@@ -54,6 +56,7 @@ impl Feature {
             | Self::CompressedTables
             | Self::Receipts
             | Self::Isolation
+            | Self::LargeScripts
             | Self::Documents => ClusterVersion::V0_5,
         }
     }

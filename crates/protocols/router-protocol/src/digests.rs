@@ -8,14 +8,14 @@
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use resp::redis::{ScriptCache, ScriptSource, Sha, mentions_publish};
+use resp::redis::{MAX_SCRIPT_BYTES, ScriptCache, ScriptSource, Sha, mentions_publish};
 use resp::{Command, Limits};
 
 use super::{WRAPPER_ARGUMENTS, parse_number};
 
 /// The sizes of the scripts that are replaced. Shorter ones are cheaper to send than to replace,
 /// and longer ones cannot run.
-pub const SCRIPT_BYTES: RangeInclusive<usize> = 512..=64 << 10;
+pub const SCRIPT_BYTES: RangeInclusive<usize> = 512..=MAX_SCRIPT_BYTES;
 
 /// Replaces the scripts for which `digest_of` returns a digest, because the shard should have
 /// cached them. Returns `None` if the frame must be sent without `has_digests`.

@@ -4,8 +4,8 @@
 use commands::{Growth, Session};
 use planted::Bug;
 use resp::Command;
-use resp::commands::{CommandSpec, Kind, lookup};
-use resp::redis::{Reply, WatchedKey, may_be_queued};
+use resp::commands::{CommandSpec, Id, Kind, lookup};
+use resp::redis::{RepeatedScripts, Reply, WatchedKey, may_be_queued};
 use router_protocol::parse_exec;
 use runner::{Call, exec_abort_reply, run_queued};
 use store::RecordKey;
@@ -50,7 +50,8 @@ impl Executor {
         let resp::redis::Transaction { watched, mut commands, .. } =
             parse_exec(command).ok_or(MALFORMED)?;
         if !session.is_router {
-            self.script_cache.resolve_all(&mut commands, session.client.role())?;
+            let role = session.client.role();
+            self.script_cache.resolve_all(&mut commands, role, RepeatedScripts::Referenced)?;
         }
         self.check_admission(session)?;
         let hash = self.range_table.key_hash(invocation.database);
@@ -64,7 +65,9 @@ impl Executor {
         let mut growth = Growth::None;
         for command in &commands {
             let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
-            let spec = spec.filter(|spec| may_be_queued(spec)).ok_or(MALFORMED)?;
+            let spec = spec
+                .filter(|spec| may_be_queued(spec) || spec.id == Id::Select)
+                .ok_or(MALFORMED)?;
             let mut keys = Vec::new();
             invocation.reach.collect_keys(command, spec, hash, &mut keys)?;
             let is_write = spec.kind == Kind::Write;

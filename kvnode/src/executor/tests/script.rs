@@ -79,6 +79,10 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
             "ERR Lua redis lib command arguments must be strings",
         ),
         ("return #redis.call('TIME')", "2"),
+        ("return redis.call('SELECT', 0).ok", "\"OK\""),
+        ("redis.pcall('SELECT', 1)", "ERR a script cannot switch databases"),
+        ("return redis.call('INFO', 'server'):match('redis_version:(%d)')", "\"7\""),
+        ("return redis.call('WAIT', 1, 0)", "0"),
         // Without the ERR prefix, a router would retry the script.
         ("return {err = 'LOADING soon'}", "ERR LOADING soon"),
     ] {

@@ -243,7 +243,8 @@ impl Accounting<'_> {
         let is_exec = command.name_is("EXEC");
         let size = if is_exec {
             let overhead = queued.iter().map(|it| footprint(it) - it.raw().len()).sum::<usize>();
-            held + overhead + self.thread.scripts.expansion_bytes(queued)
+            let repeated = self.thread.repeated_scripts();
+            held + overhead + self.thread.scripts.expansion_bytes(queued, repeated)
         } else {
             held - len + footprint(&command)
         };

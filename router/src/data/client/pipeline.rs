@@ -51,7 +51,7 @@ impl Pipeline {
     }
 
     /// Replaces `old` bytes of the partial reply at this position with `new` bytes.
-    pub(super) fn resize_partial(&mut self, position: usize, old: usize, new: usize) {
+    pub(crate) fn resize_partial(&mut self, position: usize, old: usize, new: usize) {
         if let Some(entry) = self.entries.get_mut(position) {
             entry.partial_bytes = entry.partial_bytes - old + new;
             self.reply_bytes = self.reply_bytes - old + new;

@@ -19,14 +19,10 @@ use super::diagnostics::{
 use super::pubsub::unsubscribe_all;
 use super::tracking::{change_tracking, inspect_tracking, set_notifications, sets_notifications};
 use crate::PipelineOrder;
-use crate::commands::request::ClientRequest;
 use crate::commands::tracking::Tracking;
 use crate::data::client::{Action, Client, ClientState, DeferredReply, ReplyMode, Work};
 use crate::data::standalone::{plan_cluster, plan_config};
 use crate::data::worker::Worker;
-
-/// Maximum number of INFO commands that are answered in one transaction.
-const MAX_QUEUED_INFOS: usize = 16;
 
 impl ClientState {
     pub(super) fn execute_locally(
@@ -85,7 +81,7 @@ impl ClientState {
         })
     }
 
-    fn execute_immediately(
+    pub(super) fn execute_immediately(
         &mut self,
         spec: &CommandSpec,
         command: &Command,
@@ -209,17 +205,5 @@ impl ClientState {
             self.close_if_namespace_changed();
         }
         outcome
-    }
-}
-
-/// Replaces each INFO in a transaction with an ECHO of its reply, which only the router knows.
-pub(super) fn answer_info(request: &mut ClientRequest, database: u8, worker: &Worker) {
-    let infos = request.commands_mut().iter_mut().filter(|command| command.name_is("INFO"));
-    for command in infos.take(MAX_QUEUED_INFOS) {
-        let info = ServerInfo { database, ..worker.server_info() };
-        let reply = execute_server_command(Id::Info, command, &info);
-        if let Ok(Reply::Verbatim(text)) = reply {
-            *command = Command::new(&["ECHO", &text]);
-        }
     }
 }

@@ -1,21 +1,28 @@
 //! Shell. Resolves the scripts and functions of a request from the router's caches, so that the
 //! request can be planned.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use resp::Command;
-use resp::commands::{Rights, Role};
+use resp::commands::{Id, Rights, Role};
 use resp::redis::{Reply, SCRIPT_DATABASE};
 use ring::{Feature, KeyHash};
 use tokio::time::Instant;
 
 use super::{planner, route_command};
 use crate::commands::merge::Gather;
+use crate::commands::queued_answers::QueuedAnswers;
 use crate::commands::request::ClientRequest;
 use crate::commands::route::Route;
 use crate::commands::script_history::Trials;
+use crate::commands::scripts::long_script_to_load;
 use crate::commands::walk::Walk;
 use crate::data::client::{Action, Work};
 use crate::data::thread::Thread;
+
+const LONG_LOAD: &str = "ERR a script over 64 KiB cannot be loaded in a transaction; load it first";
 
 /// The database and the work for the shards, or an immediate reply.
 type Plan = Result<(u8, Work), Reply>;
@@ -26,6 +33,8 @@ pub(super) struct ScriptResolver<'a> {
     rights: Rights,
     hash: KeyHash,
     trials: &'a mut Trials,
+    /// Set for a transaction with commands that the router answers.
+    answers: Option<&'a mut QueuedAnswers>,
 }
 
 impl<'a> ScriptResolver<'a> {
@@ -34,12 +43,37 @@ impl<'a> ScriptResolver<'a> {
         rights: Rights,
         hash: KeyHash,
         trials: &'a mut Trials,
+        answers: Option<&'a mut QueuedAnswers>,
     ) -> Self {
-        Self { thread, rights, hash, trials }
+        Self { thread, rights, hash, trials, answers }
     }
 
     /// Like [`Self::plan`], but first looks up the scripts that are not cached.
     pub(super) fn look_up_or_plan(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+        if let ClientRequest::Command(command) = &request
+            && let Some(text) = long_script_to_load(command)
+        {
+            return self.check_then_load(text, request);
+        }
+        self.look_up_checked(request, route)
+    }
+
+    /// Plans the SCRIPT LOAD of a long script, which is first compiled on another thread.
+    #[cold]
+    fn check_then_load(&self, text: Bytes, request: ClientRequest) -> Plan {
+        if let Err(why) = self.thread.version.get().require(Feature::LargeScripts) {
+            return Err(Reply::Error(format!("ERR scripts over 64 KiB are {why}").into()));
+        }
+        let check = async move {
+            match shell::blocking::run(move || scripting::check(&text)).await {
+                Ok(outcome) => outcome.map(|()| Reply::Ok).map_err(Cow::<str>::Owned),
+                Err(error) => Err(Cow::<str>::Owned(format!("ERR {error}"))),
+            }
+        };
+        Ok((SCRIPT_DATABASE, Work::after_task(Action::Deferred(check.boxed_local()), request)))
+    }
+
+    fn look_up_checked(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
         let lookups = self.thread.scripts.lookups(&request, self.rights.role);
         if lookups.is_empty() || !self.thread.supports_databases.get() {
             return self.plan(request, route);
@@ -50,7 +84,18 @@ impl<'a> ScriptResolver<'a> {
     }
 
     /// Plans a request whose scripts have been looked up. `route` is that of a single command.
-    pub(super) fn plan(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+    pub(super) fn plan(&mut self, mut request: ClientRequest, route: Option<Route>) -> Plan {
+        if let Some(answers) = &mut self.answers {
+            let scripts = &self.thread.scripts;
+            answers.answer(
+                request.commands_mut(),
+                |id| id == Id::Script,
+                |_, command| match long_script_to_load(command) {
+                    Some(_) => Err(LONG_LOAD.into()),
+                    None => scripts.execute(command),
+                },
+            );
+        }
         let calls_functions = request.calls_functions();
         if !calls_functions && request.function_command().is_none() {
             return self.plan_bound(request, route);
@@ -65,9 +110,15 @@ impl<'a> ScriptResolver<'a> {
         Ok((self.hash.database, Work::catalog(request)))
     }
 
-    /// Plans a request whose preparatory task has succeeded: SCRIPT FLUSH, or calls of functions.
+    /// Plans a request whose preparatory task has succeeded: SCRIPT FLUSH, SCRIPT LOAD, or calls of
+    /// functions.
     pub(super) fn plan_after_task(&mut self, request: ClientRequest) -> Plan {
-        if matches!(&request, ClientRequest::Command(command) if command.name_is("SCRIPT")) {
+        if let ClientRequest::Command(command) = &request
+            && command.name_is("SCRIPT")
+        {
+            if command.arg_is(1, "LOAD") {
+                return self.look_up_checked(request, None);
+            }
             return Ok((SCRIPT_DATABASE, Work::Walk(Box::new(Walk::flush(false)))));
         }
         self.plan_calls(request, None)
@@ -94,7 +145,7 @@ impl<'a> ScriptResolver<'a> {
         let work = match request {
             ClientRequest::Transaction(mut transaction) => {
                 scripts
-                    .resolve_all(&mut transaction.commands, role)
+                    .resolve_all(&mut transaction.commands, role, self.thread.repeated_scripts())
                     .map_err(|error| Reply::Error(error.into()))?;
                 planner.exec(transaction, &history, self.trials)
             }

@@ -14,11 +14,11 @@ use crate::failure::Abort;
 use crate::source::{split_library, tail_call_line};
 
 /// The CPU time for compiling and running the libraries of one command.
-const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const LOAD_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// A loaded library is expected to take this many times the size of its source.
-const MEMORY_PER_SOURCE_BYTE: usize = 5;
+pub(super) const MEMORY_PER_SOURCE_BYTE: usize = 5;
 /// Maximum size of the error with which a library fails to load.
-const MAX_ERROR_BYTES: usize = 64 << 10;
+pub(super) const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// One invocation of a function.
 #[derive(Clone, Debug)]

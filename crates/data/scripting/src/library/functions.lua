@@ -1,4 +1,5 @@
--- Part of the prelude. Returns the function that loads a library of Redis functions.
+-- Part of the prelude. Returns the functions that load a library of Redis functions, and that
+-- compile long code.
 local internal, running, offered, read_only, missing_global, refuse, protect, is_string_or_number =
   ...
 
@@ -89,21 +90,28 @@ local loading_globals = { redis = read_only(setmetatable(loading_redis, strict))
 loading_globals.server = loading_globals.redis
 setmetatable(loading_globals, strict)
 
--- Runs the code of a library, which starts with a newline and so cannot be bytecode. Returns a
--- table that lists the functions, and maps their names in lower case to their callbacks. On
--- failure, returns nil and either the syntax error or the error record.
-return function(code)
+-- Returns a chunk, or nil and the syntax error. The code must not be bytecode.
+local function compile_in_pieces(code, name)
   local position = 0
   local chunk, message = load(function()
     internal.check_time()
     position = position + PIECE_BYTES
     return sub(code, position - PIECE_BYTES + 1, position)
-  end, internal.function_chunk_name)
+  end, name)
   if type(message) == 'userdata' then
     error(message, 0)
   elseif message == 'not enough memory' then
     internal.abort_memory()
-  elseif not chunk then
+  end
+  return chunk, message
+end
+
+-- Runs the code of a library, which starts with a newline and so cannot be bytecode. Returns a
+-- table that lists the functions, and maps their names in lower case to their callbacks. On
+-- failure, returns nil and either the syntax error or the error record.
+local function load_library(code)
+  local chunk, message = compile_in_pieces(code, internal.function_chunk_name)
+  if not chunk then
     return nil, message
   end
   local environment = { __index = loading_globals, __newindex = refuse }
@@ -117,3 +125,5 @@ return function(code)
   environment.__index = offered
   return functions
 end
+
+return load_library, compile_in_pieces

@@ -1,6 +1,6 @@
 -- Builds the script environment from Lua's globals and the Rust functions (see library.rs). Returns
--- the script globals, the functions that run a script and load a library, and the metatable of the
--- GC sentinel.
+-- the script globals, the functions that run a script, load a library and compile long code, and
+-- the metatable of the GC sentinel.
 --
 -- A function that scripts call must not tail-call another Lua function that can raise an error:
 -- errors.rs needs its frame to find the caller.
@@ -338,7 +338,7 @@ local function run(new_script, line, host, new_keys, new_arguments, is_function)
   return result, not is_done and result or nil, running.is_resp3
 end
 
-local load_library = make_loader(
+local load_library, compile_in_pieces = make_loader(
   internal, running, offered, read_only, missing_global, refuse, protect, is_string_or_number)
 
-return offered._G, run, load_library, getmetatable(prototype)
+return offered._G, run, load_library, compile_in_pieces, getmetatable(prototype)

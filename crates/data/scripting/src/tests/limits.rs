@@ -281,7 +281,8 @@ fn ringkv_specific_limits_abort_the_script() {
         ],
     );
     check_aborts(Abort::Stack, &["local function f() pcall(f) end f()"]);
-    check_aborts(Abort::TextSize, &["loadstring(string.rep(' ', 70000))", &" ".repeat(70_000)]);
+    check_aborts(Abort::TextSize, &["loadstring(string.rep(' ', 70000))"]);
+    check_aborts(Abort::ScriptSize, &[&" ".repeat(resp::redis::MAX_SCRIPT_BYTES + 1)]);
     for (feature, body) in [
         ("coroutine.wrap", "coroutine.wrap(type)"),
         ("string.dump", "string.dump(type)"),

@@ -64,7 +64,7 @@ impl CommandSpec {
             Id::Latency => &["help"],
             Id::Function => &["dump", "help", "list", "stats"],
             Id::Module => &["help", "list"],
-            Id::Script => &["exists", "help", "load"],
+            Id::Script => &["exists", "help", "load", "show"],
             Id::SlowLog => &["help"],
             _ => &[],
         }

@@ -51,6 +51,8 @@ pub struct Session {
     login: Login,
     transaction: Transaction,
     max_queued_bytes: usize,
+    /// Whether the connection is to a router, which allows more commands in a transaction.
+    is_on_router: bool,
     /// The channels and patterns that the client has subscribed to.
     pub subscriptions: Subscriptions,
     id: u64,
@@ -76,6 +78,7 @@ impl Session {
             login: Login::Open,
             transaction: Transaction::default(),
             max_queued_bytes: MAX_QUEUED_BYTES,
+            is_on_router: false,
             subscriptions: Subscriptions::default(),
             id,
             client_address,
@@ -101,6 +104,12 @@ impl Session {
     #[must_use]
     pub fn without_transaction_limit(self) -> Self {
         Self { max_queued_bytes: usize::MAX, ..self }
+    }
+
+    /// Lets MULTI queue the commands that [a router answers](super::is_answered_by_router).
+    #[must_use]
+    pub fn on_router(self) -> Self {
+        Self { is_on_router: true, ..self }
     }
 
     /// Lets the client SELECT these internal databases too.
@@ -157,6 +166,7 @@ impl Session {
                 rights,
                 self.database,
                 self.max_queued_bytes,
+                self.is_on_router,
             );
         }
         let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()))?;

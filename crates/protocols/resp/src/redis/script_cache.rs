@@ -1,6 +1,6 @@
 //! Pure. The script cache, which rewrites EVALSHA as EVAL and implements the SCRIPT command.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -8,7 +8,7 @@ use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::publishing::mentions_publish;
-use super::{CommandResult, Reply, is_function_call};
+use super::{CommandResult, MAX_LIBRARY_BYTES, Reply, is_function_call};
 use crate::commands::{CommandSpec, Role, arity_error, lookup, unknown_subcommand_error};
 use crate::{Command, CommandBuilder, is_keyword};
 
@@ -21,13 +21,14 @@ const STORED_TTL_SECONDS: &str = "2592000";
 const MAX_CACHED_BYTES: usize = 16 << 20;
 /// The memory that a cached script takes besides its text.
 const ENTRY_BYTES: usize = 192;
-/// Maximum size of a script that is shared with other processes. Longer ones cannot run anyway.
-const MAX_SHARED_BYTES: usize = 64 << 10;
-/// Maximum size of a transaction's script commands after EVALSHA is rewritten as EVAL. A small
-/// transaction can grow large if it invokes a long script many times.
-const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;
+/// Maximum size of a script.
+pub const MAX_SCRIPT_BYTES: usize = MAX_LIBRARY_BYTES;
+/// Maximum size of the texts that are copied into a transaction with [`RepeatedScripts::Expanded`].
+const MAX_EXPANDED_BYTES: usize = 32 << 20;
 /// Maximum size of a buffer that is kept for the next request.
-const MAX_REUSED_BYTES: usize = 2 * MAX_SHARED_BYTES;
+const MAX_REUSED_BYTES: usize = 128 << 10;
+/// The length of a digest in a command. A script up to this size is not worth referring to.
+const DIGEST_BYTES: usize = 2 * size_of::<Sha>();
 
 const HELP: &str = "\
 SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -37,11 +38,22 @@ FLUSH [ASYNC|SYNC]
     Flush the Lua scripts cache.
 LOAD <script>
     Load a script into the scripts cache without executing it.
+SHOW <sha1>
+    Return the text of a script in the script cache.
 HELP
     Print this help.";
 
 /// The SHA-1 of a script.
 pub type Sha = [u8; 20];
+
+/// How a transaction calls a script that it has called before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepeatedScripts {
+    /// With EVALSHA, which refers to the earlier EVAL and so depends on no cache.
+    Referenced,
+    /// With another copy of the text, because releases before 0.5 would reply NOSCRIPT.
+    Expanded,
+}
 
 /// A script's text, and what would otherwise be computed from it for every call.
 #[derive(Debug)]
@@ -103,15 +115,17 @@ impl ScriptCache {
         }
     }
 
-    /// The size of the cached script that [`Self::resolve`] would put into this command.
-    pub fn expansion_bytes(&self, command: &Command) -> usize {
-        self.source_of(command).map_or(0, |source| source.text.len())
+    /// The size of the cached scripts that [`Self::resolve_all`] would put into these commands.
+    pub fn expansion_bytes(&self, commands: &[Command], repeated: RepeatedScripts) -> usize {
+        let mut included = BTreeSet::new();
+        let sources = commands.iter().filter_map(|command| self.source_of(command));
+        let copied = sources.filter(|source| needs_text(source, repeated, &mut included));
+        copied.map(|source| source.text.len()).sum()
     }
 
     /// The cached script of an EVALSHA or `EVALSHA_RO`.
     fn source_of(&self, command: &Command) -> Option<&Arc<ScriptSource>> {
-        let is_by_digest = command.name_is("EVALSHA") || command.name_is("EVALSHA_RO");
-        let sha = command.arg(1).filter(|_| is_by_digest).and_then(parse_sha);
+        let sha = command.arg(1).filter(|_| is_call_by_digest(command)).and_then(parse_sha);
         self.texts.get(&sha?).map(|known| &known.source)
     }
 
@@ -138,7 +152,7 @@ impl ScriptCache {
         let command = if role < Role::Write { read_only(command) } else { command };
         let word = command.arg(1).filter(|_| !is_function_call(&command));
         let Some(word) = word else { return (command, None, None) };
-        if command.name_is("EVALSHA") || command.name_is("EVALSHA_RO") {
+        if is_call_by_digest(&command) {
             let source = self.source_of(&command).cloned();
             let to_share = source.as_ref().and_then(|it| self.take_for_sharing(it.sha, role));
             return (command, source, to_share);
@@ -149,9 +163,19 @@ impl ScriptCache {
         (command, None, to_share)
     }
 
-    /// Rewrites an EVALSHA or `EVALSHA_RO` with its script, if that is cached.
-    pub fn expand(&self, command: &Command) -> Option<Command> {
-        self.source_of(command).map(|source| source.expand(command))
+    /// Rewrites the first EVALSHA or `EVALSHA_RO` of each script in a request with its text, as for
+    /// [`RepeatedScripts::Referenced`]. Returns `None` if a script is neither cached nor included.
+    pub fn include_scripts(&self, commands: &mut [Command]) -> Option<()> {
+        let mut included = BTreeSet::new();
+        let Some(last) = commands.iter().rposition(is_call_by_digest) else { return Some(()) };
+        for command in commands.iter_mut().take(last + 1) {
+            if is_call_with_text(command) {
+                included.extend(command.arg(1).map(script_digest));
+            } else if is_call_by_digest(command) && included.insert(parse_sha(command.arg(1)?)?) {
+                *command = self.source_of(command)?.expand(command);
+            }
+        }
+        Some(())
     }
 
     /// Encodes a request of about `n_bytes` that contains scripts. It reuses the buffer of the last
@@ -175,8 +199,7 @@ impl ScriptCache {
     fn take_for_sharing(&mut self, sha: Sha, role: Role) -> Option<Bytes> {
         let known = self.texts.get_mut(&sha).filter(|_| role >= Role::Write)?;
         let was_shared = std::mem::replace(&mut known.is_shared, true);
-        (!was_shared && known.source.text.len() <= MAX_SHARED_BYTES)
-            .then(|| known.source.text.clone())
+        (!was_shared).then(|| known.source.text.clone())
     }
 
     /// Marks all scripts as not shared, because the recipients may have lost them.
@@ -184,11 +207,12 @@ impl ScriptCache {
         self.texts.values_mut().for_each(|known| known.is_shared = false);
     }
 
-    /// The lower-case digests in an EVALSHA or SCRIPT EXISTS command that are not in the cache.
+    /// The lower-case digests in an EVALSHA, SCRIPT EXISTS or SCRIPT SHOW that are not cached.
     pub fn missing_digests(&self, command: &Command) -> impl Iterator<Item = String> {
         let names = match command.name() {
             name if is_keyword(name, "EVALSHA") || is_keyword(name, "EVALSHA_RO") => 1..2,
             name if is_keyword(name, "SCRIPT") && command.arg_is(1, "EXISTS") => 2..command.len(),
+            name if is_keyword(name, "SCRIPT") && command.arg_is(1, "SHOW") => 2..3,
             _ => 0..0,
         };
         names.filter_map(|position| {
@@ -198,7 +222,8 @@ impl ScriptCache {
         })
     }
 
-    /// Applies [`Self::resolve`] to each script in a transaction, and returns the scripts to share.
+    /// Applies [`Self::resolve`] to each script in a transaction, except to repeated calls that may
+    /// refer to the first. Returns the scripts to share.
     ///
     /// # Errors
     /// Returns the text of the error reply if the expanded scripts are too large in total.
@@ -206,21 +231,33 @@ impl ScriptCache {
         &mut self,
         commands: &mut [Command],
         role: Role,
+        repeated: RepeatedScripts,
     ) -> Result<Vec<Bytes>, &'static str> {
         let is_script =
             |command: &&mut Command| lookup(command.name()).is_some_and(CommandSpec::is_script);
-        let (mut n_bytes, mut to_share) = (0, Vec::new());
+        let mut n_bytes = 0;
+        let mut to_share = Vec::new();
+        let mut included = BTreeSet::new();
+        let has_digests = commands.iter().any(is_call_by_digest);
         for command in commands.iter_mut().filter(is_script) {
-            let (resolved, new) = self.resolve(command.clone(), role);
-            *command = resolved;
+            if has_digests && is_call_with_text(command) {
+                included.extend(command.arg(1).map(script_digest));
+            }
+            let (call, source, new) = self.pin(command.clone(), role);
+            *command = call;
             to_share.extend(new);
-            n_bytes += command.raw().len();
-            if n_bytes > MAX_BYTES_IN_TRANSACTION {
+            let Some(source) = source.filter(|it| needs_text(it, repeated, &mut included)) else {
+                continue;
+            };
+            n_bytes += source.text.len();
+            if repeated == RepeatedScripts::Expanded && n_bytes > MAX_EXPANDED_BYTES {
                 return Err(
                     "ERR the scripts in the transaction are too large in total; nothing was \
-                            applied; send fewer of them at a time",
+                     applied; send fewer of them at a time, or finalize the upgrade by setting \
+                     spec.clusterVersion or --cluster-version to 0.5",
                 );
             }
+            *command = source.expand(command);
         }
         Ok(to_share)
     }
@@ -235,8 +272,13 @@ impl ScriptCache {
         self.insert_with_sha(script_digest(text), text);
     }
 
+    /// The size of the longest script that is cached.
+    fn max_script_bytes(&self) -> usize {
+        self.max_bytes.min(MAX_SCRIPT_BYTES)
+    }
+
     fn insert_with_sha(&mut self, sha: Sha, text: &[u8]) {
-        if self.texts.contains_key(&sha) || text.len() > self.max_bytes {
+        if self.texts.contains_key(&sha) || text.len() > self.max_script_bytes() {
             return;
         }
         self.n_bytes += text.len() + ENTRY_BYTES;
@@ -267,6 +309,14 @@ impl ScriptCache {
             (b"load", 3) => {
                 let text = command.arg(2).unwrap_or_default();
                 check(text)?;
+                if text.len() > self.max_script_bytes() {
+                    return Err(format!(
+                        "ERR the script cache is limited to {} bytes; raise --max-clients-bytes, \
+                         or send the script with EVAL",
+                        self.max_bytes
+                    )
+                    .into());
+                }
                 self.insert(text);
                 Ok(Reply::text(script_sha(text)))
             }
@@ -277,6 +327,10 @@ impl ScriptCache {
                     command.args().skip(2).map(|word| Reply::flag(is_known(word))).collect(),
                 ))
             }
+            (b"show", 3) => {
+                let text = command.arg(2).and_then(parse_sha).and_then(|sha| self.get(&sha));
+                text.map(Reply::Bulk).ok_or_else(|| "NOSCRIPT No matching script.".into())
+            }
             (b"flush", 3) if !command.arg_is(2, "ASYNC") && !command.arg_is(2, "SYNC") => {
                 Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into())
             }
@@ -286,13 +340,32 @@ impl ScriptCache {
             }
             (b"kill", 2) => Err("NOTBUSY No scripts in execution right now.".into()),
             (b"help", 2) => Ok(Reply::lines(HELP)),
-            (b"load" | b"exists" | b"flush" | b"kill" | b"help", _) => {
+            (b"load" | b"exists" | b"show" | b"flush" | b"kill" | b"help", _) => {
                 let name = format!("script|{}", String::from_utf8_lossy(&subcommand));
                 Err(arity_error(&name).into())
             }
             _ => Err(unknown_subcommand_error("script", command.arg(1).unwrap_or_default()).into()),
         }
     }
+}
+
+fn is_call_with_text(command: &Command) -> bool {
+    command.name_is("EVAL") || command.name_is("EVAL_RO")
+}
+
+fn is_call_by_digest(command: &Command) -> bool {
+    command.name_is("EVALSHA") || command.name_is("EVALSHA_RO")
+}
+
+/// Whether the next call of a script in a transaction must carry the text. Records that it does.
+fn needs_text(
+    source: &ScriptSource,
+    repeated: RepeatedScripts,
+    included: &mut BTreeSet<Sha>,
+) -> bool {
+    repeated == RepeatedScripts::Expanded
+        || source.text.len() <= DIGEST_BYTES
+        || included.insert(source.sha)
 }
 
 /// Rewrites EVAL, EVALSHA and FCALL as their `_RO` variants.
@@ -307,7 +380,7 @@ fn read_only(command: Command) -> Command {
 }
 
 /// Parses 40 hexadecimal digits, ignoring case.
-fn parse_sha(word: &[u8]) -> Option<Sha> {
+pub fn parse_sha(word: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
     if word.len() != 2 * sha.len() {
         return None;
@@ -333,4 +406,40 @@ pub fn script_digest(text: &[u8]) -> Sha {
 /// Returns [`script_digest`] as 40 hexadecimal digits.
 pub fn script_sha(text: &[u8]) -> String {
     script_digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_carries_a_text_once_unless_an_older_release_may_run_it() {
+        let text = " ".repeat(MAX_SCRIPT_BYTES);
+        let mut cache = ScriptCache::default();
+        cache.insert(text.as_bytes());
+        let calls = vec![Command::new(&["EVALSHA", &script_sha(text.as_bytes()), "0"]); 17];
+        assert_eq!(cache.expansion_bytes(&calls, RepeatedScripts::Referenced), text.len());
+
+        let mut resolved = calls.clone();
+        cache.resolve_all(&mut resolved, Role::Write, RepeatedScripts::Referenced).unwrap();
+        assert!(resolved.first().is_some_and(|first| first.name_is("EVAL")));
+        assert!(resolved.get(1..) == calls.get(1..));
+
+        let mut forwarded = calls.clone();
+        assert_eq!(ScriptCache::default().include_scripts(&mut forwarded), None);
+        assert_eq!(cache.include_scripts(&mut forwarded), Some(()));
+        assert_eq!(ScriptCache::default().include_scripts(&mut forwarded), Some(()));
+        assert!(forwarded == resolved);
+
+        let mut expanded = calls;
+        let refused = cache.resolve_all(&mut expanded, Role::Write, RepeatedScripts::Expanded);
+        assert!(refused.unwrap_err().contains("--cluster-version"));
+    }
+
+    #[test]
+    fn a_script_that_does_not_fit_is_not_reported_as_loaded() {
+        let load = Command::new(&["SCRIPT", "LOAD", &" ".repeat(1_001)]);
+        let error = ScriptCache::with_limit(1_000).execute(&load, |_| Ok(())).unwrap_err();
+        assert!(error.contains("--max-clients-bytes"), "{error}");
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::Reply;
+use super::{Reply, parse_integer};
 use crate::Command;
 use crate::commands::{CommandSpec, Id, Kind, Rights};
 
@@ -127,6 +127,7 @@ impl Transaction {
         rights: Rights,
         database: u8,
         max_bytes: usize,
+        is_router: bool,
     ) -> Option<Reply> {
         let spec = spec.filter(|spec| spec.accepts_arg_count(command.len()));
         if spec.is_some_and(|spec| spec.id == Id::Watch) {
@@ -139,7 +140,17 @@ impl Transaction {
                 return None;
             }
             Some(spec) if let Err(error) = rights.check(spec, command, database) => error.into(),
-            Some(spec) if !may_be_queued(spec) => {
+            Some(spec)
+                if spec.id == Id::Select
+                    && command.arg(1).and_then(parse_integer) != Some(database.into()) =>
+            {
+                "ERR a transaction cannot switch databases; send SELECT before MULTI".into()
+            }
+            Some(spec)
+                if !(may_be_queued(spec)
+                    || spec.id == Id::Select
+                    || is_router && is_answered_by_router(spec, command)) =>
+            {
                 format!("ERR '{}' is not allowed in a transaction", spec.name).into()
             }
             Some(spec) if let Err(error) = spec.check_keys(command) => error.into(),
@@ -165,11 +176,33 @@ const fn is_never_queued(id: Id) -> bool {
 }
 
 /// Whether a command is allowed in a transaction: it accesses keys or channels, or needs no state.
-/// A router answers INFO before it sends the transaction.
 pub fn may_be_queued(spec: &CommandSpec) -> bool {
     let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write) && spec.id != Id::Watch;
     is_keyed
         || spec.lists_keys()
         || spec.publishes()
         || matches!(spec.id, Id::PubSub | Id::Ping | Id::Echo | Id::Info | Id::Time | Id::Unwatch)
+}
+
+/// Whether a router answers this command itself when it is in a transaction. It does so before the
+/// transaction runs, so the command must be harmless even if the transaction fails.
+#[inline]
+pub fn is_answered_by_router(spec: &CommandSpec, command: &Command) -> bool {
+    let subcommands: &[&str] = match spec.id {
+        Id::Acl
+        | Id::Command
+        | Id::Info
+        | Id::Module
+        | Id::Role
+        | Id::Select
+        | Id::Wait
+        | Id::WaitAof
+        | Id::ReadOnly
+        | Id::ReadWrite => return true,
+        Id::Client => &["getname", "getredir", "help", "id", "info", "trackinginfo"],
+        Id::Config => &["get", "help"],
+        Id::Script => &["exists", "help", "load", "show"],
+        _ => return false,
+    };
+    subcommands.iter().any(|subcommand| command.arg_is(1, subcommand))
 }

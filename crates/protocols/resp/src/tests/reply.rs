@@ -119,3 +119,13 @@ fn declared_sizes_do_not_allocate() {
         assert!(buffer.capacity() < 1024);
     }
 }
+
+#[test]
+fn elements_are_replaced_wherever_the_pieces_end() {
+    let reply = bytes::Bytes::from("*4\r\n+a\r\n%1\r\n$1\r\nk\r\n*0\r\n+b\r\n+c\r\n");
+    for end in 1..reply.len() {
+        let rope = crate::Rope::Pieces(vec![reply.slice(..end), reply.slice(end..)]);
+        let rope = rope.replace_elements(&[(0, ":1\r\n".into()), (2, "*0\r\n".into())]);
+        assert_eq!(rope.pieces().concat(), b"*4\r\n:1\r\n%1\r\n$1\r\nk\r\n*0\r\n*0\r\n+c\r\n");
+    }
+}

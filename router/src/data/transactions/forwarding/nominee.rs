@@ -59,12 +59,12 @@ impl Transactions {
         thread.scripts.insert_all(&run.scripts);
         for Forwarded { database, form, mut commands, undeclared, spans_shards } in run.requests {
             let databases = legacy::unmark(&mut commands);
-            let commands = commands.into_iter().map(|command| {
-                let command = thread.scripts.expand(command).ok_or(Status::MissingScript)?;
-                n_bytes += command.raw().len();
-                if n_bytes <= max_bytes { Ok(command) } else { Err(DECLINED) }
-            });
-            let body = unpack(form, commands.collect::<Result<_, _>>()?).ok_or(DECLINED)?;
+            thread.scripts.include_scripts(&mut commands).ok_or(Status::MissingScript)?;
+            n_bytes += commands.iter().map(|command| command.raw().len()).sum::<usize>();
+            if n_bytes > max_bytes {
+                return Err(DECLINED);
+            }
+            let body = unpack(form, commands).ok_or(DECLINED)?;
             let request =
                 self.request(KeyHash { database, ..thread.key_hash.get() }, body, databases);
             let request = request.with_catalog(|| thread.scripts.functions.catalog());

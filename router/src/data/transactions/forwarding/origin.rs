@@ -25,6 +25,8 @@ use crate::data::transactions::{Completion, Transactions};
 
 /// The most that the commands of a run may take, apart from scripts. A larger request stays here.
 pub(crate) const MAX_RUN_BYTES: usize = 256 << 10;
+/// The most that the scripts of a run may take, so that it fits into one message.
+const MAX_RUN_SCRIPT_BYTES: usize = 16 << 20;
 /// How many of a client's next requests decide where they go.
 const LOOKAHEAD: usize = 32;
 /// How long to wait for an answer before asking again.
@@ -118,6 +120,9 @@ impl Forward {
             }
             let run = pack(self.entries.iter().map(|entry| &entry.job));
             let run = if includes_scripts { run } else { Run { scripts: Vec::new(), ..run } };
+            if run.scripts.iter().map(Bytes::len).sum::<usize>() > MAX_RUN_SCRIPT_BYTES {
+                break;
+            }
             if let Status::Done(replies) = self.call(Action::Start(run), stamp).await? {
                 return Some(replies);
             }
