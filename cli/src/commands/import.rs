@@ -131,7 +131,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
                 Source::Server(url) => import::check_server(url, &options, &progress).await,
             }
         }))?;
-        return report_check(args, checked, started.elapsed());
+        return report_check(args, checked, &progress, started.elapsed());
     }
     let cluster = ClusterClient::from_options(&args.cluster)?.bulk();
     if source.is_some() && args.max_value_bytes.is_none() {
@@ -275,11 +275,21 @@ fn source_tls(args: &ImportArgs, source: Option<&Source<'_>>) -> Result<Vec<Clie
     }
 }
 
-fn report_check(args: &ImportArgs, checked: Checked, elapsed: Duration) -> Result<(), Failure> {
+fn report_check(
+    args: &ImportArgs,
+    checked: Checked,
+    progress: &Progress,
+    elapsed: Duration,
+) -> Result<(), Failure> {
     warn_of_evictions(checked.evicted);
     let (unsupported, listed) = (checked.unsupported, checked.listed.len() as u64);
-    let document = Timed { result: checked, warnings: Vec::new(), seconds: elapsed.as_secs_f64() };
+    let warnings = progress.reading().warnings;
+    let has_warnings = !warnings.is_empty();
+    let document = Timed { result: checked, warnings, seconds: elapsed.as_secs_f64() };
     Terminal::print_document(args.json, &document, |Timed { result, .. }| match unsupported {
+        0 if has_warnings => {
+            format!("the data fits ({}), but see the warnings\n", plural(result.keys, "key"))
+        }
         0 => format!("everything fits ({})\n", plural(result.keys, "key")),
         _ => result.listed.iter().map(|item| item.to_string() + "\n").collect(),
     });

@@ -60,6 +60,20 @@ fn files_and_payloads_of_redis_and_valkey_are_accepted() -> Result<()> {
 }
 
 #[test]
+fn a_file_of_a_newer_version_is_imported_with_a_warning() -> Result<()> {
+    scenario(async {
+        let cluster = target().await?;
+        let file = tempfile::NamedTempFile::new()?;
+        fs::write(&file, b"REDIS0099\0\x01a\x011\xff\0\0\0\0\0\0\0\0")?;
+        for command in [import(file.path()).arg("--check"), import(file.path()).url(&cluster)] {
+            let warnings = command.json().await?["warnings"].to_string();
+            ensure!(warnings.contains("RDB version 99"), "{warnings}");
+        }
+        cluster.client().await?.require("GET a", "1").await
+    })
+}
+
+#[test]
 fn a_bad_file_or_a_cluster_with_other_keys_is_refused_before_anything_is_written() -> Result<()> {
     scenario(async {
         let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
@@ -72,7 +86,7 @@ fn a_bad_file_or_a_cluster_with_other_keys_is_refused_before_anything_is_written
         for (bytes, expected) in [
             (&good[..good.len() - 3], "truncated"),
             (&flipped[..], "checksum mismatch"),
-            (&[b"REDIS0099", &good[9..]].concat()[..], "version 99 is not supported"),
+            (&b"REDIS0099\0\x01a\x011\x40\x01b"[..], "unknown RDB type 64"),
             (&b"key,value\na,1\n"[..], "not an RDB file"),
         ] {
             fs::write(&file, bytes)?;

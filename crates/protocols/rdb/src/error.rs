@@ -2,7 +2,6 @@
 
 use std::io;
 
-use crate::format::{MAX_REDIS_VERSION, VALKEY_VERSION};
 use crate::item::SkipReason;
 
 const COPY_AGAIN: &str = "copy the file again, or save a new one";
@@ -36,12 +35,9 @@ pub enum ErrorKind {
     /// A type or opcode that is unknown, so that its length is unknown too.
     #[error("unknown RDB type {0}; unless the file is corrupt, {USE_SERVER}")]
     UnknownType(u8),
-    /// The header has this unsupported version.
-    #[error(
-        "RDB version {0} is not supported, only Redis' up to {MAX_REDIS_VERSION} and Valkey's \
-         {VALKEY_VERSION}; {USE_SERVER}"
-    )]
-    Version(u16),
+    /// The file has hashes whose field names are stored apart from them.
+    #[error("the hash templates of Redis 8.10 cannot be read from a file; {USE_SERVER}")]
+    HashTemplates,
     /// The file is compressed with the named program.
     #[error("the file is compressed with {0}; decompress it first, with `{0} -d`")]
     Compressed(&'static str),

@@ -8,7 +8,7 @@ use crate::value::Value;
 /// More than the numbers and the length prefixes of a part.
 pub(crate) const MAX_PART_FRAMING_BYTES: usize = 1 << 20;
 
-/// The version of Redis 8.8.
+/// The version of Redis 8.8, the latest whose types are all known.
 pub(crate) const MAX_REDIS_VERSION: u16 = 14;
 /// The version of Valkey 9.0 and 9.1. Earlier releases write Redis' header.
 pub(crate) const VALKEY_VERSION: u16 = 80;
@@ -26,6 +26,8 @@ pub(crate) const STREAM: u8 = 19;
 /// The encoding of Redis 7.4 for a hash with field TTLs.
 pub(crate) const EXPIRING_HASH: u8 = 24;
 pub(crate) const VALKEY_EXPIRING_HASH: u8 = 22;
+/// The opcode of Redis 8.10 for a list of field names that hashes share, and the types of those.
+pub(crate) const HASH_TEMPLATES: [u8; 5] = [242, 29, 30, 31, 32];
 
 /// `KEY_METADATA` in Redis, but an unfinished slot import in Valkey.
 pub(crate) const KEY_METADATA: u8 = 243;

@@ -37,6 +37,8 @@ pub struct Reader<S> {
     limits: Limits,
     state: State,
     dialect: Dialect,
+    /// 0 until a header has been read.
+    version: u16,
     database: u32,
     collection: Option<Collection>,
 }
@@ -82,12 +84,23 @@ impl<S: Read> Reader<S> {
     }
 
     fn start(input: Input<S>, limits: Limits, state: State) -> Self {
-        Self { input, limits, state, dialect: Dialect::Redis, database: 0, collection: None }
+        let dialect = Dialect::Redis;
+        Self { input, limits, state, dialect, version: 0, database: 0, collection: None }
     }
 
     /// The number of bytes that have been decoded.
     pub fn position(&self) -> u64 {
         self.input.position()
+    }
+
+    /// The version in the header, once that has been read, if it is newer than any that ringkv
+    /// knows. Such a file is read up to its first unknown type or opcode, which is an error.
+    pub fn newer_version(&self) -> Option<u16> {
+        let latest = match self.dialect {
+            Dialect::Redis => MAX_REDIS_VERSION,
+            Dialect::Valkey => VALKEY_VERSION,
+        };
+        (self.version > latest).then_some(self.version)
     }
 
     fn next_item(&mut self) -> Result<Option<Item>, Error> {
@@ -101,6 +114,7 @@ impl<S: Read> Reader<S> {
             }
             let (dialect, version) = parsed.map_err(|kind| Error { offset: 0, kind })?;
             self.dialect = dialect;
+            self.version = version;
             self.state = State::File { has_checksum: version >= MIN_CHECKSUM_VERSION };
         }
         let mut attributes = Attributes::default();
@@ -160,6 +174,11 @@ impl<S: Read> Reader<S> {
                 let name = module_type_name(input.length()?);
                 skip::module_data(input)?;
                 return Ok(Some(self.skipped(&name, SkipReason::ModuleData)));
+            }
+            number
+                if self.dialect == Dialect::Redis && format::HASH_TEMPLATES.contains(&number) =>
+            {
+                return Err(input.error(ErrorKind::HashTemplates));
             }
             number => return self.key(number, &std::mem::take(attributes)),
         }
@@ -299,7 +318,7 @@ impl<S: Read> FusedIterator for Reader<S> {}
 
 /// Returns the dialect and version, or says what kind of file this is instead.
 fn parse_header(header: &[u8]) -> Result<(Dialect, u16), ErrorKind> {
-    let (dialect, digits, supported) = match header {
+    let (dialect, digits, oldest) = match header {
         [0x1f, 0x8b, ..] => return Err(ErrorKind::Compressed("gzip")),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => return Err(ErrorKind::Compressed("zstd")),
         [b'B', b'Z', b'h', ..] => return Err(ErrorKind::Compressed("bzip2")),
@@ -311,17 +330,15 @@ fn parse_header(header: &[u8]) -> Result<(Dialect, u16), ErrorKind> {
             return Err(ErrorKind::AppendOnly);
         }
         _ if header.len() < HEADER_BYTES => return Err(ErrorKind::Truncated),
-        [b'R', b'E', b'D', b'I', b'S', digits @ ..] => {
-            (Dialect::Redis, digits, 1..=MAX_REDIS_VERSION)
-        }
+        [b'R', b'E', b'D', b'I', b'S', digits @ ..] => (Dialect::Redis, digits, 1),
         [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..] => {
-            (Dialect::Valkey, digits, VALKEY_VERSION..=VALKEY_VERSION)
+            (Dialect::Valkey, digits, VALKEY_VERSION)
         }
         _ => return Err(ErrorKind::NotRdb),
     };
     let version = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-    let version = version.ok_or(ErrorKind::NotRdb)?;
-    supported.contains(&version).then_some((dialect, version)).ok_or(ErrorKind::Version(version))
+    let version = version.filter(|version: &u16| *version >= oldest).ok_or(ErrorKind::NotRdb)?;
+    Ok((dialect, version))
 }
 
 /// Converts a signed expiry, where -1 means none and any other negative time has passed.

@@ -254,6 +254,9 @@ impl Input {
         }
         send(batch)?;
         list.flush()?;
+        if let Some(version) = reader.newer_version() {
+            self.progress.warn(newer_version_warning(version));
+        }
         drop(reader);
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
@@ -296,6 +299,13 @@ impl Read for Metered<'_> {
 fn has_append_only_files(path: &Path) -> bool {
     let mut entries = path.read_dir().into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().as_encoded_bytes().ends_with(b".incr.aof"))
+}
+
+fn newer_version_warning(version: u16) -> String {
+    format!(
+        "the file has RDB version {version}, which is newer than those that ringkv knows, but it \
+         uses only known encodings"
+    )
 }
 
 fn file_error(path: &Path, cause: impl std::fmt::Display) -> Error {

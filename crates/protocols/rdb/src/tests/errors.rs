@@ -29,8 +29,12 @@ fn other_files_are_recognized() {
         (b"REDIS0009\xfa\x0caof-preamble\xc0\x01", "(AOF)"),
         (b"key,value\r\n", "not an RDB file"),
         (b"REDIS 7.0", "not an RDB file"),
-        (b"REDIS0015", "version 15 is not supported"),
-        (b"VALKEY081", "version 81 is not supported"),
+        (b"REDIS0000", "not an RDB file"),
+        (b"VALKEY079", "not an RDB file"),
+        (b"REDIS0015\xf2", "hash templates"),
+        (b"REDIS0015\x1e", "hash templates"),
+        (b"REDIS0016\xf1", "unknown RDB type 241"),
+        (b"VALKEY081\x1e", "unknown RDB type 30"),
         (b"VALKEY080\x18", "at byte 10: unknown RDB type 24"),
         (b"VALKEY080\xf3", "slot migration"),
     ] {
@@ -39,9 +43,24 @@ fn other_files_are_recognized() {
 }
 
 #[test]
+fn a_newer_version_is_no_error() {
+    for (header, newer) in [
+        (b"REDIS0014", None),
+        (b"REDIS0015", Some(15)),
+        (b"VALKEY080", None),
+        (b"VALKEY081", Some(81)),
+    ] {
+        let file = with_checksum(&[header, b"\0\x01k\x01v\xff"]);
+        let mut reader = Reader::from_bytes(file, Limits::default());
+        let items: Vec<_> = reader.by_ref().map(Result::unwrap).collect();
+        assert_eq!((items, reader.newer_version()), (vec![stored("k", string("v"))], newer));
+    }
+}
+
+#[test]
 fn corrupt_records_are_errors() {
     for (records, expected) in [
-        (&b"\x1d\x01k"[..], "unknown RDB type 29"),
+        (&b"\x40\x01k"[..], "unknown RDB type 64"),
         (b"\0\x82", "at byte 11: the RDB data is corrupt (invalid length)"),
         (b"\xfe\x81\0\0\0\x01\0\0\0\0", "invalid database number"),
         (b"\x04\x01k\x02\x011\x01v\xc0\x01\x01w", "duplicate element"),
