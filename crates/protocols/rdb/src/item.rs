@@ -75,7 +75,7 @@ impl fmt::Display for Skipped {
         let Self { database, key, reason } = self;
         match reason {
             SkipReason::ScriptTooLarge { .. } => write!(f, "{reason}"),
-            SkipReason::Function | SkipReason::ModuleData => {
+            SkipReason::Function | SkipReason::ModuleData | SkipReason::SearchIndexes => {
                 write!(f, "\"{}\": {reason}", key.escape_ascii())
             }
             _ => write!(f, "key \"{}\" in database {database}: {reason}", key.escape_ascii()),
@@ -125,9 +125,12 @@ pub enum SkipReason {
     /// A library of functions exceeds [`MAX_LIBRARY_BYTES`].
     #[error("the function library is over the limit of {} bytes", MAX_LIBRARY_BYTES)]
     Function,
-    /// Module data that belongs to no key, such as the definition of a search index.
+    /// Module data that belongs to no key.
     #[error("module data is not supported")]
     ModuleData,
+    /// The definitions of the search module's indexes. The indexed keys are not affected.
+    #[error("search indexes are not supported")]
+    SearchIndexes,
 }
 
 /// The largest keys and values that are decoded. Larger ones are skipped without being buffered.

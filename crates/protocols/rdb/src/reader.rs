@@ -172,8 +172,11 @@ impl<S: Read> Reader<S> {
             }
             format::MODULE_AUX => {
                 let name = module_type_name(input.length()?);
-                skip::module_data(input)?;
-                return Ok(Some(self.skipped(&name, SkipReason::ModuleData)));
+                let reason = match &name {
+                    b"ft_index0" => SkipReason::SearchIndexes,
+                    _ => SkipReason::ModuleData,
+                };
+                return Ok(skip::module_section(input)?.then(|| self.skipped(&name, reason)));
             }
             number
                 if self.dialect == Dialect::Redis && format::HASH_TEMPLATES.contains(&number) =>

@@ -49,15 +49,32 @@ pub(crate) fn array<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
 
 /// Skips what a module saved: tagged integers, floats, doubles and strings, up to an end tag.
 pub(crate) fn module_data<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
+    module_fields(input).map(drop)
+}
+
+/// Skips a module's section that belongs to no key, and returns whether it holds anything. Modules
+/// that have nothing to save write either no fields, or counts of zero.
+pub(crate) fn module_section<S: Read>(input: &mut Input<S>) -> Result<bool, Error> {
+    // Redis starts with an unsigned integer that says whether the section precedes the keys.
+    if input.length()? != 2 {
+        return Err(input.corrupt("invalid module data"));
+    }
+    input.skip_lengths(1)?;
+    module_fields(input)
+}
+
+/// Skips a module's fields, and returns whether any is other than the integer 0.
+fn module_fields<S: Read>(input: &mut Input<S>) -> Result<bool, Error> {
+    let mut has_data = false;
     loop {
-        match input.length()? {
-            0 => return Ok(()),
-            1 | 2 => input.skip_lengths(1)?,
-            3 => input.skip(4)?,
-            4 => input.skip(8)?,
-            5 => input.skip_string()?,
+        has_data |= match input.length()? {
+            0 => return Ok(has_data),
+            1 | 2 => input.length()? != 0,
+            3 => input.skip(4).map(|()| true)?,
+            4 => input.skip(8).map(|()| true)?,
+            5 => input.skip_string().map(|()| true)?,
             _ => return Err(input.corrupt("invalid module data")),
-        }
+        };
     }
 }
 

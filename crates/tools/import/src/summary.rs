@@ -95,7 +95,10 @@ pub(crate) const NO_SUCH_DATABASE: &str = "databases above 15 are not supported"
 pub(crate) const fn is_key(reason: &SkipReason) -> bool {
     !matches!(
         reason,
-        SkipReason::Function | SkipReason::ModuleData | SkipReason::ScriptTooLarge { .. }
+        SkipReason::Function
+            | SkipReason::ModuleData
+            | SkipReason::SearchIndexes
+            | SkipReason::ScriptTooLarge { .. }
     )
 }
 

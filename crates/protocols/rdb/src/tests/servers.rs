@@ -176,6 +176,21 @@ fn reads_records_that_the_fixtures_lack() {
     assert_eq!(read(&[REDIS_7, &[b'a'; 40]].concat()).unwrap(), read(REDIS_7).unwrap());
 }
 
+#[test]
+fn only_module_sections_that_hold_something_are_reported() {
+    let dictionaries = &b"\xf7\x81\xb1\xc7m\xca\x97\xb4\xd0\x01\x02\x01"[..];
+    let indexes = &b"\xf7\x81~\xdf\xe2\x9d\xd7\xb1\xd0\x17\x02\x01"[..];
+    for (start, fields, expected) in [
+        (dictionaries, &b""[..], None),
+        (indexes, b"\x02\0", None),
+        (indexes, b"\x02\x01\x02\0", Some(skipped("ft_index0", SkipReason::SearchIndexes))),
+        (dictionaries, b"\x02\0\x05\x01s", Some(skipped("scdtype00", SkipReason::ModuleData))),
+    ] {
+        let records = [start, fields, b"\0"].concat();
+        assert_eq!(read(&file(&records)).unwrap(), Vec::from_iter(expected));
+    }
+}
+
 /// Backups hold these bytes, and Redis 6.2 to 8.8 and Valkey 9.1 load them.
 #[test]
 fn the_written_format_is_stable() {
