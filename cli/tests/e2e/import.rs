@@ -1,5 +1,6 @@
 //! `ringkv import` against real servers: files, running servers, and a Redis Cluster.
 
+mod checks;
 mod collections;
 mod databases;
 mod field_ttls;

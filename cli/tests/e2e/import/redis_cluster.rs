@@ -62,6 +62,23 @@ async fn migrate(from: &mut Node, to: &Node, key: &str) -> Result<()> {
 }
 
 #[test]
+fn a_check_adds_up_the_commands_of_primaries_and_replicas() -> Result<()> {
+    scenario(Box::pin(async {
+        if !Flavor::Redis.is_installed() {
+            return Ok(());
+        }
+        let mut nodes = start_nodes().await?;
+        for node in &mut nodes {
+            run(&mut node.client, "LASTSAVE").await?;
+        }
+        await_reply(&mut nodes[0].client, "CLUSTER NODES", |it| it.contains("slave")).await?;
+        let checked = import_of(&nodes[0].server).arg("--check").json().await?;
+        assert_eq!(checked["missing_commands"]["lastsave"], nodes.len());
+        Ok(())
+    }))
+}
+
+#[test]
 fn a_cluster_is_followed_through_a_slot_migration_and_a_failover() -> Result<()> {
     scenario(Box::pin(async {
         if !Flavor::Redis.is_installed() {

@@ -36,6 +36,7 @@ mod streams;
 mod summary;
 mod unsupported;
 mod url;
+mod usage;
 mod verify;
 mod wire;
 

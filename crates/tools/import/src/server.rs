@@ -1,5 +1,7 @@
 //! Shell. Checks or imports a running server.
 
+use std::collections::BTreeMap;
+
 use bulk::{Cluster, Progress};
 use bytes::Bytes;
 
@@ -28,6 +30,7 @@ pub async fn check_server(
     let mut source = connect(url, options).await?;
     let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
+    let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
     progress.set_phase("checking", Some(status.n_keys()));
     for name in source.function_libraries().await?.oversized {
         list.report(Unsupported::function(name))?;
@@ -45,7 +48,21 @@ pub async fn check_server(
         }
     }
     source.refresh().await?;
-    Ok(Checked { evicted: source.n_evicted, ..list.into_checked(status.n_keys())? })
+    Ok(Checked {
+        evicted: source.n_evicted,
+        missing_commands,
+        ..list.into_checked(status.n_keys())?
+    })
+}
+
+/// Returns the calls of each command that the source has run, and that ringkv lacks.
+async fn warn_of_missing_commands(
+    source: &mut Source,
+    progress: &Progress,
+) -> Result<BTreeMap<String, u64>, Error> {
+    let usage = source.usage().await?;
+    usage.warnings().for_each(|warning| progress.warn(warning));
+    Ok(usage.missing)
 }
 
 async fn check_keys(
@@ -81,7 +98,8 @@ pub async fn import_server(
     options: &Options,
     progress: &Progress,
 ) -> Result<Summary, Error> {
-    let source = connect(url, options).await?;
+    let mut source = connect(url, options).await?;
+    warn_of_missing_commands(&mut source, progress).await?;
     let has_keys = |database| source.status.sum(|info| info.keys.get(&database).copied()) > 0;
     options.warn_of_empty_databases(has_keys, progress);
     let kind = Kind::Server { overwrite: options.overwrite };

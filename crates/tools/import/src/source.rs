@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
 use crate::libraries::Libraries;
 use crate::status::{self, Info, Route, Server, Status};
+use crate::usage::Usage;
 use crate::wire::Reply;
 
 const MAX_REDIRECTIONS: usize = 5;
 /// The longest chain of replicas between a followed server and its primary.
 const MAX_REPLICA_CHAIN: usize = 8;
+/// How many servers are asked for their statistics at once.
+const MAX_CONCURRENT_SERVERS: usize = 16;
 /// The COUNT of a SCAN, and the number of changed keys that are copied together.
 pub(crate) const BATCH_KEYS: usize = 1_000;
 
@@ -141,6 +145,27 @@ impl Source {
         Ok(libraries)
     }
 
+    /// Asks every server which commands it has run, including the replicas of a cluster. Each gets
+    /// a connection of its own, so that a failure does not affect the import.
+    pub(crate) async fn usage(&mut self) -> Result<Usage, Error> {
+        let mut addresses = self.addresses();
+        if self.is_cluster {
+            let contact = self.contact.clone();
+            addresses.extend(status::replicas(&self.cluster_nodes(&contact).await?, &contact));
+        }
+        let settings = &self.settings;
+        let requests = stream::iter(addresses).map(|address| async move {
+            let reply = command_statistics(&address, settings).await.ok();
+            (address, reply)
+        });
+        let mut replies = requests.buffered(MAX_CONCURRENT_SERVERS);
+        let mut usage = Usage::default();
+        while let Some((address, reply)) = replies.next().await {
+            usage.add(address, reply.as_ref());
+        }
+        Ok(usage)
+    }
+
     /// Returns one page of a server's keys, and the cursor of the next page if there is one.
     pub(crate) async fn scan(
         &mut self,
@@ -220,4 +245,8 @@ impl Source {
             Entry::Vacant(entry) => entry.insert(Connection::open(address, &self.settings).await?),
         })
     }
+}
+
+async fn command_statistics(address: &str, settings: &Settings) -> Result<Reply, Error> {
+    Connection::open(address, settings).await?.call(command!["INFO", "commandstats"]).await
 }

@@ -172,6 +172,18 @@ pub(crate) fn primaries(nodes: &str, asked: &str) -> Vec<Server> {
     primaries
 }
 
+/// The addresses of the working replicas in the CLUSTER NODES reply of the server at `asked`.
+pub(crate) fn replicas(nodes: &str, asked: &str) -> Vec<String> {
+    let replica = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [_, endpoint, flags, ..] = &words[..] else { return None };
+        let has = |wanted: &[&str]| flags.split(',').any(|flag| wanted.contains(&flag));
+        let is_working = has(&["slave"]) && !has(&["fail", "noaddr"]);
+        resolve(endpoint.split('@').next()?, asked).filter(|_| is_working)
+    };
+    nodes.lines().filter_map(replica).collect()
+}
+
 /// Whether the server that sent this CLUSTER NODES reply is in the middle of a slot migration.
 pub(crate) fn is_migrating(nodes: &str) -> bool {
     nodes.contains("->-") || nodes.contains("-<-")

@@ -1,5 +1,6 @@
 //! Pure. The results of an import or a check.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
@@ -64,6 +65,9 @@ pub struct Checked {
     pub unsupported: u64,
     /// The first thousand of them.
     pub listed: Vec<Unsupported>,
+    /// The calls of each command that a server has run and ringkv lacks, by a name such as `swapdb`
+    /// or `memory|stats`.
+    pub missing_commands: BTreeMap<String, u64>,
 }
 
 /// Something in the source that ringkv cannot store. In JSON, a name that is not UTF-8 appears as

@@ -77,7 +77,7 @@ impl SkipList {
 
     pub(crate) fn into_checked(mut self, keys: u64) -> Result<Checked, Error> {
         self.flush()?;
-        Ok(Checked { keys, evicted: 0, unsupported: self.count, listed: self.listed })
+        Ok(Checked { keys, unsupported: self.count, listed: self.listed, ..Checked::default() })
     }
 
     fn write(

@@ -50,7 +50,7 @@ pub(super) fn subcommand_error(id: Id, command: &Command) -> Cow<'static, str> {
 }
 
 /// The names of a command's subcommands, in lower case and in alphabetical order.
-pub(super) fn subcommands(spec: &CommandSpec) -> Vec<&'static str> {
+pub fn subcommands(spec: &CommandSpec) -> Vec<&'static str> {
     let mut names = [spec.open_subcommands(), spec.restricted_subcommands()].concat();
     names.extend(listed(spec.id).unwrap_or_default().split_whitespace());
     names.sort_unstable();
