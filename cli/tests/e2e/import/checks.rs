@@ -3,9 +3,10 @@
 use anyhow::{Result, ensure};
 use e2e::redis_server::{Flavor, RedisServer};
 use e2e::scenario;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{import_of, run, target};
+use super::files::{import, save};
+use super::{import_of, require_failure, run, target};
 
 #[test]
 fn missing_commands_cause_warnings_but_no_failure() -> Result<()> {
@@ -28,6 +29,34 @@ fn missing_commands_cause_warnings_but_no_failure() -> Result<()> {
         ensure!(output.stdout.starts_with(b"the data fits"), "{output:?}");
         run(&mut source, "CONFIG RESETSTAT").await?;
         ensure!(check.output().await?.stdout.starts_with(b"everything fits"));
+        Ok(())
+    })
+}
+
+#[test]
+fn a_library_that_does_not_load_is_listed_and_can_be_skipped() -> Result<()> {
+    scenario(async {
+        let Some(server) = RedisServer::start(Flavor::Redis, &[]).await? else { return Ok(()) };
+        let cluster = target().await?;
+        let mut source = server.client().await?;
+        // The library loads only in a version of Redis that ringkv does not report.
+        let code = b"#!lua name=picky\nlocal version = redis.REDIS_VERSION_NUM \
+            if version < 0x070400 or version >= 0x080000 then \
+            redis.register_function('f', function() end) end";
+        assert_eq!(source.call(&[b"FUNCTION", b"LOAD", code]).await?.text(), "picky");
+        for import in [import(&save(&server).await?), import_of(&server)] {
+            let output = import.clone().args(["--check", "--json"]).output().await?;
+            ensure!(output.status.code() == Some(1), "{output:?}");
+            assert_eq!(
+                serde_json::from_slice::<Value>(&output.stdout)?["listed"][0]["key"],
+                "picky"
+            );
+            let import = import.url(&cluster);
+            require_failure(&import, "does not load").await?;
+            let skipping = import.arg("--skip-unsupported").arg(server.directory().join("skipped"));
+            assert_eq!(skipping.json().await?["skipped"], 1);
+            run(&mut cluster.client().await?, "FLUSHALL").await?;
+        }
         Ok(())
     })
 }

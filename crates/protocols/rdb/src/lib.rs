@@ -28,7 +28,7 @@ mod writer;
 pub use error::{Error, ErrorKind};
 pub use format::Dialect;
 pub use item::{Entry, Item, Limits, Part, SkipReason, Skipped};
-pub use reader::Reader;
+pub use reader::{Reader, library_name};
 pub use split::{MAX_PART_ELEMENTS, Splitter};
 pub use value::{HashField, MAX_FIELD_EXPIRY_MS, StreamId, StreamItem, Value};
 pub use writer::{Fragment, Writer};

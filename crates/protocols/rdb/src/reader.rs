@@ -350,7 +350,7 @@ fn expiry(unix_ms: i64) -> Option<u64> {
 }
 
 /// Returns the name in a function library's first line, `#!lua name=NAME`.
-fn library_name(code: &[u8]) -> &[u8] {
+pub fn library_name(code: &[u8]) -> &[u8] {
     let mut words = code.split(u8::is_ascii_whitespace);
     words.find_map(|word| word.strip_prefix(b"name=")).unwrap_or_default()
 }

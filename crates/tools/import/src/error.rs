@@ -100,6 +100,9 @@ pub enum Error {
          --skip-unsupported FILE"
     )]
     Unsupported(Unsupported),
+    /// The thread that loads the source's function libraries has failed.
+    #[error("cannot check the source's function libraries: {0}; run this command again")]
+    Compilation(shell::blocking::Interrupted),
     /// The skip file cannot be written.
     #[error("cannot write {}: {cause}; give --skip-unsupported another path", path.display())]
     SkipFile {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bulk::{Cluster, DatabaseMap, HashExpiries, Libraries, OnConflict, Progress, Write, Written};
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rdb::{Item, Limits, Part, Reader};
 use shell::rng::{OsRng, Rng as _};
@@ -16,6 +17,7 @@ use crate::claim::Claim;
 use crate::contents::{Comparison, Contents};
 use crate::discovery;
 use crate::error::Error;
+use crate::libraries::refusal;
 use crate::options::Options;
 use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
 use crate::unsupported::SkipList;
@@ -240,7 +242,7 @@ impl Input {
                     list.report(Unsupported { database, key: entry.key, reason })?;
                 }
                 Item::Script(script) => batch.push(Write::Script(script)),
-                Item::Library(source) => libraries.add(&source)?,
+                Item::Library(source) => add_library(&source, &mut libraries, &mut list)?,
                 Item::Skipped(skipped) => {
                     let item = Unsupported::from(skipped);
                     keys += u64::from(item.database.is_some());
@@ -254,9 +256,7 @@ impl Input {
         }
         send(batch)?;
         list.flush()?;
-        if let Some(version) = reader.newer_version() {
-            self.progress.warn(newer_version_warning(version));
-        }
+        warn_if_newer(&reader, &self.progress);
         drop(reader);
         io::copy(&mut metered, &mut io::sink()).map_err(failed)?;
         let (length, crc) = (self.length, metered.crc.finalize());
@@ -301,11 +301,24 @@ fn has_append_only_files(path: &Path) -> bool {
     entries.any(|entry| entry.file_name().as_encoded_bytes().ends_with(b".incr.aof"))
 }
 
-fn newer_version_warning(version: u16) -> String {
-    format!(
-        "the file has RDB version {version}, which is newer than those that ringkv knows, but it \
-         uses only known encodings"
-    )
+fn add_library(
+    source: &Bytes,
+    libraries: &mut Libraries,
+    list: &mut SkipList,
+) -> Result<(), Error> {
+    match refusal(source) {
+        Some(item) => list.report(item),
+        None => Ok(libraries.add(source)?),
+    }
+}
+
+fn warn_if_newer(reader: &Reader<impl Read>, progress: &Progress) {
+    if let Some(version) = reader.newer_version() {
+        progress.warn(format!(
+            "the file has RDB version {version}, which is newer than those that ringkv knows, but \
+             it uses only known encodings"
+        ));
+    }
 }
 
 fn file_error(path: &Path, cause: impl std::fmt::Display) -> Error {

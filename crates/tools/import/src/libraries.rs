@@ -1,4 +1,4 @@
-//! Shell. Copies the function libraries of a running server.
+//! Shell. Checks function libraries, and copies those of a running server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,15 +8,31 @@ use rdb::functions::MAX_LIBRARY_BYTES;
 use resp::Command;
 
 use crate::error::Error;
+use crate::summary::Unsupported;
 use crate::wire::Reply;
+
+/// How much of Lua's error is shown. A library can raise an error of any length.
+const MAX_ERROR_CHARS: usize = 256;
+
+/// Loads a library as a router would, which can take seconds. Returns any failure.
+pub(crate) fn refusal(source: &Bytes) -> Option<Unsupported> {
+    let error = scripting::load_libraries(vec![source.clone()], || 0).err()?;
+    let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
+    let error = error.replace(char::is_control, " ");
+    Some(Unsupported {
+        database: None,
+        key: Bytes::copy_from_slice(rdb::library_name(source)),
+        reason: format!("the function library does not load ({error})"),
+    })
+}
 
 /// The libraries of a source.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
     /// The code of those that fit, by name.
     sources: BTreeMap<Bytes, Bytes>,
-    /// The names of the others.
-    pub(crate) oversized: Vec<Bytes>,
+    /// The others.
+    pub(crate) unsupported: Vec<Unsupported>,
 }
 
 impl Libraries {
@@ -36,10 +52,23 @@ impl Libraries {
             let name = field("library_name").unwrap_or_default();
             match field("library_code").filter(|code| code.len() <= MAX_LIBRARY_BYTES) {
                 Some(code) => drop(self.sources.insert(name, code)),
-                None => self.oversized.push(name),
+                None => self.unsupported.push(Unsupported::function(name)),
             }
         }
         Ok(())
+    }
+
+    /// Moves the libraries that do not load to the unsupported ones.
+    pub(crate) async fn compile(mut self) -> Result<Self, Error> {
+        let compile = move || {
+            self.sources.retain(|_, source| {
+                let Some(item) = refusal(source) else { return true };
+                self.unsupported.push(item);
+                false
+            });
+            self
+        };
+        shell::blocking::run(compile).await.map_err(Error::Compilation)
     }
 }
 
@@ -91,6 +120,16 @@ impl CopiedLibraries {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_error_of_a_library_is_one_short_line() {
+        let valid = "#!lua name=l\nredis.register_function('f', function() end)";
+        assert_eq!(refusal(&valid.into()), None);
+        let field = "\\n".repeat(10 * MAX_ERROR_CHARS);
+        let item = refusal(&format!("{valid} x = redis['{field}'].y").into()).unwrap();
+        assert_eq!(item.key, "l");
+        assert!(item.reason.len() < 2 * MAX_ERROR_CHARS && !item.reason.contains('\n'), "{item}");
+    }
 
     #[test]
     fn a_server_that_cannot_list_functions_has_none_unless_permission_is_missing() {

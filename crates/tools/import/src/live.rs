@@ -23,7 +23,7 @@ use crate::scans::{Scan, Scans};
 use crate::source::{BATCH_KEYS, Source};
 use crate::stream::Positions;
 use crate::streams::Streams;
-use crate::summary::{Summary, Unsupported};
+use crate::summary::Summary;
 use crate::unsupported::SkipList;
 use crate::verify::Verifier;
 
@@ -136,6 +136,9 @@ impl<'a> Importer<'a> {
 
     async fn copy_libraries(&mut self) -> Result<(), Error> {
         let libraries = self.copier.source.function_libraries().await?;
+        for item in &libraries.unsupported {
+            self.copier.skip_list.report(item.clone())?;
+        }
         let policy = self.options.library_policy();
         self.claim.beat().await?;
         self.libraries.update(libraries, self.claim.cluster, policy, self.progress).await
@@ -197,8 +200,8 @@ impl<'a> Importer<'a> {
             self.streams.open(&copier.source, &Positions::new()).await?;
         }
         if self.rescans.contains(&None) {
-            for name in copier.source.function_libraries().await?.oversized {
-                copier.skip_list.report(Unsupported::function(name))?;
+            for item in copier.source.function_libraries().await?.unsupported {
+                copier.skip_list.report(item)?;
             }
         }
         if !self.rescans.is_empty() {

@@ -32,8 +32,8 @@ pub async fn check_server(
     let (mut list, status) = (list.unwrap_or_default(), source.status.clone());
     let missing_commands = warn_of_missing_commands(&mut source, progress).await?;
     progress.set_phase("checking", Some(status.n_keys()));
-    for name in source.function_libraries().await?.oversized {
-        list.report(Unsupported::function(name))?;
+    for item in source.function_libraries().await?.unsupported {
+        list.report(item)?;
     }
     for server in &status.servers {
         for &database in server.info.keys.keys() {

@@ -142,7 +142,7 @@ impl Source {
             let list = command!["FUNCTION", "LIST", "WITHCODE"];
             libraries.add(&self.server(&address).await?.call(list).await?)?;
         }
-        Ok(libraries)
+        libraries.compile().await
     }
 
     /// Asks every server which commands it has run, including the replicas of a cluster. Each gets
