@@ -97,6 +97,26 @@ fn bullmq_removes_large_backlogs_in_a_colocated_database() -> anyhow::Result<()>
 }
 
 #[test]
+fn bulk_jobs_of_bull_and_bullmq() -> anyhow::Result<()> {
+    node_test("bulk.test.mjs")
+}
+
+#[test]
+fn bulk_jobs_of_rq_celery_and_dramatiq() -> anyhow::Result<()> {
+    run(PYTHON, &format!("{PYTEST} --timeout 600 test_bulk.py"))
+}
+
+#[test]
+fn bulk_jobs_of_sidekiq() -> anyhow::Result<()> {
+    run(DEBIAN, "/usr/bin/timeout 120 ruby sidekiq_bulk_test.rb")
+}
+
+#[test]
+fn json_in_crawlee() -> anyhow::Result<()> {
+    pytest("test_crawlee.py")
+}
+
+#[test]
 fn socket_io() -> anyhow::Result<()> {
     node_test("socket_io.test.mjs")
 }

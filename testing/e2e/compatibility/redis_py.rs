@@ -27,6 +27,7 @@ const TIMING_SENSITIVE: [&str; 2] = [
     "tests/test_commands.py::TestRedisCommands::test_interrupted_command",
     "tests/test_commands.py::TestRedisCommands::test_latency_",
 ];
+const JSON_MERGE: &str = "tests/test_json.py::test_json_merge";
 /// Timeout of each test.
 const TEST_SECONDS: &str = "30";
 /// Environment variable for the directory with redis-py's sources and virtual environment.
@@ -44,15 +45,37 @@ fn redis_py_in_a_colocated_database() -> anyhow::Result<()> {
     Target::Colocated.run(async |address| suite(&directory, Target::Colocated, address))
 }
 
+#[test]
+fn json_in_redis_py() -> anyhow::Result<()> {
+    let Some(directory) = directory_or_skip(DIRECTORY) else { return Ok(()) };
+    Target::Sharded.run(async |address| {
+        ["--protocol=2", "--protocol=3"].into_iter().try_for_each(|protocol| {
+            let results = pytest(&directory, address, &[protocol, "tests/test_json.py"])?;
+            // The suite skips this test unless INFO lists the module with version 2.6 or later.
+            ensure!(results.contains_key(JSON_MERGE), "{JSON_MERGE} did not run");
+            let list = include_str!("redis_py_json_failures.txt");
+            let path = "testing/e2e/compatibility/redis_py_json_failures.txt";
+            check(path, list, Target::Sharded, &results).context(protocol)
+        })
+    })
+}
+
 fn suite(directory: &Path, target: Target, address: &str) -> anyhow::Result<()> {
+    let results = pytest(directory, address, &[&["-m", MARKS][..], &FILES[..]].concat())?;
+    let list = include_str!("redis_py_failures.txt");
+    check("testing/e2e/compatibility/redis_py_failures.txt", list, target, &results)
+}
+
+fn pytest(directory: &Path, address: &str, arguments: &[&str]) -> anyhow::Result<Results> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility");
     let report = tempfile::NamedTempFile::new()?;
     let output = Command::new(directory.join("venv/bin/python"))
         .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "redis_py_report"])
-        .args(["--tb=line", "--timeout", TEST_SECONDS, "-m", MARKS])
+        .args(["--tb=line", "--timeout", TEST_SECONDS])
         .args(TIMING_SENSITIVE.map(|prefix| format!("--deselect={prefix}")))
         .arg(format!("--redis-url=redis://{address}/0"))
-        .args(FILES)
+        .arg(format!("--redis-mod-url=redis://{address}/0"))
+        .args(arguments)
         .env("PYTHONPATH", here)
         .env("RINGKV_REPORT", report.path())
         .current_dir(directory.join("sources"))
@@ -61,8 +84,7 @@ fn suite(directory: &Path, target: Target, address: &str) -> anyhow::Result<()> 
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let results = read(&fs::read_to_string(report.path())?);
     ensure!(!results.is_empty(), "no test ran:\n{text}");
-    let list = include_str!("redis_py_failures.txt");
-    check("testing/e2e/compatibility/redis_py_failures.txt", list, target, &results)
+    Ok(results)
 }
 
 /// Parses lines of the form `outcome name`, ignoring tests that the suite skipped.
