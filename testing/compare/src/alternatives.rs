@@ -14,6 +14,7 @@ pub(crate) mod etcd;
 mod eviction;
 mod features;
 pub(crate) mod headline;
+mod json;
 mod large;
 mod larger_than_memory;
 mod measurement;
@@ -86,6 +87,9 @@ pub(crate) enum Comparison {
     /// Lists, sets, sorted sets and hashes of 100 and of --keys elements: one shard of ringkv
     /// against Kvrocks, how soon each wakes a blocked client, and how long huge commands stall it
     Collections(collections::CollectionsBenchmark),
+    /// JSON documents of 2 KB: the CPU time of one shard of ringkv against that of Kvrocks, and
+    /// ringkv's peak memory for the largest document
+    Json(json::JsonBenchmark),
     /// Data that fits in memory: one shard of ringkv against Kvrocks and Valkey, and the disk space
     /// that JSON takes
     Cached(cached::CachedBenchmark),
@@ -174,6 +178,7 @@ fn install_programs(comparison: &Comparison, options: &GlobalOptions) -> anyhow:
     packages::ensure_installed(&required, options.install)?;
     let needs_kvrocks = match comparison {
         Comparison::Collections(_)
+        | Comparison::Json(_)
         | Comparison::Cached(_)
         | Comparison::Disk(_)
         | Comparison::Compressed(_) => true,
@@ -225,6 +230,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         ) => 100_000,
         (None, Comparison::Backup(backup)) => backup.keys(),
         (None, Comparison::Cached(_)) => 1_500_000,
+        (None, Comparison::Json(_)) => 50_000,
         (None, _) => 1_000_000,
     };
     let setup = Setup { program: &program, directory: directory.path(), keys };
@@ -242,6 +248,7 @@ pub(crate) fn run(comparison: &Comparison, options: &GlobalOptions) -> anyhow::R
         Comparison::Recovery(recovery) => recovery.run(&setup, &mut report),
         Comparison::Tls(tls) => tls.run(&setup, &mut report),
         Comparison::Collections(collections) => collections.run(&setup, &mut report),
+        Comparison::Json(json) => json.run(&setup, &mut report),
         Comparison::Cached(cached) => cached.run(&setup, &mut report),
         Comparison::Eviction(eviction) => eviction.run(&setup, &mut report),
         Comparison::Features(features) => features.run(&setup, &mut report),
