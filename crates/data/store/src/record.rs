@@ -12,7 +12,7 @@ use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
-use resp::redis::DATABASES;
+use resp::redis::{DATABASES, DataType};
 use ring::{KeyHash, Point, RingRange, database_of};
 
 use super::TRANSACTION_DATABASE;
@@ -236,21 +236,27 @@ impl Kind {
     /// Whether the value is the head of a tree, which may have pages in other records.
     #[must_use]
     pub const fn is_tree(self) -> bool {
-        !matches!(self, Self::String | Self::Hash | Self::Json)
+        self.data_type().is_collection() && !matches!(self, Self::Hash)
+    }
+
+    /// The type that clients see.
+    #[must_use]
+    pub const fn data_type(self) -> DataType {
+        match self {
+            Self::String => DataType::String,
+            Self::Hash | Self::LargeHash | Self::ExpiringHash => DataType::Hash,
+            Self::List => DataType::List,
+            Self::Set => DataType::Set,
+            Self::SortedSet => DataType::SortedSet,
+            Self::Stream => DataType::Stream,
+            Self::Json => DataType::Json,
+        }
     }
 
     /// Returns the name that the TYPE command reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Hash | Self::LargeHash | Self::ExpiringHash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Stream => "stream",
-            Self::Json => "ReJSON-RL",
-        }
+        self.data_type().name()
     }
 }
 

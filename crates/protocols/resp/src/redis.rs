@@ -5,6 +5,7 @@ mod arguments;
 mod blocking;
 mod connection;
 mod cursor;
+mod data_type;
 mod discovery;
 mod double;
 mod errors;
@@ -41,6 +42,7 @@ pub use connection::{
     ConnectionStatus, DATABASES, NO_PASSWORD, Session, limits_before_auth, parse_database,
 };
 pub use cursor::{cursor_at, first_point_with_cursor_of, last_point_with_cursor_of, parse_cursor};
+pub use data_type::DataType;
 pub use discovery::{
     Announcement, Discovery, DiscoveryConfig, DiscoveryMode, Endpoint, InvalidEndpoint,
     check_not_sentinel_event, key_slot,

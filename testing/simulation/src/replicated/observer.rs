@@ -342,7 +342,7 @@ impl Replica {
                 Kind::Set => Situation::PagedSet,
                 Kind::SortedSet => Situation::PagedSortedSet,
                 Kind::Stream => Situation::PagedStream,
-                Kind::String | Kind::Hash => continue,
+                Kind::String | Kind::Hash | Kind::Json => continue,
             });
         }
         Ok(())

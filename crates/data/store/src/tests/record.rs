@@ -56,10 +56,18 @@ fn truncated_or_malformed_records_are_rejected() {
         Record::decode(bytes.into())
     };
     assert_eq!(with(0, 2), Err(RecordError::Format(2)));
-    assert_eq!(with(1, 32), Err(RecordError::Flags(32)), "an unknown kind");
+    assert_eq!(with(1, 36), Err(RecordError::Flags(36)), "an unknown kind");
     assert_eq!(with(1, 5), Err(RecordError::Flags(5)), "a tombstone of a hash");
     assert_eq!(with(1, 3), Err(RecordError::Flags(3)));
     assert_eq!(with(1, 1), Err(RecordError::Flags(1)), "a tombstone with a value");
+}
+
+#[test]
+fn every_kind_has_its_number_and_a_listed_type() {
+    for (number, kind) in Kind::ALL.into_iter().enumerate() {
+        assert_eq!(kind as usize, number);
+        assert_eq!(resp::redis::DataType::parse(kind.name().as_bytes()), Some(kind.data_type()));
+    }
 }
 
 proptest! {

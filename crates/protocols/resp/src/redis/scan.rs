@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{Command, is_keyword};
 
-use super::{Glob, NOT_AN_INTEGER, SYNTAX_ERROR, parse_integer};
+use super::{DataType, Glob, NOT_AN_INTEGER, SYNTAX_ERROR, parse_integer};
 
 /// The number of keys that SCAN examines without a COUNT option.
 const DEFAULT_COUNT: usize = 10;
@@ -18,8 +18,7 @@ pub struct ScanOptions {
     pub kind: Option<&'static str>,
 }
 
-/// The supported value types. Any other name maps to [`NO_TYPE`], which matches no key.
-const TYPES: [&str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
+/// Stands for the name of an unknown type, and matches no key.
 const NO_TYPE: &str = "other";
 
 impl ScanOptions {
@@ -53,8 +52,7 @@ impl ScanOptions {
             if is_keyword(word, "MATCH") {
                 options.pattern = (value != b"*").then(|| Glob::new(value));
             } else if is_keyword(word, "TYPE") {
-                let known = TYPES.into_iter().find(|name| is_keyword(value, name));
-                options.kind = Some(known.unwrap_or(NO_TYPE));
+                options.kind = Some(DataType::parse(value).map_or(NO_TYPE, DataType::name));
             } else if is_keyword(word, "COUNT") {
                 count = parse_count(value)?;
             } else {
