@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use crc::{CRC_64_REDIS, Crc};
-use rdb::{Fragment, Item, Limits, Reader, Value};
+use rdb::{Fragment, Item, Limits, Reader};
 
 /// Small enough for short inputs to exceed.
 const LIMITS: Limits = Limits { key_bytes: 16, string_bytes: 200, part_bytes: 100 };
@@ -22,8 +22,8 @@ pub(crate) fn file(input: &[u8]) {
         match item {
             Item::Entry(entry) => {
                 assert!(entry.key.len() <= LIMITS.key_bytes);
-                let is_string = matches!(entry.value, Value::String(_));
-                let limit = if is_string { LIMITS.string_bytes } else { LIMITS.part_bytes };
+                let has_parts = entry.value.data_type().is_collection();
+                let limit = if has_parts { LIMITS.part_bytes } else { LIMITS.string_bytes };
                 assert!(entry.value.n_bytes() <= limit);
                 fragment.put_entry(entry).expect("a decoded stream is in order");
             }

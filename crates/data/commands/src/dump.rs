@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rdb::payload::{self, Encoder};
 use rdb::{ErrorKind, SkipReason};
 use resp::is_keyword;
+use ring::Feature;
 
 pub(super) use self::load::load;
 pub use self::read::Elements;
@@ -31,7 +32,13 @@ pub(super) fn dump(ctx: &mut Context<'_>) -> CommandResult {
     let value = match entry.kind {
         Kind::String => rdb::Value::String(entry.value),
         Kind::Hash => rdb::Value::Hash(hash::decode(&entry.value).ok_or(hash::DAMAGED)?),
-        _ => {
+        Kind::Json => rdb::Value::Json(entry.value),
+        Kind::LargeHash
+        | Kind::ExpiringHash
+        | Kind::List
+        | Kind::Set
+        | Kind::SortedSet
+        | Kind::Stream => {
             let dumped = dump_tree(ctx, &entry);
             if dumped.is_err() && ctx.keyspace.is_listing_reads() {
                 let collection = Collection::of(ctx.key, &entry)?;
@@ -115,6 +122,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
         n_bytes <= hash::MAX_BYTES && !hash::should_be_collection(ctx, value.n_elements(), n_bytes);
     match value {
         rdb::Value::String(bytes) => ctx.put_unless_expired(bytes, expiry_ms),
+        rdb::Value::Json(text) => store_document(ctx, &text, expiry_ms)?,
         rdb::Value::Hash(fields) if is_small && remainder.is_none() => {
             let value = Value { kind: Kind::Hash, bytes: hash::encode(&fields) };
             ctx.put_unless_expired(value, expiry_ms);
@@ -127,6 +135,23 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> CommandResult {
     Ok(Reply::Ok)
 }
 
+/// Validates and normalizes a JSON document, and saves it at the command's key.
+fn store_document(
+    ctx: &mut Context<'_>,
+    text: &[u8],
+    expiry_ms: Option<u64>,
+) -> Result<(), CommandError> {
+    let allowed = ctx.keyspace.cluster_version().require(Feature::Documents);
+    allowed.map_err(|why| CommandError::limit(format!("ERR JSON documents are {why}")))?;
+    let text = json::normalize(text).map_err(|error| format!("{BAD_DATA}: {error}"))?;
+    // A number can become longer.
+    if text.len() > ctx.max_value_bytes {
+        return Err(ctx.too_long(text.len()));
+    }
+    ctx.put_unless_expired(Value { kind: Kind::Json, bytes: text.into() }, expiry_ms);
+    Ok(())
+}
+
 fn limits(ctx: &Context<'_>) -> rdb::Limits {
     rdb::Limits { string_bytes: ctx.max_value_bytes, ..rdb::Limits::default() }
 }
@@ -137,6 +162,7 @@ fn rejected(kind: &ErrorKind) -> CommandError {
         ErrorKind::Checksum => return BAD_CHECKSUM.into(),
         ErrorKind::Unsupported(
             reason @ (SkipReason::StringTooLarge { .. }
+            | SkipReason::DocumentTooLarge { .. }
             | SkipReason::ElementTooLarge { .. }
             | SkipReason::CollectionTooLarge { .. }),
         ) => format!("{reason}; {RAISE_VALUE_LIMIT}"),

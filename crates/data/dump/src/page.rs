@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use commands::{CommandError, Elements};
-use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part};
+use rdb::{Entry, Fragment, MAX_PART_ELEMENTS, Part, Value};
 use resp::redis::{Catalog, DATABASES, SCRIPT_DATABASE};
 use ring::{PageRange, Point, RingRange};
 use router_protocol::{FUNCTIONS_KEY, MARKER_DATABASE};
@@ -32,7 +32,7 @@ pub enum PageError {
     /// The snapshot has been revoked, or a record is corrupt or unreadable.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The page has a tree, but the query has no offset.
+    /// The page has a tree or a document, but the query has no offset.
     #[error("the reader does not know collections")]
     ReaderTooOld,
 }
@@ -82,6 +82,9 @@ pub fn read_page(
                     return Ok(page.finish(point));
                 }
                 continue;
+            }
+            ..DATABASES if kind == Kind::Json && query.offset.is_none() => {
+                return Err(PageError::ReaderTooOld);
             }
             _ if page.offset < n_skipped => {}
             ..DATABASES => page.put_record(&record)?,
@@ -159,12 +162,25 @@ impl Page<'_> {
 
     fn put_record(&mut self, record: &Live) -> Result<(), StoreError> {
         let Live { ref key, database, expiry_ms, kind, ref value } = *record;
-        if kind == Kind::Hash {
-            let (n_fields, fields) =
-                commands::hash_fields(value).ok_or_else(|| corrupt(key, "the hash is invalid"))?;
-            self.fragment.put_hash(database, key.key(), expiry_ms, n_fields, fields);
-        } else {
-            self.fragment.put_string(database, key.key(), expiry_ms, value);
+        match kind {
+            Kind::String => self.fragment.put_string(database, key.key(), expiry_ms, value),
+            Kind::Hash => {
+                let (n_fields, fields) = commands::hash_fields(value)
+                    .ok_or_else(|| corrupt(key, "the hash is invalid"))?;
+                self.fragment.put_hash(database, key.key(), expiry_ms, n_fields, fields);
+            }
+            Kind::Json => {
+                let name = Bytes::copy_from_slice(key.key());
+                let entry =
+                    Entry { database, key: name, expiry_ms, value: Value::Json(value.clone()) };
+                self.fragment.put_entry(&entry).map_err(|it| corrupt(key, &it.to_string()))?;
+            }
+            Kind::LargeHash
+            | Kind::ExpiringHash
+            | Kind::List
+            | Kind::Set
+            | Kind::SortedSet
+            | Kind::Stream => return Err(corrupt(key, "a tree is not a single record")),
         }
         self.n_keys += 1;
         Ok(())

@@ -70,7 +70,7 @@ impl Decoder {
             Value::Hash(fields) => fields.push((self.string(input)?, self.string(input)?)),
             Value::ExpiringHash(fields) => fields.push(self.field(input)?),
             Value::Stream(items) => items.push(read_item(input, &mut self.strings)?),
-            Value::String(_) => return Ok(false),
+            Value::String(_) | Value::Json(_) => return Ok(false),
         }
         Ok(true)
     }

@@ -3,6 +3,7 @@
 
 use bytes::BufMut as _;
 
+use crate::document;
 use crate::error::ErrorKind;
 use crate::format::{self, Dialect};
 use crate::output::{put_length, put_string};
@@ -19,6 +20,7 @@ pub(crate) fn type_number(value: &Value, dialect: Dialect) -> u8 {
         Value::Set(_) => format::SET,
         Value::SortedSet(_) => format::SORTED_SET,
         Value::Stream(_) => format::STREAM,
+        Value::Json(_) => format::MODULE,
     }
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn put_prefix(out: &mut Vec<u8>, value: &Value, dialect: Dialect) {
 /// Appends the number of elements of a collection, and the elements.
 pub(crate) fn put_counted(out: &mut Vec<u8>, value: &Value, dialect: Dialect) {
     put_prefix(out, value, dialect);
-    if !matches!(value, Value::String(_)) {
+    if value.data_type().is_collection() {
         put_length(out, value.n_elements() as u64);
     }
     put_elements(out, value, dialect);
@@ -89,5 +91,6 @@ pub(crate) fn put_elements(out: &mut Vec<u8>, value: &Value, dialect: Dialect) {
             }
         }
         Value::Stream(items) => items.iter().for_each(|item| put_item(out, item)),
+        Value::Json(text) => document::put(out, text),
     }
 }

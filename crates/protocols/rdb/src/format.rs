@@ -21,6 +21,7 @@ pub(crate) const LIST: u8 = 1;
 pub(crate) const SET: u8 = 2;
 pub(crate) const HASH: u8 = 4;
 pub(crate) const SORTED_SET: u8 = 5;
+pub(crate) const MODULE: u8 = 7;
 /// The encoding of Redis 7.0. The earlier one lacks the counters behind a group's lag.
 pub(crate) const STREAM: u8 = 19;
 /// The encoding of Redis 7.4 for a hash with field TTLs.
@@ -62,8 +63,9 @@ pub enum Dialect {
 pub(crate) enum Encoding {
     String,
     Collection(Shape, Container),
-    /// The types that ringkv does not store.
+    /// A type that ringkv does not store.
     Array,
+    /// Of the types of modules, ringkv stores only JSON documents.
     Module,
 }
 
@@ -138,7 +140,7 @@ impl Encoding {
             3 => (sorted_set(true), Table),
             HASH => (hash, Table),
             SORTED_SET => (sorted_set(false), Table),
-            7 => return Some(Self::Module),
+            MODULE => return Some(Self::Module),
             9 => (hash, Packed(Zipmap)),
             10 => (Shape::List, Packed(Ziplist)),
             11 => (Shape::Set, Packed(Intset)),

@@ -101,6 +101,18 @@ pub enum SkipReason {
         /// The limit, in bytes.
         limit: usize,
     },
+    /// The text of a JSON document exceeds [`Limits::string_bytes`].
+    #[error("the JSON document is over the limit of {limit} bytes")]
+    DocumentTooLarge {
+        /// The limit, in bytes.
+        limit: usize,
+    },
+    /// A JSON document cannot be normalized.
+    #[error("the JSON document is invalid, or nested more than {max_depth} levels deep")]
+    InvalidDocument {
+        /// The limit on nesting.
+        max_depth: usize,
+    },
     /// An element of a collection exceeds [`Limits::string_bytes`].
     #[error("an element is over the limit of {limit} bytes")]
     ElementTooLarge {
@@ -138,7 +150,7 @@ pub enum SkipReason {
 pub struct Limits {
     /// Maximum size of a key. Default: 65,519.
     pub key_bytes: usize,
-    /// Maximum size of a string, a script, or an element of a collection. Default: 16 MiB.
+    /// Maximum size of a string, a document, a script, or a collection's element. Default: 16 MiB.
     pub string_bytes: usize,
     /// A collection above this [size](Value::n_bytes) is read in parts. Default: 1 MiB.
     pub part_bytes: usize,

@@ -6,6 +6,7 @@
 //! single values of DUMP and RESTORE.
 
 mod decode;
+mod document;
 mod encode;
 mod error;
 mod format;

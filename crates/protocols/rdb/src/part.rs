@@ -19,19 +19,24 @@ use crate::value::Value;
 /// The maximum number of elements in a decoded part. Any hash of 1 MiB is within this limit.
 pub(crate) const MAX_ELEMENTS: usize = 1 << 17;
 
-/// Encodes elements of a collection.
+/// Encodes elements of a collection, or a whole document.
 pub fn encode(value: &Value) -> Bytes {
     let mut out = Vec::with_capacity(value.n_bytes() + 16);
     put_elements(&mut out, value);
     out.into()
 }
 
-/// Decodes elements of a collection, without copying them. They may include duplicates.
+/// Reverses [`encode()`], without copying. The elements may include duplicates.
 ///
 /// # Errors
 /// The input is malformed, or larger than any part within `limits`.
 pub fn decode(bytes: &Bytes, limits: &Limits) -> Result<Value, Error> {
-    read_elements(&mut Input::from_bytes(bytes.clone()), limits)
+    let input = &mut Input::from_bytes(bytes.clone());
+    if bytes.first() == Some(&format::MODULE) {
+        input.skip(1)?;
+        return payload::read_document(input, limits.string_bytes);
+    }
+    read_elements(input, limits)
 }
 
 /// The size of the largest part: one with a hash field and its value, or one of several elements.

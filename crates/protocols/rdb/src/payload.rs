@@ -6,7 +6,6 @@ use std::io;
 use bytes::{BufMut as _, Bytes};
 
 use crate::decode::Decoder;
-use crate::encode;
 use crate::error::{Error, ErrorKind};
 use crate::format::{self, CRC, Dialect, Encoding, Shape, VALKEY_VERSION};
 use crate::input::Input;
@@ -14,16 +13,17 @@ use crate::item::{Limits, SkipReason};
 use crate::output::put_length;
 use crate::stream::StreamEncoder;
 use crate::value::Value;
+use crate::{document, encode};
 
 /// The RDB version of Redis 7.0.
 const VERSION: u16 = 10;
 /// The RDB version of Redis 7.4, which has introduced field TTLs.
 const FIELD_TTL_VERSION: u16 = 12;
-/// The type number, the longest length, the version and the checksum.
-const MAX_FRAMING_BYTES: usize = 1 + 9 + 2 + 8;
+/// The type number, a module's ID and tags, the longest length, the version and the checksum.
+const MAX_FRAMING_BYTES: usize = 1 + 11 + 9 + 2 + 8;
 
 /// Encodes a value as a payload that Redis 7.0 and later and Valkey accept. Only Redis 7.4 and
-/// later accept a hash with field TTLs.
+/// later accept a hash with field TTLs, and only a server with the JSON module a document.
 ///
 /// # Errors
 /// The value is a stream whose items are not in the order of a file.
@@ -47,9 +47,9 @@ impl Encoder {
         encode::put_prefix(&mut bytes, first, Dialect::Redis);
         let mut stream = None;
         match first {
-            Value::String(_) => {}
             Value::Stream(_) => stream = Some(StreamEncoder::start(&mut bytes, 0)),
-            _ => put_length(&mut bytes, n_elements),
+            _ if first.data_type().is_collection() => put_length(&mut bytes, n_elements),
+            _ => {}
         }
         let has_field_ttls = matches!(first, Value::ExpiringHash(_));
         let version = if has_field_ttls { FIELD_TTL_VERSION } else { VERSION };
@@ -125,7 +125,7 @@ pub fn decode_start(payload: &Bytes, limits: &Limits) -> Result<(Value, Option<R
             };
         }
         Some(Encoding::Array) => SkipReason::OtherType("array"),
-        Some(Encoding::Module) => SkipReason::OtherType("module"),
+        Some(Encoding::Module) => return read_document(&mut input, limit).map(|it| (it, None)),
         None if number == format::KEY_METADATA => SkipReason::KeyMetadata,
         None => return Err(input.error(ErrorKind::UnknownType(number))),
     };
@@ -181,6 +181,13 @@ pub(crate) fn read_element(
         None if has_element => Ok(true),
         None => check_end(input).map(|()| false),
     }
+}
+
+/// Reads a document of at most `limit` bytes, which must end the input.
+pub(crate) fn read_document(input: &mut Input<io::Empty>, limit: usize) -> Result<Value, Error> {
+    let value = document::read(input, limit)?;
+    let value = value.map_err(|reason| input.error(ErrorKind::Unsupported(reason)))?;
+    check_end(input).map(|()| value)
 }
 
 fn check_end(input: &Input<io::Empty>) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use crate::input::Input;
 use crate::item::{Entry, Item, Limits, SkipReason, Skipped};
 use crate::split::Splitter;
 use crate::value::Value;
-use crate::{part, skip};
+use crate::{document, part, skip};
 
 const HEADER_BYTES: usize = 9;
 /// A tar archive starts with a file's name and attributes. Its magic number ends at this offset.
@@ -218,9 +218,10 @@ impl<S: Read> Reader<S> {
                 return Ok(None);
             }
             Encoding::Array => skip::array(input).map(|()| SkipReason::OtherType("array"))?,
-            Encoding::Module => {
-                skip::module_value(input).map(|()| SkipReason::OtherType("module"))?
-            }
+            Encoding::Module => match (document::read(input, limit)?, reason) {
+                (Ok(value), None) => return Ok(Some(Item::Entry(entry(value)))),
+                (Err(reason), _) | (Ok(_), Some(reason)) => reason,
+            },
         };
         Ok(Some(self.skipped(&key, reason.unwrap_or(other_reason))))
     }

@@ -27,12 +27,6 @@ pub(crate) fn idempotent_producers<S: Read>(input: &mut Input<S>) -> Result<(), 
     input.skip_lengths(2)
 }
 
-/// Skips a module's value: the ID of its type, and its data.
-pub(crate) fn module_value<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
-    input.length()?;
-    module_data(input)
-}
-
 pub(crate) fn array<S: Read>(input: &mut Input<S>) -> Result<(), Error> {
     let n_elements = input.length()?;
     let has_insert_index = input.length()? != 0;

@@ -1,5 +1,6 @@
 //! Tests of the reader, the writer and payloads, and the functions that they share.
 
+mod documents;
 mod errors;
 mod limits;
 mod parts;

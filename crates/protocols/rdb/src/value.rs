@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use resp::redis::DataType;
 
 /// What each element and each field of a stream entry counts towards the size of its collection, in
 /// addition to its strings. A small stored hash has the same overhead.
@@ -30,6 +31,8 @@ pub enum Value {
     SortedSet(Vec<(Bytes, f64)>),
     /// The entries and consumer groups of a stream.
     Stream(Vec<StreamItem>),
+    /// The text of a JSON document. Decoding neither validates nor normalizes it.
+    Json(Bytes),
 }
 
 impl Eq for Value {}
@@ -147,10 +150,36 @@ impl FromStr for StreamId {
 }
 
 impl Value {
-    /// The number of elements. A string is one element.
+    /// A value of this type without elements or bytes.
+    pub const fn empty(data_type: DataType) -> Self {
+        match data_type {
+            DataType::String => Self::String(Bytes::new()),
+            DataType::List => Self::List(Vec::new()),
+            DataType::Set => Self::Set(Vec::new()),
+            DataType::SortedSet => Self::SortedSet(Vec::new()),
+            DataType::Hash => Self::Hash(Vec::new()),
+            DataType::Stream => Self::Stream(Vec::new()),
+            DataType::Json => Self::Json(Bytes::new()),
+        }
+    }
+
+    /// The type that clients see.
+    pub const fn data_type(&self) -> DataType {
+        match self {
+            Self::String(_) => DataType::String,
+            Self::List(_) => DataType::List,
+            Self::Set(_) => DataType::Set,
+            Self::SortedSet(_) => DataType::SortedSet,
+            Self::Hash(_) | Self::ExpiringHash(_) => DataType::Hash,
+            Self::Stream(_) => DataType::Stream,
+            Self::Json(_) => DataType::Json,
+        }
+    }
+
+    /// The number of elements. A string or a document is one element.
     pub fn n_elements(&self) -> usize {
         match self {
-            Self::String(_) => 1,
+            Self::String(_) | Self::Json(_) => 1,
             Self::Hash(fields) => fields.len(),
             Self::ExpiringHash(fields) => fields.len(),
             Self::List(elements) | Self::Set(elements) => elements.len(),
@@ -167,7 +196,7 @@ impl Value {
     /// What an element counts towards [`Self::n_bytes`], or `None` if there is no such element.
     pub fn element_bytes(&self, index: usize) -> Option<usize> {
         Some(match self {
-            Self::String(string) => (index == 0).then_some(string.len())?,
+            Self::String(string) | Self::Json(string) => (index == 0).then_some(string.len())?,
             Self::Hash(fields) => field_bytes(fields.get(index)?),
             Self::ExpiringHash(fields) => {
                 fields.get(index).map(|it| 2 * ELEMENT_BYTES + it.name.len() + it.value.len())?
@@ -181,10 +210,10 @@ impl Value {
     }
 
     /// Removes and returns the elements from `index` on, which must be at most their number. A
-    /// string stays as it is.
+    /// string or a document stays as it is.
     pub fn split_off(&mut self, index: usize) -> Self {
         match self {
-            Self::String(_) => Self::String(Bytes::new()),
+            Self::String(_) | Self::Json(_) => Self::empty(self.data_type()),
             Self::Hash(fields) => Self::Hash(fields.split_off(index)),
             Self::ExpiringHash(fields) => Self::ExpiringHash(fields.split_off(index)),
             Self::List(elements) => Self::List(elements.split_off(index)),
@@ -208,7 +237,7 @@ impl Value {
     /// Whether a field of a hash, or a member of a set or sorted set, occurs twice.
     pub(crate) fn has_duplicates(&self) -> bool {
         let mut names: Vec<&[u8]> = match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) => return false,
+            Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Json(_) => return false,
             Self::Hash(fields) => fields.iter().map(|(name, _)| &name[..]).collect(),
             Self::ExpiringHash(fields) => fields.iter().map(|field| &field.name[..]).collect(),
             Self::Set(members) => members.iter().map(|member| &member[..]).collect(),

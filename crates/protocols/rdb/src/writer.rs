@@ -1,6 +1,6 @@
 //! Pure. Writes RDB files of version 9, which Redis 5 and later and all versions of Valkey load. A
 //! file with a stream or a library of functions needs Redis 7.0 or later, and one with field TTLs
-//! needs Redis 7.4 or later, or the dialect of Valkey 9.
+//! needs Redis 7.4 or later, or the dialect of Valkey 9. A document needs the JSON module.
 
 use std::io::{self, Seek, SeekFrom, Write};
 
@@ -228,7 +228,9 @@ impl<W: Write + Seek> Writer<W> {
                 is_last.then(|| encoder.finish(out)).transpose().map_err(invalid)?;
                 std::mem::take(&mut encoder.closed)
             }
-            (Encoder::Stream(_), _) | (_, Value::String(_)) => return Err(invalid("invalid part")),
+            (Encoder::Stream(_), _) | (_, Value::String(_) | Value::Json(_)) => {
+                return Err(invalid("invalid part"));
+            }
             (Encoder::Table(count), _) => {
                 encode::put_elements(out, value, self.dialect);
                 Vec::from_iter(is_last.then_some(Count { value: collection.n_elements, ..*count }))

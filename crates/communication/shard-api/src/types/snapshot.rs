@@ -184,7 +184,7 @@ pub struct Confirmation {
 impl Problem {
     /// Creates the error for a collection on a page without [`PageQuery::offset`], with status 409.
     pub fn reader_too_old() -> Self {
-        let detail = "the cluster has lists, sets, sorted sets, streams or large hashes; upgrade \
+        let detail = "the cluster has values other than strings and small hashes; upgrade \
                       the ringkv command and all routers to the release of the shards";
         Self::new(409, "reader too old", detail)
     }

@@ -2,6 +2,8 @@
 //!
 //! Until the last part, the collection is staged under a hidden key in the slot of its real one. A
 //! second hidden record has the [`Progress`].
+//!
+//! A document is always one part. Its payload for RESTORE could exceed the limit on an argument.
 
 use bytes::{Buf as _, Bytes};
 use resp::is_keyword;
@@ -9,7 +11,7 @@ use ring::{Feature, PageRange};
 use store::RecordKey;
 
 use super::write::{Draft, kind_of};
-use super::{BAD_DATA, BUSY_KEY, limits, rejected};
+use super::{BAD_DATA, BUSY_KEY, limits, rejected, store_document};
 use crate::collection::{Builder, Collection};
 use crate::hash::tree;
 use crate::{CommandError, CommandResult, Context, NOT_AN_INTEGER, Reply, SYNTAX_ERROR};
@@ -56,8 +58,22 @@ impl Progress {
 
 /// `RINGKV.LOAD key id offset [REPLACE] [LAST expiry] DATA piece...`
 pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
-    let Request { id, offset, replaces, last, data } = parse(ctx)?;
-    let value = rdb::part::decode(&data, &limits(ctx)).map_err(|error| rejected(&error.kind))?;
+    let request = parse(ctx)?;
+    let value = rdb::part::decode(&request.data, &limits(ctx));
+    match (value.map_err(|error| rejected(&error.kind))?, request.offset, request.last) {
+        (rdb::Value::Json(text), 0, Some(expiry_ms)) => {
+            if !request.replaces && ctx.exists(ctx.key)? {
+                return Err(BUSY_KEY.into());
+            }
+            store_document(ctx, &text, (expiry_ms > 0).then_some(expiry_ms))?;
+            Ok(Reply::Ok)
+        }
+        (value, ..) => load_elements(ctx, &request, value),
+    }
+}
+
+fn load_elements(ctx: &mut Context<'_>, request: &Request, value: rdb::Value) -> CommandResult {
+    let Request { id, offset, replaces, last, .. } = *request;
     let (kind, n_elements) = (kind_of(&value)?, value.n_elements() as u64);
     if n_elements == 0 {
         return Err(BAD_DATA.into());
@@ -100,7 +116,7 @@ pub(crate) fn load(ctx: &mut Context<'_>) -> CommandResult {
         0 => Collection::new(key, kind, Builder::default()),
         // Only some of the parts of a hash may have TTLs.
         _ => match ctx.keyspace.get(key)?.ok_or(GAP)? {
-            staged if staged.kind.name() == kind.name() => Collection::of(key, &staged)?,
+            staged if staged.kind.data_type() == kind.data_type() => Collection::of(key, &staged)?,
             _ => return Err(CommandError::WrongType),
         },
     };

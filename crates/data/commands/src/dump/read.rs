@@ -78,13 +78,9 @@ impl Elements {
         read_page: impl FnMut(&RecordKey) -> Result<Option<Bytes>, CommandError>,
     ) -> Result<Value, CommandError> {
         let value = match self.kind {
-            Kind::List => Value::List(Vec::new()),
-            Kind::Set => Value::Set(Vec::new()),
-            Kind::SortedSet => Value::SortedSet(Vec::new()),
-            Kind::Stream => Value::Stream(Vec::new()),
-            Kind::LargeHash => Value::Hash(Vec::new()),
             Kind::ExpiringHash => Value::ExpiringHash(Vec::new()),
-            Kind::String | Kind::Hash => return Err(Corrupt.into()),
+            kind if kind.is_tree() => Value::empty(kind.data_type()),
+            _ => return Err(Corrupt.into()),
         };
         let (start, end) = (indexes.start, indexes.end.min(self.count()));
         let mut output = Output { value, room: Some(max_bytes) };
@@ -132,7 +128,7 @@ impl Elements {
                     members.push((name, score));
                 }
                 Value::Stream(items) => items.push(stream_item(&key, &value)?),
-                Value::String(_) => return Err(Corrupt.into()),
+                Value::String(_) | Value::Json(_) => return Err(Corrupt.into()),
             }
             Ok(output.count_last())
         })

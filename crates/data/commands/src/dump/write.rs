@@ -24,10 +24,10 @@ pub(super) struct Draft {
     changes: BTreeMap<Vec<u8>, Option<Bytes>>,
 }
 
-/// The kind of tree that stores `value`, until a field gets a TTL. Fails for a string.
+/// The kind of tree that stores `value`, until a field gets a TTL. Fails unless it is a collection.
 pub(super) fn kind_of(value: &Value) -> Result<Kind, CommandError> {
     Ok(match value {
-        Value::String(_) => return Err(BAD_DATA.into()),
+        Value::String(_) | Value::Json(_) => return Err(BAD_DATA.into()),
         Value::Hash(_) | Value::ExpiringHash(_) => Kind::LargeHash,
         Value::List(_) => Kind::List,
         Value::Set(_) => Kind::Set,
@@ -105,7 +105,7 @@ impl Draft {
     /// Converts elements into changes. Those of a list have no keys, and are appended at once.
     fn stage(&mut self, ctx: &mut Context<'_>, value: Value) -> Result<(), CommandError> {
         match value {
-            Value::String(_) => {}
+            Value::String(_) | Value::Json(_) => {}
             Value::List(elements) if elements.is_empty() => {}
             Value::List(elements) => {
                 self.collection.insert_at(ctx, self.collection.len(), elements)?;

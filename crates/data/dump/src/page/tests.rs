@@ -288,3 +288,15 @@ fn a_malformed_intent_is_an_error() {
     let applied = apply_intents(&snapshot_of(&[damaged]), [intent(1)]);
     assert!(matches!(applied, Err(StoreError::Corrupt(_))));
 }
+
+#[test]
+fn a_document_keeps_its_type_and_is_withheld_from_a_reader_of_strings() {
+    let snapshot = snapshot_of(&[put(key(0, "k"), Kind::Json, b"[1]", None)]);
+    assert!(matches!(first_page(&snapshot), Err(PageError::ReaderTooOld)));
+    let ranges = [RingRange::new(Point::MIN, Point::MAX).unwrap()];
+    let query = PageQuery { from: None, to: None, offset: Some(0) };
+    let page = read_page(&snapshot, &ranges, query, NOW_MS).unwrap();
+    let value = Value::Json("[1]".into());
+    let entry = Entry { database: 0, key: "k".into(), expiry_ms: None, value };
+    assert_eq!(items(&page), [Item::Entry(entry)]);
+}

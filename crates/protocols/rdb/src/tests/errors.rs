@@ -131,5 +131,6 @@ fn bad_payloads_are_errors() {
     assert!(matches!(of(b"\x04\0"), ErrorKind::Corrupt(_)));
     assert!(matches!(of(b"\x1d"), ErrorKind::UnknownType(29)));
     assert!(matches!(of(b"\xf3"), ErrorKind::Unsupported(SkipReason::KeyMetadata)));
-    assert!(matches!(of(b"\x07"), ErrorKind::Unsupported(SkipReason::OtherType("module"))));
+    let module = of(b"\x07\x01\0");
+    assert!(matches!(module, ErrorKind::Unsupported(SkipReason::OtherType("module"))));
 }

@@ -8,7 +8,7 @@ const UNLIMITED: Limits =
 
 fn longest_element(value: &Value) -> usize {
     let lengths: Vec<usize> = match value {
-        Value::String(string) => vec![string.len()],
+        Value::String(string) | Value::Json(string) => vec![string.len()],
         Value::Hash(fields) => fields.iter().map(|(name, it)| name.len().max(it.len())).collect(),
         Value::ExpiringHash(fields) => {
             fields.iter().map(|it| it.name.len().max(it.value.len())).collect()

@@ -281,3 +281,50 @@ fn a_member_that_is_repeated_in_a_later_part_changes_nothing() {
         assert_eq!(fixture.n_pages(), 0);
     }
 }
+
+fn document(text: &str) -> Value {
+    Value::Json(text.to_owned().into())
+}
+
+#[test]
+fn a_document_is_normalized_and_is_no_string_to_other_commands() {
+    let mut fixture = large_fixture();
+    assert_eq!(restore(&mut fixture, &document(r#"{ "b": [1, 2], "a": null }"#)), "OK");
+    assert_eq!(fixture.call("COPY k copy"), "1");
+    assert_eq!(fixture.call("RENAME copy renamed"), "OK");
+    assert_eq!(dump(&mut fixture, "renamed"), document(r#"{"b":[1,2],"a":null}"#));
+    assert_eq!(fixture.call("TYPE k"), "ReJSON-RL");
+    assert_eq!(fixture.call("OBJECT ENCODING k"), "\"raw\"");
+    assert_eq!(fixture.call("MGET k"), "[(nil)]");
+    for command in ["GET k", "APPEND k x", "STRLEN k", "SETBIT k 0 1", "HLEN k", "SORT k"] {
+        assert!(fixture.call(command).starts_with("WRONGTYPE"), "{command}");
+    }
+}
+
+#[test]
+fn a_document_is_loaded_in_one_part() {
+    let mut fixture = large_fixture();
+    assert_eq!(load(&mut fixture, "k 7 0 LAST 9000", &document("[ 1 ]")), "OK");
+    assert!(load(&mut fixture, "k 7 0 LAST 0", &document("2")).starts_with("BUSYKEY"));
+    for line in ["k 7 0 REPLACE", "k 7 1 REPLACE LAST 0"] {
+        assert_eq!(load(&mut fixture, line, &document("2")), "ERR Bad data format");
+    }
+    assert_eq!((dump(&mut fixture, "k"), fixture.call("PTTL k")), (document("[1]"), "8000".into()));
+}
+
+#[test]
+fn a_refused_document_changes_nothing() {
+    let mut fixture = large_fixture();
+    fixture.call("SET k old");
+    for text in ["{".to_owned(), "[".repeat(200) + &"]".repeat(200)] {
+        assert!(restore(&mut fixture, &document(&text)).starts_with("ERR Bad data format: "));
+    }
+    fixture.limits().max_value_bytes = 4;
+    for text in ["12345", "1e5"] {
+        let reply = restore(&mut fixture, &document(text));
+        assert!(reply.contains("raise --max-value-bytes"), "{reply}");
+    }
+    fixture.publish(&crate::executor::tests::serving_at(ring::ClusterVersion::V0_4));
+    assert!(restore(&mut fixture, &document("1")).contains("--cluster-version to 0.5"));
+    assert_eq!(fixture.call("GET k"), "\"old\"");
+}

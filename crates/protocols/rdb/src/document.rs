@@ -1,0 +1,44 @@
+//! Pure. A JSON document in the encoding of Redis' JSON module: the ID of the module's type, and
+//! the text as its first tagged item.
+
+use std::io::Read;
+
+use crate::error::Error;
+use crate::input::Input;
+use crate::item::SkipReason;
+use crate::output::{put_length, put_string};
+use crate::skip;
+use crate::value::Value;
+
+/// The name `ReJSON-RL` in 6 bits for each character, followed by 10 bits for the version.
+const TYPE_ID: u64 = 0x45e2_5238_df91_2c00;
+const VERSION: u64 = 3;
+/// In this version, the name of a search index may follow the text. Earlier ones store a tree.
+const OLDEST_VERSION: u64 = 2;
+const END_TAG: u64 = 0;
+const STRING_TAG: u64 = 5;
+
+pub(crate) fn put(out: &mut Vec<u8>, text: &[u8]) {
+    put_length(out, TYPE_ID | VERSION);
+    put_length(out, STRING_TAG);
+    put_string(out, text);
+    put_length(out, END_TAG);
+}
+
+/// Consumes the value of any module. Returns it if it is a document of at most `limit` bytes.
+pub(crate) fn read<S: Read>(
+    input: &mut Input<S>,
+    limit: usize,
+) -> Result<Result<Value, SkipReason>, Error> {
+    let is_document =
+        matches!(input.length()?.checked_sub(TYPE_ID), Some(OLDEST_VERSION..=VERSION));
+    let value = if !is_document {
+        Err(SkipReason::OtherType("module"))
+    } else if input.length()? == STRING_TAG {
+        input.string(limit)?.map(Value::Json).ok_or(SkipReason::DocumentTooLarge { limit })
+    } else {
+        return Err(input.corrupt("a JSON document has no text"));
+    };
+    skip::module_data(input)?;
+    Ok(value)
+}
