@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use bulk::DatabaseMap;
+use bulk::{DatabaseMap, Page};
+use rdb::{Item, Part, Value};
 use ring::{DatabaseSet, Point, RingRange};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,9 +20,13 @@ use crate::lineage::{Lineage, Restoration};
 /// The format of a backup that has only strings and small hashes, which every release restores.
 pub(crate) const BASIC_FORMAT: u64 = 1;
 /// Adds the other types, and collections in parts.
-pub(crate) const COLLECTIONS_FORMAT: u64 = 2;
+const COLLECTIONS_FORMAT: u64 = 2;
 /// Adds hashes with field TTLs, and libraries of functions.
-pub(crate) const FORMAT: u64 = 3;
+const FIELD_TTL_FORMAT: u64 = 3;
+/// Adds JSON documents.
+pub(crate) const DOCUMENTS_FORMAT: u64 = 4;
+/// The newest format.
+pub(crate) const FORMAT: u64 = DOCUMENTS_FORMAT;
 /// Enough for 2.5 TiB of keys and values.
 pub(crate) const MAX_CHUNKS: usize = 350_000;
 pub(crate) const MAX_MANIFEST_BYTES: u64 = 64 << 20;
@@ -269,6 +274,24 @@ impl Manifest {
             is_uncounted: false,
         }
     }
+}
+
+/// The lowest format of a backup that has this page.
+pub(crate) fn format_of(page: &Page) -> u64 {
+    let format_of_item = |item: Item| match item {
+        Item::Entry(entry) | Item::Part(Part { entry, .. }) => match entry.value {
+            Value::String(_) | Value::Hash(_) => BASIC_FORMAT,
+            Value::List(_) | Value::Set(_) | Value::SortedSet(_) | Value::Stream(_) => {
+                COLLECTIONS_FORMAT
+            }
+            Value::ExpiringHash(_) => FIELD_TTL_FORMAT,
+            Value::Json(_) => DOCUMENTS_FORMAT,
+        },
+        Item::Library(_) => FIELD_TTL_FORMAT,
+        Item::Script(_) | Item::Skipped(_) => BASIC_FORMAT,
+    };
+    let lowest = if page.has_collections { COLLECTIONS_FORMAT } else { BASIC_FORMAT };
+    page.items().flatten().map(format_of_item).fold(lowest, u64::max)
 }
 
 /// Encodes an object with a checksum and, given a cipher, with an HMAC.

@@ -283,7 +283,7 @@ impl Run<'_> {
 
     /// Writes keys into databases that may be in use.
     async fn merge(&self) -> Result<Restored, Error> {
-        self.check_colocation(MAX_PAUSE_IN_USE).await?;
+        self.check_cluster(MAX_PAUSE_IN_USE).await?;
         let is_vacant = self.cluster.is_empty().await?;
         let occupancy = if is_vacant { Occupancy::Vacant } else { Occupancy::InUse };
         self.adopt_discovery(occupancy).await?;
@@ -313,7 +313,7 @@ impl Run<'_> {
                 Ok(restored)
             }
             Step::Add => {
-                self.check_colocation(MAX_PAUSE_IN_USE).await?;
+                self.check_cluster(MAX_PAUSE_IN_USE).await?;
                 self.write_and_compare(None, MAX_PAUSE_IN_USE).await?;
                 Ok(self.result())
             }
@@ -344,7 +344,7 @@ impl Run<'_> {
     }
 
     async fn claim_and_write(&self, target: &Target) -> Result<(), Error> {
-        self.check_colocation(MAX_PAUSE).await?;
+        self.check_cluster(MAX_PAUSE).await?;
         let running = self.source().marker(MarkerState::Running);
         require_claim(self.cluster.set_marker(target.marker.as_ref(), &running).await?)?;
         self.write_and_compare(Some(&running), MAX_PAUSE).await?;

@@ -324,6 +324,41 @@ async fn backups_of_format_3_stay_readable() {
 }
 
 #[tokio::test]
+async fn backups_of_format_4_stay_readable() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-4");
+    let value = Value::Json(r#"{"b":[1,2.5],"a":null}"#.into());
+    let entry = Entry { database: 0, key: "document".into(), expiry_ms: None, value };
+    assert_eq!(contents(&open(&fixture), None).await, [Item::Entry(entry)]);
+}
+
+#[tokio::test]
+async fn a_backup_has_the_lowest_format_that_covers_all_its_pages() {
+    let field = rdb::HashField { name: "f".into(), value: "v".into(), expiry_ms: Some(1) };
+    for (value, format) in [
+        (Value::List(vec!["a".into()]), 2),
+        (Value::ExpiringHash(vec![field]), 3),
+        (Value::Json("1".into()), 4),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
+        let mut fragment = Fragment::new();
+        fragment
+            .put_entry(&Entry { database: 0, key: "k".into(), expiry_ms: None, value })
+            .unwrap();
+        let first = fragment.into_bytes();
+        let read_page = async |shard: &str, from: Position, _| {
+            let mut page = Page { has_collections: true, ..page(shard, from, b"value") };
+            if from.point == Point::MIN {
+                page.fragment = first.clone();
+            }
+            Ok(page)
+        };
+        let copied = draft(&storage, 1, None, 1).copy(read_page, None, &Progress::new()).await;
+        assert_eq!(copied.unwrap().manifest.format, format);
+    }
+}
+
+#[tokio::test]
 async fn the_cohorts_and_settings_of_a_manifest_stay_readable() {
     let storage = open(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/settings"));
     let path = catalog::select(&storage, Selector::Latest, None, &Progress::new()).await.unwrap();

@@ -101,7 +101,7 @@ fn hash_elements(entry: &Entry, offset: u64, mut add: impl FnMut(Option<u64>, u6
     let key_as = |value: &Value| (&entry.key, entry.database, entry.expiry_ms, discriminant(value));
     let key = key_as(&entry.value);
     let total = match &entry.value {
-        Value::String(value) => hash(&(key, fingerprint(value))),
+        Value::String(value) | Value::Json(value) => hash(&(key, fingerprint(value))),
         Value::Hash(fields) => {
             sum(key, fields.iter().map(|(name, it)| (name, fingerprint(it), None::<u64>)))
         }
@@ -212,6 +212,7 @@ mod tests {
             vec![string("a", "1")],
             vec![string("a", "2")],
             vec![string("a1", "")],
+            vec![Entry { value: Value::Json("1".into()), ..fields(&[]) }],
             vec![Entry { database: 1, ..string("a", "1") }],
             vec![expiring(START_MS + 1_000_000)],
             vec![expiring(START_MS + 1_000_001)],

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use net::ConnectError;
 use net::http::{HttpError, TLS_REQUIRED_TITLE};
+use ring::NeedsVersion;
 use shard_api::Problem;
 
 /// Messages show at most this many bytes of a key.
@@ -116,6 +117,9 @@ pub enum Error {
         /// The cluster's error message.
         reason: String,
     },
+    /// The source has JSON documents, which the cluster's version does not allow.
+    #[error("the source has JSON documents, which are {0}")]
+    DocumentsRefused(NeedsVersion),
     /// The exported file could not be written.
     #[error("cannot write the file: {0}; check the free space on its volume")]
     Output(io::Error),

@@ -16,6 +16,8 @@ use crate::{Cluster, DatabaseMap, Error, Page, Progress, Snapshot};
 const MAX_RESTARTS: usize = 3;
 const FIELD_TTL_WARNING: &str = "hash fields have TTLs, so the file needs Redis 7.4 or later; for \
     Valkey 9 or later, export with --valkey";
+const DOCUMENT_WARNING: &str =
+    "the file has JSON documents, so it needs a server with the JSON module, such as Redis 8";
 
 /// The size of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,8 +107,10 @@ fn write_page(
         if let Item::Entry(entry) | Item::Part(Part { entry, .. }) = &mut item {
             let Some(target) = databases.target(entry.database) else { continue };
             entry.database = target;
-            if let (Value::ExpiringHash(_), Dialect::Redis) = (&entry.value, dialect) {
-                progress.warn(FIELD_TTL_WARNING);
+            match (&entry.value, dialect) {
+                (Value::ExpiringHash(_), Dialect::Redis) => progress.warn(FIELD_TTL_WARNING),
+                (Value::Json(_), _) => progress.warn(DOCUMENT_WARNING),
+                _ => {}
             }
         }
         n_keys +=

@@ -18,6 +18,7 @@ mod libraries;
 mod marker;
 mod progress;
 mod snapshot;
+mod version;
 mod write;
 
 pub use archive::LogPage;

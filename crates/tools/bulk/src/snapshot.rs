@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{Method, Response};
-use rdb::{Entry, Item, Limits, Part, Reader, Value};
+use rdb::{Entry, Item, Limits, Reader};
 use resp::redis::DATABASES;
 use ring::{DatabaseSet, Point};
 use shard_api::{
@@ -93,16 +93,6 @@ impl Page {
         let limits = Limits { string_bytes: resp::MAX_BULK_BYTES, ..Limits::default() };
         Reader::from_fragment(self.fragment.clone(), limits)
             .map(|item| item.map_err(Error::invalid))
-    }
-
-    /// Whether the page has a hash with field TTLs, or a library of functions.
-    pub fn has_field_ttls_or_libraries(&self) -> bool {
-        self.items().flatten().any(|item| match item {
-            Item::Entry(entry) | Item::Part(Part { entry, .. }) => {
-                matches!(entry.value, Value::ExpiringHash(_))
-            }
-            other => matches!(other, Item::Library(_)),
-        })
     }
 
     fn parse(response: Response<Bytes>, from: Position, has_collections: bool) -> Option<Self> {

@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::layout::{BackupId, BackupPath, chunk_name};
 use crate::lineage::Lineage;
 use crate::manifest::{
-    BASIC_FORMAT, COLLECTIONS_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard,
+    BASIC_FORMAT, Chunk, Encryption, FORMAT, MAX_CHUNKS, Manifest, Shard, format_of,
 };
 use crate::read::Backup;
 use crate::storage::Storage;
@@ -160,10 +160,8 @@ impl<'a> Draft<'a> {
         let format = Cell::new(self.0.manifest.format);
         let read_page = async |shard: &str, from, max_bytes| {
             let page = read_page(shard, from, max_bytes).await.map_err(Into::<Error>::into)?;
-            if format.get() == FORMAT || page.has_field_ttls_or_libraries() {
-                format.set(FORMAT);
-            } else if page.has_collections {
-                format.set(COLLECTIONS_FORMAT);
+            if format.get() < FORMAT {
+                format.set(format.get().max(format_of(&page)));
             }
             Ok(page)
         };

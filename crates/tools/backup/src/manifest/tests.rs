@@ -80,7 +80,7 @@ fn only_the_right_key_authenticates_a_manifest() {
 
 #[test]
 fn a_newer_format_is_named_whatever_else_it_contains() {
-    assert_eq!(Manifest::decode(br#"{"format":4,"shards":7}"#), Err(Defect::NewerFormat(4)));
+    assert_eq!(Manifest::decode(br#"{"format":5,"shards":7}"#), Err(Defect::NewerFormat(5)));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::layout::BackupId;
 const MAX_NAMED_KEYS: usize = 50;
 /// A shard serves nobody else while it looks up the elements of one command.
 const MAX_PROBED_ELEMENTS: usize = 256;
-/// Of a longer string, only the length and this prefix are compared.
+/// Of a longer string, only the length and this prefix are compared, and of a document the type.
 const MAX_PROBED_STRING_BYTES: usize = 4 << 20;
 
 /// A whole key of a backup, or a part of one.
@@ -120,19 +120,28 @@ impl<'a> Piece<'a> {
                     ask("XLEN", Vec::new(), Expected::Count(length));
                 }
             }
+            Value::Json(_) => probes.push(self.document_probe()),
         }
         probes.extend(self.length_probe());
         probes
     }
 
+    /// Compares a document. Unlike JSON.GET, DUMP works while the JSON commands are turned off.
+    fn document_probe(self) -> (Command, Expected) {
+        let Entry { key, value, .. } = self.entry;
+        let is_short = value.n_bytes() <= MAX_PROBED_STRING_BYTES;
+        let (name, reply) = match is_short.then(|| rdb::payload::encode(value)) {
+            Some(Ok(payload)) => ("DUMP", payload),
+            _ => ("TYPE", text(value.data_type().name())),
+        };
+        (Command::new(&[name.as_bytes(), &key[..]]), Expected::Strings(vec![reply]))
+    }
+
     /// Compares the length of a collection that ends here, if its elements do not expire.
     fn length_probe(self) -> Option<(Command, Expected)> {
-        let name = match self.entry.value {
-            Value::Hash(_) => "HLEN",
-            Value::List(_) => "LLEN",
-            Value::Set(_) => "SCARD",
-            Value::SortedSet(_) => "ZCARD",
+        let name = match &self.entry.value {
             Value::String(_) | Value::ExpiringHash(_) | Value::Stream(_) => return None,
+            value => value.data_type().length_command()?,
         };
         let length = self.offset.saturating_add(self.entry.value.n_elements() as u64);
         let command = Command::new(&[name.as_bytes(), &self.entry.key[..]]);
