@@ -176,7 +176,7 @@ async fn is_same_outline(
     start: &Value,
 ) -> Result<bool, Error> {
     let Some(target) = source.settings.target(database) else { return Ok(false) };
-    let length = length_command(key, start);
+    let Some(length) = length_command(key, start) else { return Ok(false) };
     let mut commands = vec![Command::new(&length)];
     let replies = source.on_keys(database, &[(key, length)]).await?;
     let [wire::Reply::Integer(length)] = replies[..] else { return Ok(false) };
@@ -230,7 +230,7 @@ fn fields_of(value: Option<&Value>) -> BTreeMap<Bytes, HashField> {
 /// deliveries, which Redis changes without telling its replicas.
 fn normalized(mut value: Value) -> Value {
     match &mut value {
-        Value::String(_) | Value::List(_) => {}
+        Value::String(_) | Value::List(_) | Value::Json(_) => {}
         Value::Hash(fields) => fields.sort_unstable(),
         Value::ExpiringHash(fields) => fields.sort_unstable(),
         Value::Set(members) => members.sort_unstable(),

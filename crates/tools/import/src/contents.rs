@@ -23,6 +23,7 @@ pub(crate) struct Contents {
     digests: Digests,
     /// The parts of the current collection. They count only if all of it turns out to fit.
     staged: Digest,
+    pub(crate) has_documents: bool,
 }
 
 /// What the cluster has in the databases of a file.
@@ -38,10 +39,16 @@ pub(crate) struct Comparison {
 impl Contents {
     /// `start_ms` is the cluster's time, in Unix milliseconds.
     pub(crate) fn new(start_ms: u64) -> Self {
-        Self { start_ms, digests: Digests::new(), staged: Digest::new(start_ms) }
+        Self {
+            start_ms,
+            digests: Digests::new(),
+            staged: Digest::new(start_ms),
+            has_documents: false,
+        }
     }
 
     pub(crate) fn add(&mut self, entry: &Entry) {
+        self.has_documents |= matches!(entry.value, rdb::Value::Json(_));
         self.digest(entry.database).add(entry);
     }
 

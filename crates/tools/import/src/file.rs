@@ -15,12 +15,12 @@ use tokio::sync::{mpsc, oneshot};
 use crate::admission::Kind;
 use crate::claim::Claim;
 use crate::contents::{Comparison, Contents};
-use crate::discovery;
 use crate::error::Error;
 use crate::libraries::refusal;
 use crate::options::Options;
 use crate::summary::{Checked, NO_SUCH_DATABASE, Summary, Unsupported, has_database, is_key};
 use crate::unsupported::SkipList;
+use crate::{discovery, document};
 
 const MAX_BATCH_KEYS: usize = 4_096;
 /// Limits both the values in a batch and the part of the file that they are slices of.
@@ -77,10 +77,7 @@ pub async fn import_file(
     };
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
-        // A file with only database 0 may come from a Redis Cluster.
-        if contents.databases().any(|target| options.databases.source(target) != Some(0)) {
-            discovery::check(cluster, contents.databases(), progress).await?;
-        }
+        check_cluster(cluster, &contents, options, progress).await?;
         claim.start().await?;
         claim.add_databases(contents.databases()).await?;
         let (sender, mut receiver) = mpsc::channel(1);
@@ -113,6 +110,25 @@ pub async fn import_file(
         Ok(summary)
     };
     claim.hold(Box::pin(work)).await
+}
+
+/// Checks before the first write that the cluster suits the keys of the file.
+async fn check_cluster(
+    cluster: &Cluster,
+    contents: &Contents,
+    options: &Options,
+    progress: &Progress,
+) -> Result<(), Error> {
+    if contents.has_documents
+        && let Some(needed) = cluster.version_for_documents().await
+    {
+        return Err(bulk::Error::DocumentsRefused(needed).into());
+    }
+    // A file with only database 0 may come from a Redis Cluster.
+    if contents.databases().any(|target| options.databases.source(target) != Some(0)) {
+        discovery::check(cluster, contents.databases(), progress).await?;
+    }
+    Ok(())
 }
 
 fn compared(summary: &Summary, comparison: &Comparison) -> Summary {
@@ -220,6 +236,7 @@ impl Input {
             batch_bytes += reader.position() - position;
             position = reader.position();
             let item = item.map_err(|error| file_error(&self.path, error))?;
+            let item = document::normalize_item(item, self.limits.string_bytes);
             let Some(mut item) = self.select(item) else { continue };
             hash_expiries.mark_if_expired(&mut item, self.start_ms);
             match item {

@@ -143,6 +143,7 @@ mod tests {
         let table = Reply::Array(vec![
             row("set", "write", [1, 1, 1], vec![]),
             row("mset", "write", [1, -1, 2], vec![]),
+            row("JSON.MSET", "write", [1, -1, 3], vec![]),
             row("rename", "write", [1, 2, 1], vec![]),
             row("lmove", "write", [1, 2, 1], vec![]),
             row("sort", "write movablekeys", [1, 1, 1], vec![]),
@@ -162,6 +163,7 @@ mod tests {
         assert_eq!(effects("SET a huge PXAT 1"), changed("a"));
         assert_eq!(effects("mset a 1 b huge"), changed("a b"));
         assert_eq!(effects("MSETEX 2 a 1 b huge PXAT 1"), changed("a b"));
+        assert_eq!(effects("json.mset a $ huge b $ 2"), changed("a b"));
         assert_eq!(effects("RENAME a b"), changed("a b"));
         assert_eq!(effects("LMOVE a b LEFT RIGHT"), changed("a b"));
         assert_eq!(effects("SORT a STORE b"), changed("a STORE b"));

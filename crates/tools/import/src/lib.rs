@@ -15,6 +15,7 @@ mod cooldown;
 mod copier;
 mod cutover;
 mod discovery;
+mod document;
 mod error;
 mod file;
 mod finish;

@@ -80,7 +80,7 @@ impl Pager {
             Value::List(_) => Stage::Range { start: 0 },
             Value::Stream(_) => Stage::Metadata,
             // The TTLs of fields are added to what has been read.
-            Value::String(_) | Value::ExpiringHash(_) => Stage::Done,
+            Value::String(_) | Value::ExpiringHash(_) | Value::Json(_) => Stage::Done,
         };
         Self {
             key: entry.key.clone(),

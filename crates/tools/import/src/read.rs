@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use rdb::{Entry, HashField, Item, MAX_FIELD_EXPIRY_MS, Part, SkipReason, Value};
-use resp::redis::ErrorKind;
+use resp::redis::{DataType, ErrorKind};
 use tokio::time::Instant;
 
 use crate::connection::{Command, Settings, command};
+use crate::document;
 use crate::error::Error;
 use crate::pager::{Failure, MAX_PAGE_ELEMENTS, Pager};
 use crate::source::Source;
@@ -22,8 +23,9 @@ use crate::wire::Reply;
 const MAX_GROUP_BYTES: usize = 4 << 20;
 /// Groups are read until their values have this size, so that small ones share a write.
 const MIN_BATCH_BYTES: usize = 1 << 20;
-/// How much larger than its memory a list or a stream is assumed to be at most. LZF compresses a
-/// list by a factor of up to 88, and the 100 entries in a node of a stream share their field names.
+/// How much larger than its memory a list, stream or document is assumed to be at most. LZF
+/// compresses a list by a factor of up to 88, the 100 entries in a node of a stream share their
+/// field names, and equal strings in documents are stored once.
 const MAX_COMPRESSION_RATIO: usize = 100;
 
 /// Keys whose values are yet to be read, in groups that share a pipeline.
@@ -125,6 +127,8 @@ pub(crate) enum Probe {
     String(usize),
     /// A collection of the type of this empty one, with its MEMORY USAGE if the source allows that.
     Collection(Value, Option<usize>),
+    /// A JSON document, likewise with its MEMORY USAGE.
+    Document(Option<usize>),
 }
 
 impl Probe {
@@ -132,31 +136,26 @@ impl Probe {
     const fn max_bytes(&self) -> usize {
         match self {
             Self::Done(_) => 0,
-            Self::Collection(_, None) => usize::MAX,
-            Self::Collection(Value::List(_) | Value::Stream(_), Some(bytes)) => {
-                bytes.saturating_mul(MAX_COMPRESSION_RATIO)
-            }
+            Self::Collection(_, None) | Self::Document(None) => usize::MAX,
+            Self::Collection(Value::List(_) | Value::Stream(_), Some(bytes))
+            | Self::Document(Some(bytes)) => bytes.saturating_mul(MAX_COMPRESSION_RATIO),
             Self::String(bytes) | Self::Collection(_, Some(bytes)) => *bytes,
         }
     }
 
     fn of_type(name: &[u8], database: u32, key: &[u8], settings: &Settings) -> Self {
         let limits = settings.limits;
-        let collection = |empty| Self::Collection(empty, None);
         let unsupported = |reason| Self::Done(Found::Unsupported(reason));
-        match name {
-            b"none" => Self::Done(Found::Missing),
+        match DataType::parse(name) {
+            None if name == b"none" => Self::Done(Found::Missing),
             _ if settings.target(database).is_none() => unsupported(NO_SUCH_DATABASE.to_owned()),
             _ if key.len() > limits.key_bytes => {
                 Self::Done(SkipReason::KeyTooLarge { limit: limits.key_bytes }.into())
             }
-            b"string" => Self::String(0),
-            b"hash" => collection(Value::Hash(Vec::new())),
-            b"list" => collection(Value::List(Vec::new())),
-            b"set" => collection(Value::Set(Vec::new())),
-            b"zset" => collection(Value::SortedSet(Vec::new())),
-            b"stream" => collection(Value::Stream(Vec::new())),
-            _ => unsupported(format!("the type {} is not supported", name.escape_ascii())),
+            Some(DataType::String) => Self::String(0),
+            Some(DataType::Json) => Self::Document(None),
+            Some(collection) => Self::Collection(Value::empty(collection), None),
+            None => unsupported(format!("the type {} is not supported", name.escape_ascii())),
         }
     }
 }
@@ -177,7 +176,7 @@ pub(crate) async fn probe(
     let measure = |(key, probe): (&'_ Bytes, &Probe)| match probe {
         Probe::Done(_) => None,
         Probe::String(_) => Some(command!["STRLEN", key.clone()]),
-        Probe::Collection(..) => {
+        Probe::Collection(..) | Probe::Document(_) => {
             Some(command!["MEMORY", "USAGE", key.clone(), "SAMPLES", MAX_PAGE_ELEMENTS.to_string()])
         }
     };
@@ -191,7 +190,8 @@ pub(crate) async fn probe(
             (Probe::Collection(empty, _), Reply::Integer(bytes)) => {
                 Probe::Collection(empty.clone(), Some(size(bytes)))
             }
-            (Probe::Collection(..), _) => continue,
+            (Probe::Document(_), Reply::Integer(bytes)) => Probe::Document(Some(size(bytes))),
+            (Probe::Collection(..) | Probe::Document(_), _) => continue,
             (_, Reply::Integer(bytes)) if size(bytes) > limits.string_bytes => {
                 Probe::Done(SkipReason::StringTooLarge { limit: limits.string_bytes }.into())
             }
@@ -225,17 +225,9 @@ pub(crate) struct Fetched {
     pub(crate) expiry_ms: Option<u64>,
 }
 
-/// The command that returns the length of a key that has the type of `value`.
-pub(crate) fn length_command(key: &Bytes, value: &Value) -> Command {
-    let name = match value {
-        Value::String(_) => "STRLEN",
-        Value::Hash(_) | Value::ExpiringHash(_) => "HLEN",
-        Value::List(_) => "LLEN",
-        Value::Set(_) => "SCARD",
-        Value::SortedSet(_) => "ZCARD",
-        Value::Stream(_) => "XLEN",
-    };
-    command![name, key.clone()]
+/// The command that returns the length of a key that has the type of `value`, if there is one.
+pub(crate) fn length_command(key: &Bytes, value: &Value) -> Option<Command> {
+    Some(command![value.data_type().length_command()?, key.clone()])
 }
 
 /// Takes at least one group, and reads its values and TTLs. Of a large collection, it reads the
@@ -277,6 +269,7 @@ async fn fetch_group(
             Probe::String(_) => {
                 Some(command!["GETRANGE", key.clone(), "0", limits.string_bytes.to_string()])
             }
+            Probe::Document(_) => Some(command!["JSON.GET", key.clone()]),
             Probe::Collection(empty, memory) => {
                 let entry =
                     Entry { database, key: key.clone(), expiry_ms: None, value: empty.clone() };
@@ -309,19 +302,28 @@ async fn fetch_group(
             (Some(pager), page) => {
                 Box::new(Parts { database, pager, clock }).read(source, Some(page)).await?
             }
-            (_, Reply::Text(string)) if string.len() <= limits.string_bytes => {
-                Found::Value(Value::String(string))
-            }
-            (_, Reply::Text(_) | Reply::Oversized) => {
-                SkipReason::StringTooLarge { limit: limits.string_bytes }.into()
-            }
-            (_, other) => replaced("GETRANGE", &other)?,
+            (None, reply) => whole_value(&probe, reply, limits.string_bytes)?,
         };
         let expiry_ms =
             u64::try_from(ttl).ok().map(|ttl| now_ms.saturating_add(ttl).min(i64::MAX as u64));
         all.push(Fetched { key, found, expiry_ms });
     }
     Ok(all)
+}
+
+/// Interprets the reply for a string or a document, which may have `limit` bytes.
+fn whole_value(probe: &Probe, reply: Reply, limit: usize) -> Result<Found, Error> {
+    Ok(match (probe, reply) {
+        (Probe::Document(_), Reply::Text(text)) => {
+            document::normalize(&text, limit).map_or_else(Found::from, Found::Value)
+        }
+        (Probe::Document(_), Reply::Oversized) => SkipReason::DocumentTooLarge { limit }.into(),
+        (Probe::Document(_), Reply::Null) => Found::Missing,
+        (Probe::Document(_), other) => replaced("JSON.GET", &other)?,
+        (_, Reply::Text(string)) if string.len() <= limit => Found::Value(Value::String(string)),
+        (_, Reply::Text(_) | Reply::Oversized) => SkipReason::StringTooLarge { limit }.into(),
+        (_, other) => replaced("GETRANGE", &other)?,
+    })
 }
 
 /// Starts to read a collection that may be too large for one reply.
@@ -331,8 +333,8 @@ async fn large_pager(
     memory: Option<usize>,
 ) -> Result<Pager, Error> {
     let mut pager = Pager::new(entry.clone(), 1, &source.settings.limits);
-    if let Some(memory) = memory {
-        let commands = [(&entry.key, length_command(&entry.key, &entry.value))];
+    if let Some((memory, command)) = memory.zip(length_command(&entry.key, &entry.value)) {
+        let commands = [(&entry.key, command)];
         if let [Reply::Integer(length @ 1..)] = source.on_keys(entry.database, &commands).await?[..]
         {
             pager.set_mean_element_bytes(memory / usize::try_from(length).unwrap_or(usize::MAX));
@@ -442,6 +444,15 @@ mod tests {
         assert_eq!(with_ttls([-2, 5]), Some(Value::ExpiringHash(vec![b(Some(1_005))])));
         assert_eq!(with_ttls([-2, -1]), Some(Value::Hash(vec![("b".into(), Bytes::new())])));
         assert_eq!(with_ttls([-2, -2]), None);
+    }
+
+    #[test]
+    fn a_document_is_normalized_unless_it_is_gone_or_too_large() {
+        let found = |reply| whole_value(&Probe::Document(None), reply, 3).unwrap();
+        let normalized = found(Reply::Text("[ 1 ]".into()));
+        assert!(matches!(normalized, Found::Value(Value::Json(text)) if text == "[1]"));
+        assert!(matches!(found(Reply::Null), Found::Missing));
+        assert!(matches!(found(Reply::Oversized), Found::Unsupported(_)));
     }
 
     #[test]

@@ -108,6 +108,11 @@ pub async fn import_server(
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
+        if let Some(needed) = cluster.version_for_documents().await
+            && source.has_documents().await?
+        {
+            return Err(bulk::Error::DocumentsRefused(needed).into());
+        }
         if source.is_cluster {
             discovery::check_for_cluster(cluster, progress).await?;
         } else {
