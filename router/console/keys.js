@@ -194,12 +194,13 @@ function describePrefixes({ prefixes, other, sampled_keys, complete, unsampled_k
 
 /** @type {(page: ValuePage & Cursors) => Child[]} */
 function describeOpenKey(page) {
-  const isSearch = page.type !== "string" && Boolean(address.containing);
+  const isText = page.type === "string" || page.type === "ReJSON-RL";
+  const isSearch = !isText && Boolean(address.containing);
   const pager = valuePane.pager(page, (from) => link({ from }), isSearch ? "Find more" : "Next");
   // The form is outside the pane, so that it keeps the focus while a search is loading.
-  show("find", page.type !== "string");
-  render(byId("find-label"), page.type !== "string" && `${SEARCHED[page.type]} that contain`);
-  const offset = page.type === "string" && page.items[0]?.offset;
+  show("find", !isText);
+  render(byId("find-label"), !isText && `${SEARCHED[page.type]} that contain`);
+  const offset = isText && page.items[0]?.offset;
   return [
     describeKey(page),
     page.type === "stream" && describeGroups(page.groups),
@@ -207,7 +208,7 @@ function describeOpenKey(page) {
       "div",
       { class: "toolbar" },
       !isSearch && seekForm(page),
-      page.type === "string" && downloadButton(""),
+      isText && downloadButton(""),
       pager,
     ),
     Boolean(offset) && note(`From byte ${offset}`),

@@ -294,7 +294,7 @@ export interface ConsumerGroups {
 
 /** The response to `GET /keys/value`. A search reports neither ranks nor groups. */
 export type ValuePage = Key & { length: number; cursor: string | null } & (
-    | { type: "string"; items: { offset: number; value: Data }[] }
+    | { type: "string" | "ReJSON-RL"; items: { offset: number; value: Data }[] }
     | { type: "list"; items: { index: number; value: Data }[] }
     | { type: "set"; items: { value: Data }[] }
     | { type: "zset"; items: { index?: number; value: Data; score: string }[] }

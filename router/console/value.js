@@ -79,6 +79,7 @@ function contents({ type, items }, format) {
   const cell = (data, part) => element(data, format, part);
   switch (type) {
     case "string":
+    case "ReJSON-RL":
       return items[0]?.value.bytes ? block(items[0].value, format, items[0].offset) : literal("");
     case "list":
       return table(
@@ -117,7 +118,7 @@ export const describeKey = ({ type, length, bytes: size, ttl_ms, shard }) =>
     "dl",
     { class: "facts" },
     fact("Type", type),
-    fact("Length", plural(length, type === "string" ? "byte" : "element")),
+    fact("Length", plural(length, type === "string" || type === "ReJSON-RL" ? "byte" : "element")),
     fact("Size", optional(size, bytes)),
     fact("TTL", ttl_ms === null ? "None" : duration(ttl_ms)),
     fact("Shard", shard === null ? UNKNOWN : shardLabel(shard)),
@@ -152,7 +153,8 @@ export const describeValue = (page, format) =>
 /** @type {(page: ValuePage & { start: string }) => Child} A form that jumps to a position. */
 export function seekForm({ type, start, cursor }) {
   if (type === "set" || type === "hash" || (start === "" && cursor === null)) return null;
-  const unit = { string: "byte", list: "index", zset: "rank", stream: "ID" }[type];
+  const positions = { list: "index", zset: "rank", stream: "ID" };
+  const unit = type === "string" || type === "ReJSON-RL" ? "byte" : positions[type];
   const syntax = type === "stream" ? { pattern: "\\d+(-\\d+)?" } : { type: "number", min: 0 };
   const attributes = { id: "position", autocomplete: "off", required: "", ...syntax };
   return h(

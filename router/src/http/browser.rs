@@ -11,13 +11,13 @@ use axum::http::{HeaderName, Method, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use resp::commands::{Rights, Role};
-use resp::redis::{ErrorKind, cursor_at, parse_cursor, parse_integer};
+use resp::redis::{DataType, ErrorKind, cursor_at, parse_cursor, parse_integer};
 use resp::{Command, Value};
 use ring::Point;
 use serde_json::{Value as Json, json};
 
 use self::error::BrowseError;
-use self::page::{Cursor, Kind, Page, PageRequest};
+use self::page::{Cursor, Page, PageRequest};
 use self::query::Query;
 pub(super) use self::reader::Limits;
 use self::reader::Reader;
@@ -67,14 +67,14 @@ async fn keys(
 ) -> Result<Response, HttpError> {
     let query = Query::parse(uri.query(), &["database", "prefix", "pattern", "type", "cursor"])?;
     let pattern = query.bytes("pattern").filter(|it| !it.is_empty()).unwrap_or(b"*");
-    let kind = query.get("type", "string, list, set, zset, hash or stream", Kind::parse)?;
+    let kind = query.get("type", "a name that TYPE reports, such as hash", DataType::parse)?;
     let cursor = Point(query.get("cursor", VALID_CURSOR, parse_cursor)?.unwrap_or(0));
     let reader = Reader::open(&api, rights, query.database()?).await?;
     let search = Search::new(reader.hash, query.bytes("prefix").unwrap_or_default(), pattern);
     let mut found = Found::default();
     if search.needs_scan {
         let start = cursor.max(search.scope.start());
-        let command = search.command(start, SEARCH_KEYS, kind.map(Kind::name));
+        let command = search.command(start, SEARCH_KEYS, kind.map(DataType::name));
         found = search.parse(&reader.call(command).await?.0)?;
         found.names.sort();
     }
@@ -178,9 +178,12 @@ async fn value(
     let key = describe(&reader, &[Bytes::copy_from_slice(name)]).await?.pop();
     let key = key.ok_or(BrowseError::NoSuchKey)?;
     // Any command on a damaged key replies with the cause.
-    let kind = key.kind.unwrap_or(Kind::String);
-    let (reply, _) = reader.call(kind.length_command(name)).await?;
-    let length = unsigned(&reply).ok_or_else(|| BrowseError::unexpected(&reply))?;
+    let kind = key.kind.unwrap_or(DataType::String);
+    let mut length = 0;
+    if let Some(command) = kind.length_command() {
+        let (reply, _) = reader.call(Command::new(&[command.as_bytes(), name])).await?;
+        length = unsigned(&reply).ok_or_else(|| BrowseError::unexpected(&reply))?;
+    }
     let mut request =
         PageRequest::new(kind, cursor, length, key.n_bytes).containing(text.as_deref());
     let page = loop {
@@ -193,18 +196,18 @@ async fn value(
         }
     };
     let mut response = key.to_json(&reader);
-    response["length"] = length.into();
+    response["length"] = page.length.unwrap_or(length).into();
     response["items"] = page.items.into();
     response["cursor"] = page.next.map(|next| next.to_string()).into();
     // The entries are worth showing even if the groups exceed a limit.
-    if kind == Kind::Stream && text.is_none() {
+    if kind == DataType::Stream && text.is_none() {
         let reply = reader.call(Command::new(&[&b"XINFO"[..], b"GROUPS", name])).await;
         response["groups"] = reply.ok().and_then(|(reply, _)| groups::parse(&reply)).into();
     }
     Ok(respond(&api, &response))
 }
 
-/// Sends a whole string, the value of a hash's field, or a list's element.
+/// Sends a whole string or document, the value of a hash's field, or a list's element.
 async fn download(
     State(api): State<Api>,
     Extension(rights): Extension<Rights>,
@@ -213,13 +216,16 @@ async fn download(
     let query = Query::parse(uri.query(), &["database", "key", "field", "index"])?;
     let name = query.bytes("key").ok_or_else(|| query::invalid("key", "the name of a key"))?;
     let index = query.get("index", "a whole number", parse_integer)?.map(|it| it.to_string());
+    let reader = Reader::open(&api, rights, query.database()?).await?;
+    let (kind, _) = reader.call(Command::new(&[&b"TYPE"[..], name])).await?;
+    let is_document = kind.as_bytes().is_some_and(|it| it == DataType::Json.name());
     let command = match (query.bytes("field"), index) {
+        (None, None) if is_document => Command::new(&[&b"DUMP"[..], name]),
         (None, None) => Command::new(&[&b"GET"[..], name]),
         (Some(field), None) => Command::new(&[&b"HGET"[..], name, field]),
         (None, Some(index)) => Command::new(&[&b"LINDEX"[..], name, index.as_bytes()]),
         (Some(_), Some(_)) => return Err(BrowseError::NotDownloadable.into()),
     };
-    let reader = Reader::open(&api, rights, query.database()?).await?;
     let (reply, account) = reader.call(command).await.map_err(|error| match error {
         BrowseError::Command(ErrorKind::WrongType, _) => BrowseError::NotDownloadable,
         other => other,
@@ -227,7 +233,7 @@ async fn download(
     if matches!(reply, Value::Bulk(None)) {
         return Err(BrowseError::NoSuchValue.into());
     }
-    let value = error::string(&reply)?.clone();
+    let value = if is_document { page::document(&reply)? } else { error::string(&reply)?.clone() };
     Ok((DOWNLOAD_HEADERS, body::respond([value].into(), account)).into_response())
 }
 
@@ -262,7 +268,7 @@ async fn read_page(
 struct KeyInfo {
     name: Bytes,
     /// `None` if the record is damaged.
-    kind: Option<Kind>,
+    kind: Option<DataType>,
     ttl_ms: Option<u64>,
     n_bytes: Option<u64>,
 }
@@ -271,7 +277,7 @@ impl KeyInfo {
     fn to_json(&self, reader: &Reader) -> Json {
         json!({
             "name": data::name(&self.name),
-            "type": self.kind.map(Kind::name),
+            "type": self.kind.map(DataType::name),
             "ttl_ms": self.ttl_ms,
             "bytes": self.n_bytes,
             "shard": reader.table.claimant(reader.hash.point(&self.name)),
@@ -293,7 +299,7 @@ async fn describe(reader: &Reader, names: &[Bytes]) -> Result<Vec<KeyInfo>, Brow
         if kind.as_bytes().is_none_or(|it| it != "none") {
             keys.push(KeyInfo {
                 name: name.clone(),
-                kind: kind.as_bytes().and_then(|it| Kind::parse(it)),
+                kind: kind.as_bytes().and_then(|it| DataType::parse(it)),
                 ttl_ms: unsigned(ttl),
                 n_bytes: sizes.get(name).copied(),
             });

@@ -112,6 +112,34 @@ fn every_type_of_collection_is_read_in_pages() {
 }
 
 #[test]
+fn the_console_offers_every_type() {
+    let page = include_str!("../../console/index.html");
+    for name in resp::redis::DataType::ALL.map(resp::redis::DataType::name) {
+        assert!(page.contains(&format!("<option>{name}</option>")), "{name}");
+    }
+}
+
+#[test]
+fn a_document_is_found_by_type_and_read_as_text() {
+    let world = World::start(2);
+    let mut client = world.client();
+    let text = r#"{"b":"<i>","a":[1,2]}"#;
+    let payload = rdb::payload::encode(&rdb::Value::Json(text.into())).expect("a payload");
+    let escaped = String::from_iter(payload.iter().map(|byte| format!("\\x{byte:02x}")));
+    assert_eq!(client.call(&format!("RESTORE doc 0 \"{escaped}\"")), "OK");
+    assert_eq!(client.call("SET other x"), "OK");
+    for name in ["ReJSON-RL", "rejson-rl"] {
+        assert_eq!(search(&world, &format!("type={name}")), ["doc"]);
+    }
+    for (cursor, rest) in [(0, text), (11, &text[11..]), (u64::MAX, "")] {
+        let page = get(&world, &format!("/keys/value?key=doc&cursor={cursor}"));
+        let shown = json!([page["type"], page["length"], page["items"][0]["value"]["text"]]);
+        assert_eq!(shown, json!(["ReJSON-RL", text.len(), rest]));
+    }
+    assert_eq!(world.get("/keys/download?key=doc").body, text);
+}
+
+#[test]
 fn a_search_finds_literal_text_in_every_type_of_collection() {
     let world = World::start(1);
     let mut client = world.client();

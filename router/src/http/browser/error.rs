@@ -70,7 +70,8 @@ impl From<BrowseError> for HttpError {
                 Self::new(StatusCode::NOT_FOUND, "no such value", detail)
             }
             BrowseError::NotDownloadable => {
-                let detail = "name a string, a hash and its field, or a list and an index";
+                let detail =
+                    "name a string, a document, a hash and its field, or a list and an index";
                 Self::new(StatusCode::BAD_REQUEST, "invalid query", detail)
             }
             BrowseError::Busy => {

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use resp::redis::DataType;
 use resp::{Command, Value};
 use serde_json::{Value as Json, json};
 
@@ -13,52 +14,10 @@ use super::error::{BrowseError, array, labeled_array, string};
 const MAX_ITEMS: usize = 100;
 /// The maximum size of the data on a page, before it is encoded.
 const MAX_PAGE_BYTES: usize = 1 << 20;
-/// How much a page shows of a string or of one element.
+/// How much a page shows of a string, a document or one element.
 const MAX_ELEMENT_BYTES: usize = 256 << 10;
 /// How many elements a search examines for each one that fits on its page.
 const SEARCH_FACTOR: usize = 10;
-
-/// The type of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    String,
-    List,
-    Set,
-    SortedSet,
-    Hash,
-    Stream,
-}
-
-impl Kind {
-    pub(super) fn parse(name: &[u8]) -> Option<Self> {
-        let all = [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream];
-        all.into_iter().find(|kind| kind.name().as_bytes() == name)
-    }
-
-    /// The name that TYPE reports.
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Hash => "hash",
-            Self::Stream => "stream",
-        }
-    }
-
-    pub(super) fn length_command(self, key: &[u8]) -> Command {
-        let name = match self {
-            Self::String => "STRLEN",
-            Self::List => "LLEN",
-            Self::Set => "SCARD",
-            Self::SortedSet => "ZCARD",
-            Self::Hash => "HLEN",
-            Self::Stream => "XLEN",
-        };
-        Command::new(&[name.as_bytes(), key])
-    }
-}
 
 /// Where a page starts: an offset or index, or the two parts of a stream's ID. In a scan, it is
 /// the scan's cursor and the number of members to skip, since a scan may ignore its COUNT.
@@ -92,9 +51,9 @@ impl fmt::Display for Cursor {
 
 #[derive(Clone, Copy)]
 pub(super) struct PageRequest<'a> {
-    kind: Kind,
+    kind: DataType,
     cursor: Cursor,
-    /// The length of the whole value.
+    /// The length of the whole value. For a document, only the reply tells it.
     length: u64,
     /// The number of items on the page.
     count: usize,
@@ -109,12 +68,14 @@ pub(super) struct Page {
     /// For a hash, the whole name of each item's field.
     pub(super) fields: Vec<Bytes>,
     pub(super) next: Option<Cursor>,
+    /// For a document, the size of its whole text in bytes.
+    pub(super) length: Option<u64>,
 }
 
 impl<'a> PageRequest<'a> {
     /// Asks for as many elements as should fit on a page, given the value's estimated size.
-    pub(super) fn new(kind: Kind, cursor: Cursor, length: u64, n_bytes: Option<u64>) -> Self {
-        let n_fitting = match n_bytes.filter(|_| kind != Kind::String) {
+    pub(super) fn new(kind: DataType, cursor: Cursor, length: u64, n_bytes: Option<u64>) -> Self {
+        let n_fitting = match n_bytes.filter(|_| kind.is_collection()) {
             Some(n_bytes) => length.saturating_mul(MAX_PAGE_BYTES as u64) / n_bytes.max(1),
             None => 1,
         };
@@ -122,7 +83,7 @@ impl<'a> PageRequest<'a> {
         Self { kind, cursor, length, count, text: None }
     }
 
-    /// Asks only for the elements that contain `text`. A string is read as it is.
+    /// Asks only for the elements that contain `text`. Only a collection has elements.
     pub(super) fn containing(self, text: Option<&'a str>) -> Self {
         Self { text, ..self }
     }
@@ -133,8 +94,8 @@ impl<'a> PageRequest<'a> {
 
     /// Whether the shard reads the page with a scan, and so applies the search itself.
     fn is_scan(self) -> bool {
-        matches!(self.kind, Kind::Set | Kind::Hash)
-            || (self.kind == Kind::SortedSet && self.text.is_some())
+        matches!(self.kind, DataType::Set | DataType::Hash)
+            || (self.kind == DataType::SortedSet && self.text.is_some())
     }
 
     /// Whether the search finds any of these strings. Unlike a glob, this takes linear time.
@@ -161,20 +122,26 @@ impl<'a> PageRequest<'a> {
         let last = start + count as u64 - 1;
         let (name, options) = match self.kind {
             // The extra byte shows whether the string goes on.
-            Kind::String => ("GETRANGE", format!("{start} {}", start + MAX_ELEMENT_BYTES as u64)),
-            Kind::List => ("LRANGE", format!("{start} {last}")),
-            Kind::SortedSet if self.is_scan() => ("ZSCAN", format!("{} COUNT {count}", cursor.0)),
-            Kind::SortedSet => ("ZRANGE", format!("{start} {last} WITHSCORES")),
-            Kind::Set => ("SSCAN", format!("{} COUNT {count}", cursor.0)),
-            Kind::Hash => ("HSCAN", format!("{} COUNT {count}", cursor.0)),
-            Kind::Stream => ("XRANGE", format!("{cursor} + COUNT {count}")),
+            DataType::String => {
+                ("GETRANGE", format!("{start} {}", start + MAX_ELEMENT_BYTES as u64))
+            }
+            DataType::List => ("LRANGE", format!("{start} {last}")),
+            DataType::SortedSet if self.is_scan() => {
+                ("ZSCAN", format!("{} COUNT {count}", cursor.0))
+            }
+            DataType::SortedSet => ("ZRANGE", format!("{start} {last} WITHSCORES")),
+            DataType::Set => ("SSCAN", format!("{} COUNT {count}", cursor.0)),
+            DataType::Hash => ("HSCAN", format!("{} COUNT {count}", cursor.0)),
+            DataType::Stream => ("XRANGE", format!("{cursor} + COUNT {count}")),
+            // Unlike JSON.GET, this works while the JSON commands are turned off.
+            DataType::Json => ("DUMP", String::new()),
         };
         let pattern = self.text.filter(|_| self.is_scan()).map(|text| {
             let escaped: Vec<u8> = text.bytes().flat_map(|byte| [b'\\', byte]).collect();
             [b"*".as_slice(), escaped.as_slice(), b"*".as_slice()].concat()
         });
         let mut args = vec![name.as_bytes(), key];
-        args.extend(options.split(' ').map(str::as_bytes));
+        args.extend(options.split_whitespace().map(str::as_bytes));
         if let Some(pattern) = &pattern {
             args.extend([b"MATCH".as_slice(), pattern.as_slice()]);
         }
@@ -184,19 +151,28 @@ impl<'a> PageRequest<'a> {
     /// Reads the reply to [`Self::command`].
     pub(super) fn parse(self, reply: &Value) -> Result<Page, BrowseError> {
         match self.kind {
-            Kind::String => {
-                let part = data::truncate(string(reply)?, MAX_ELEMENT_BYTES);
-                let value = data::value(part, MAX_ELEMENT_BYTES);
-                let items = vec![json!({ "offset": self.start(), "value": value })];
-                Ok(Page { items, next: self.after(part.len()), ..Page::default() })
+            DataType::String => Ok(self.text_page(string(reply)?)),
+            DataType::Json => {
+                let text = document(reply)?;
+                let request = Self { length: text.len() as u64, ..self };
+                let rest = text.get(request.start() as usize..).unwrap_or_default();
+                Ok(Page { length: Some(request.length), ..request.text_page(rest) })
             }
-            Kind::List => self.parse_range(reply, 1),
-            Kind::SortedSet if self.is_scan() => self.parse_scan(reply, 2),
-            Kind::SortedSet => self.parse_range(reply, 2),
-            Kind::Set => self.parse_scan(reply, 1),
-            Kind::Hash => self.parse_scan(reply, 2),
-            Kind::Stream => self.parse_entries(reply),
+            DataType::List => self.parse_range(reply, 1),
+            DataType::SortedSet if self.is_scan() => self.parse_scan(reply, 2),
+            DataType::SortedSet => self.parse_range(reply, 2),
+            DataType::Set => self.parse_scan(reply, 1),
+            DataType::Hash => self.parse_scan(reply, 2),
+            DataType::Stream => self.parse_entries(reply),
         }
+    }
+
+    /// Shows the start of `rest`, which is the text from the cursor on.
+    fn text_page(self, rest: &[u8]) -> Page {
+        let part = data::truncate(rest, MAX_ELEMENT_BYTES);
+        let value = data::value(part, MAX_ELEMENT_BYTES);
+        let items = vec![json!({ "offset": self.start(), "value": value })];
+        Page { items, next: self.after(part.len()), ..Page::default() }
     }
 
     fn after(self, n_read: usize) -> Option<Cursor> {
@@ -242,7 +218,7 @@ impl<'a> PageRequest<'a> {
         let mut page = Page { next, ..Page::default() };
         for element in shown.chunks(width) {
             let item = match (self.kind, element) {
-                (Kind::SortedSet, [value, score]) => {
+                (DataType::SortedSet, [value, score]) => {
                     let score = String::from_utf8_lossy(string(score)?);
                     json!({ "value": data::value(string(value)?, limit), "score": score })
                 }
@@ -282,6 +258,18 @@ impl<'a> PageRequest<'a> {
     }
 }
 
+/// Takes the text of a document out of the reply to DUMP.
+pub(super) fn document(reply: &Value) -> Result<Bytes, BrowseError> {
+    if reply.is_null() {
+        return Err(BrowseError::NoSuchKey);
+    }
+    let limits = rdb::Limits { string_bytes: resp::MAX_BULK_BYTES, ..rdb::Limits::default() };
+    match rdb::payload::decode_start(string(reply)?, &limits) {
+        Ok((rdb::Value::Json(text), _)) => Ok(text),
+        _ => Err(BrowseError::UnexpectedReply),
+    }
+}
+
 /// Represents a member of a set, or a field with its value.
 fn member(strings: &[Value], limit: usize) -> Result<Json, BrowseError> {
     let show = |reply: &Value| string(reply).map(|bytes| data::value(bytes, limit));
@@ -310,7 +298,7 @@ mod tests {
         Value::Array(Some(vec![Value::Bulk(Some(vec![b'x'; n_bytes].into())); count]))
     }
 
-    fn request(kind: Kind, n_bytes: u64) -> PageRequest<'static> {
+    fn request(kind: DataType, n_bytes: u64) -> PageRequest<'static> {
         PageRequest::new(kind, Cursor::default(), 1_000, Some(n_bytes))
     }
 
@@ -318,7 +306,7 @@ mod tests {
     fn larger_elements_make_shorter_pages() {
         let counts = |n_bytes| {
             let tries =
-                std::iter::successors(Some(request(Kind::List, n_bytes)), |it| it.smaller());
+                std::iter::successors(Some(request(DataType::List, n_bytes)), |it| it.smaller());
             tries.map(|it| it.count).collect::<Vec<_>>()
         };
         assert_eq!(counts(1), [MAX_ITEMS, 10, 1]);
@@ -329,7 +317,7 @@ mod tests {
     #[test]
     fn elements_are_truncated_to_fit_the_page() {
         for (count, expected) in [(1, MAX_ELEMENT_BYTES), (64, MAX_PAGE_BYTES / 64)] {
-            let page = request(Kind::List, 1).parse(&strings(count, MAX_PAGE_BYTES)).unwrap();
+            let page = request(DataType::List, 1).parse(&strings(count, MAX_PAGE_BYTES)).unwrap();
             assert_eq!(page.items[0]["value"]["text"].as_str().unwrap().len(), expected);
         }
     }
@@ -338,7 +326,7 @@ mod tests {
     fn an_entry_shows_a_limited_number_of_fields() {
         let entry = vec![Value::Bulk(Some("1-1".into())), strings(2 * MAX_ITEMS + 2, 1)];
         let reply = Value::Array(Some(vec![Value::Array(Some(entry))]));
-        let page = request(Kind::Stream, 1).parse(&reply).unwrap();
+        let page = request(DataType::Stream, 1).parse(&reply).unwrap();
         assert_eq!(page.items[0]["fields"].as_array().unwrap().len(), MAX_ITEMS);
         assert_eq!(page.items[0]["field_count"], MAX_ITEMS + 1);
     }
