@@ -125,8 +125,7 @@ fn a_document_is_found_by_type_and_read_as_text() {
     let mut client = world.client();
     let text = r#"{"b":"<i>","a":[1,2]}"#;
     let payload = rdb::payload::encode(&rdb::Value::Json(text.into())).expect("a payload");
-    let escaped = String::from_iter(payload.iter().map(|byte| format!("\\x{byte:02x}")));
-    assert_eq!(client.call(&format!("RESTORE doc 0 \"{escaped}\"")), "OK");
+    assert_eq!(client.call_with(&[&b"RESTORE"[..], b"doc", b"0", &payload]), "OK");
     assert_eq!(client.call("SET other x"), "OK");
     for name in ["ReJSON-RL", "rejson-rl"] {
         assert_eq!(search(&world, &format!("type={name}")), ["doc"]);
