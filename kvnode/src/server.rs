@@ -230,7 +230,7 @@ fn open_session(
     let local = stream.local_addr().map(|local| local.to_string()).unwrap_or_default();
     let session = resp::redis::Session::new(id, address.to_string(), local, now_ms);
     let requires_password = thread.executor.borrow().requires_password();
-    Session::new(if requires_password { session.locked() } else { session })
+    Session::new(if requires_password { session.locked() } else { session }).without_documents()
 }
 
 async fn serve_connection(thread: &DataThread, connection: Connection, client: SocketAddr) {

@@ -8,6 +8,7 @@ mod config;
 mod console;
 mod control;
 mod data;
+mod documents;
 mod error_replies;
 #[cfg(feature = "testing")]
 pub mod fuzzing;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::NotificationSetting;
 use runner::Supervisor;
 use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
@@ -13,6 +13,7 @@ use shell::rng::{OsRng, Rng as _};
 use crate::Config;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::commands::write_history::WriteHistory;
+use crate::documents::Documents;
 use crate::memory::Budget;
 use crate::metrics::{ClientGauges, Metrics};
 use crate::peers::Peers;
@@ -37,6 +38,7 @@ pub(crate) struct RouterState {
     pub(crate) refusal_log: Mutex<LogLimiter>,
     /// The greatest setting `notify-keyspace-events` that any worker knows.
     pub(crate) notifications: Mutex<NotificationSetting>,
+    pub(crate) documents: Documents,
     pub(crate) metrics: Arc<Metrics>,
     /// Watches the scripts of transactions across shards.
     pub(crate) supervisor: Arc<Supervisor>,
@@ -58,6 +60,7 @@ impl RouterState {
             reserved_clients: UserClients::default(),
             refusal_log: Mutex::default(),
             notifications: Mutex::default(),
+            documents: Documents::default(),
             metrics: Arc::new(Metrics::new(config.threads)?),
             supervisor: Arc::default(),
             slow_threshold_micros: config.slow_threshold_micros.into(),

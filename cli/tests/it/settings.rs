@@ -10,10 +10,10 @@ use crate::{LIGHT_STORAGE, PROGRAM, isolated};
 
 const OPTIONS: &str = "--shards 2 --router-threads 2 --max-value-bytes 1MiB";
 /// A backup that records no settings, like those of release 0.3.0. It has a key in database 0.
-const OLD_BACKUP: &str =
+pub(crate) const OLD_BACKUP: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/tools/backup/fixtures/format-3");
 
-fn connect(port: u16) -> Client {
+pub(crate) fn connect(port: u16) -> Client {
     let mut client = Client::connect(port);
     client.call_with(&["AUTH", PASSWORD]);
     client
@@ -32,14 +32,14 @@ fn answering(cluster: &LocalCluster) -> Vec<u8> {
     (0..4).filter(finds_cluster).collect()
 }
 
-fn warnings(cluster: &Cluster, command: &str) -> String {
+pub(crate) fn warnings(cluster: &Cluster, command: &str) -> String {
     let report: Value =
         serde_json::from_str(&cluster.run(&format!("{command} --json"))).expect("JSON");
     report.get("warnings").map_or_else(|| "[]".to_owned(), Value::to_string)
 }
 
 /// Backs up a cluster, and returns the command that restores it elsewhere.
-fn back_up(cluster: &Cluster) -> String {
+pub(crate) fn back_up(cluster: &Cluster) -> String {
     cluster.run("backup backups");
     format!("restore {}", cluster.dir.path().join("backups").display())
 }

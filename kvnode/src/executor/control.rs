@@ -141,7 +141,7 @@ impl Executor {
         let Self { data, range_table, .. } = self;
         invariant!(!data.broker.has_staged(), "a command sends or drops its staged messages");
         invariant!(
-            data.broker.notified_classes == data.stats.notifications.classes,
+            data.broker.notified_classes == data.stats.notifications.value,
             "the broker publishes the keyspace events that the shard reports"
         );
         invariant!(

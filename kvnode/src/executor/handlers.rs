@@ -56,6 +56,10 @@ impl Executor {
         if prefetch != Prefetch::AfterMiss && spec.is_none_or(|it| it.id != Id::RingkvSession) {
             self.metrics.count_command(spec.map(|spec| traffic::kind_of(spec, command)));
         }
+        if spec.is_some_and(CommandSpec::is_json) && !session.has_documents() {
+            session.client.reject_command();
+            return run_unlisted(session, command);
+        }
         if session.client.is_restricted()
             && !self.is_handshake(spec)
             && let Some(reply) = session.client.intercept(command)

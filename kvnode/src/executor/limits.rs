@@ -61,6 +61,7 @@ impl ExecutorLimits {
     pub(crate) const fn per_request(&self, databases: Option<OwnDatabases>) -> runner::Limits {
         runner::Limits {
             databases,
+            has_documents: true,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
             max_working_bytes: self.max_working_bytes,

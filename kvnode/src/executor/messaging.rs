@@ -15,7 +15,7 @@ use ring::{Feature, RingRange};
 use router_protocol::RangeRefusal;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, NOT_UPGRADED, Request, point_of};
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::{Bits, DocumentSetting, NotificationSetting, Setting};
 use runner::Limits;
 use shell::clock::since_boot;
 use store::{BatchNo, MetaKey, ReadMode, RecordKey, Store, Writer};
@@ -134,6 +134,10 @@ impl Executor {
         self.data.stats.notifications
     }
 
+    pub(crate) const fn documents(&self) -> DocumentSetting {
+        self.data.stats.documents
+    }
+
     /// Applies a setting that has been stored, unless the shard has a greater one.
     fn adopt_notifications(&mut self, feed: u64, setting: NotificationSetting) {
         if setting <= self.notifications() {
@@ -141,10 +145,10 @@ impl Executor {
         }
         let broker = &mut self.data.broker;
         // A feed that has not started may tell of a change that was made before the shard joined.
-        if setting.classes.is_active() && !broker.is_started(feed) && self.data.has_written {
+        if setting.value.is_active() && !broker.is_started(feed) && self.data.has_written {
             broker.drop_backlog();
         }
-        broker.notified_classes = setting.classes;
+        broker.notified_classes = setting.value;
         self.data.stats.notifications = setting;
         self.stop_serving_if_unheard();
         self.publish_view();
@@ -195,6 +199,10 @@ impl Executor {
             }
             Request::Track(prefixes) => self.data.trackers.track(feed, prefixes),
             Request::Notifications(setting) => self.adopt_notifications(feed, setting),
+            Request::Documents(setting) => {
+                self.data.stats.documents = setting.max(self.documents());
+                self.publish_view();
+            }
         }
         self.wake_waiters();
     }
@@ -237,13 +245,13 @@ fn n_available(writer: &mut Writer, key: &RecordKey, awaited: &Awaited) -> u64 {
     }
 }
 
-/// Reads the stored setting for notifications. If it is unreadable, the routers bring it back.
-pub(super) fn stored_notifications(store: &Store) -> NotificationSetting {
-    let stored = store.get_meta(MetaKey::Notifications).unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot read notify-keyspace-events");
+/// Reads a stored setting. If it is unreadable, the routers bring it back.
+pub(super) fn stored_setting<T: Bits + Default>(store: &Store, key: MetaKey) -> Setting<T> {
+    let stored = store.get_meta(key).unwrap_or_else(|error| {
+        tracing::warn!(%error, ?key, "cannot read a setting");
         None
     });
-    stored.and_then(|bytes| NotificationSetting::decode(&bytes)).unwrap_or_default()
+    stored.and_then(|bytes| Setting::decode(&bytes)).unwrap_or_default()
 }
 
 /// Executes PUBLISH, SPUBLISH or PUBSUB, and stages its message.

@@ -7,7 +7,7 @@ use handoff::{Epoch, Shard};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{ClusterVersion, DatabaseSet, HashTags, KeyHash, Point, RangeMap, RingRange};
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::{DocumentSetting, NotificationSetting};
 use shard_api::delta::Revision;
 use shard_api::quota::DatabaseSize;
 use shard_api::view::{AbandonedTransaction, EvictionSettings, Lookups, Replication, Stored};
@@ -116,6 +116,7 @@ impl RangeTable {
             abandoned_renames: stats.abandoned_renames.clone(),
             abandoned_transactions: stats.abandoned_transactions.clone(),
             notifications: stats.notifications,
+            documents: stats.documents,
             max_value_bytes: Some(stats.max_value_bytes),
             shard: shard.clone(),
             view,
@@ -141,6 +142,7 @@ pub(crate) struct Stats {
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
     pub(super) notifications: NotificationSetting,
+    pub(super) documents: DocumentSetting,
     pub(super) max_value_bytes: usize,
     pub(super) abandoned_renames: Vec<Rename>,
     pub(super) abandoned_transactions: Vec<AbandonedTransaction>,

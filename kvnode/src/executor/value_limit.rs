@@ -63,6 +63,7 @@ impl Executor {
         command: &Command,
     ) -> runner::Limits {
         let mut limits = self.limits.per_request(databases);
+        limits.has_documents = session.has_documents();
         if matches!(id, Id::Set | Id::Restore | Id::RingkvLoad)
             && session.is_router
             && self.adaptive_limit.is_some()

@@ -43,7 +43,7 @@ pub(super) struct DataThread {
     pub(super) readers: Readers,
     pub(super) recent_keys: RefCell<RecentKeys>,
     pub(super) mailboxes: Mailboxes,
-    /// Held by the feed that stores the setting for notifications.
+    /// Held by the feed that stores a setting.
     pub(super) storing_setting: Mutex<()>,
     lock_alarm: Alarm,
     commit_alarm: Alarm,

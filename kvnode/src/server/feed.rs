@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
 use resp::{CommandDecoder, Decoded, Limits};
 use router_protocol::feed::Request;
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::{Bits, Setting};
 use shell::drain::DrainToken;
 use store::{BatchNo, MetaKey};
 use tokio::time::{Instant, sleep_until};
@@ -101,7 +101,14 @@ impl Feed<'_> {
             let _turn = match request {
                 Request::Notifications(setting) => {
                     let turn = self.thread.storing_setting.lock().await;
-                    self.store_setting(setting).await?;
+                    let current = self.thread.executor.borrow().notifications();
+                    self.store_setting(MetaKey::Notifications, setting, current).await?;
+                    Some(turn)
+                }
+                Request::Documents(setting) => {
+                    let turn = self.thread.storing_setting.lock().await;
+                    let current = self.thread.executor.borrow().documents();
+                    self.store_setting(MetaKey::Documents, setting, current).await?;
                     Some(turn)
                 }
                 _ => None,
@@ -117,12 +124,18 @@ impl Feed<'_> {
     }
 
     /// Stores a setting, unless the shard has it or a greater one.
-    async fn store_setting(&self, setting: NotificationSetting) -> io::Result<()> {
-        if setting <= self.thread.executor.borrow().notifications() {
+    async fn store_setting<T: Bits + Ord>(
+        &self,
+        key: MetaKey,
+        setting: Setting<T>,
+        current: Setting<T>,
+    ) -> io::Result<()> {
+        if setting <= current {
             return Ok(());
         }
         let store = self.thread.executor.borrow().store().clone();
-        let put = move || store.put_meta(MetaKey::Notifications, setting.encode());
+        let encoded = setting.encode();
+        let put = move || store.put_meta(key, encoded);
         let stored = shell::blocking::run(put).await.map_err(io::Error::other)?;
         stored.map_err(|error| io::Error::other(error.or_fatal()))
     }

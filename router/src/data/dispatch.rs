@@ -6,7 +6,7 @@ use std::rc::Rc;
 use planted::Bug;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, lookup};
-use resp::redis::{Blocking, DATABASES, Reply, Transaction, is_answered_by_router};
+use resp::redis::{Blocking, DATABASES, Reply, Transaction, is_answered_by_router, is_json_name};
 use resp::{Command, Decoded, Protocol, encode};
 use ring::{KeyHash, Point};
 use router_protocol::{Caller, MARKER_DATABASE};
@@ -32,6 +32,7 @@ use crate::data::thread::Thread;
 use crate::data::worker::Worker;
 
 mod diagnostics;
+mod documents;
 mod local;
 mod order;
 mod plan;
@@ -142,7 +143,9 @@ impl ClientState {
         // The router polls the markers, which must not look like traffic.
         self.thread.counters.commands.add(usize::from(self.session.database() != MARKER_DATABASE));
         ctx.worker.monitors.observe(&self.session, &command);
-        if self.session.is_restricted() && self.intercept(&command, ctx) {
+        if is_json_name(command.name()) && self.intercept_json(&command, ctx)
+            || self.session.is_restricted() && self.intercept(&command, ctx)
+        {
             return;
         }
         let (len, hash) = (command.raw().len(), self.key_hash());

@@ -19,7 +19,7 @@ use resp::redis::{EventClasses, Message, SubscriberIndex, SubscriptionChange, To
 use ring::Feature;
 use router_protocol::attempt::WaiterId;
 use router_protocol::feed::{Event, Request};
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::{DocumentSetting, NotificationSetting};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -85,8 +85,9 @@ pub(crate) struct Messaging {
     pub(crate) caches: Caches,
     /// The prefixes for which the shards report writes.
     tracked: RefCell<Vec<Bytes>>,
-    /// The setting that the shards have been sent.
+    /// The settings that the shards have been sent.
     notifications: Cell<NotificationSetting>,
+    documents: Cell<DocumentSetting>,
 }
 
 impl Messaging {
@@ -107,6 +108,7 @@ impl Messaging {
             unclaimed_since: Cell::default(),
             tracked: RefCell::default(),
             notifications: Cell::default(),
+            documents: Cell::default(),
         })
     }
 
@@ -120,6 +122,7 @@ impl Messaging {
         let was_supported = self.is_supported();
         let previous = self.table.replace(Arc::clone(table));
         self.spread(table.notifications);
+        self.spread_documents(table.documents);
         if previous.has_same_routes(table) && was_supported {
             return;
         }
@@ -191,6 +194,15 @@ impl Messaging {
             *known = setting.max(*known);
             self.start();
             self.broadcast(&Request::Notifications(setting));
+        }
+    }
+
+    /// Like [`Self::spread`], for `json-documents`.
+    pub(crate) fn spread_documents(self: &Rc<Self>, setting: DocumentSetting) {
+        if setting > self.documents.get() {
+            self.documents.set(setting);
+            self.start();
+            self.broadcast(&Request::Documents(setting));
         }
     }
 
@@ -310,6 +322,9 @@ impl Messaging {
     fn on_connected(&self, feed: &Feed) {
         if !self.notifications.get().is_initial() {
             feed.send(&Request::Notifications(self.notifications.get()).encode());
+        }
+        if !self.documents.get().is_initial() {
+            feed.send(&Request::Documents(self.documents.get()).encode());
         }
         if !self.caches.is_empty() {
             feed.send(&Request::Track(self.tracked.borrow().clone()).encode());

@@ -168,6 +168,7 @@ impl Worker {
         if self.thread.max_value_bytes.replace(max_value_bytes) != max_value_bytes {
             self.clients.borrow().values().for_each(|client| client.update_limits());
         }
+        self.thread.router.documents.install(&table);
         self.messaging.install(&table);
         self.transactions.install(&table);
         if self.table.borrow().has_same_routes(&table) {
@@ -334,7 +335,8 @@ impl Worker {
             keyspace_hits: totals.keyspace_hits,
             keyspace_misses: totals.keyspace_misses,
             expired_keys: totals.expired_keys,
-            notified_classes: router.notifications.lock().classes,
+            notified_classes: router.notifications.lock().value,
+            has_documents: router.documents.is_on(),
             evicted_keys: totals.evicted_keys,
             max_stored_bytes: eviction.max_bytes,
             eviction_policies: eviction.policies,

@@ -117,6 +117,7 @@ async fn status(
         api.0.memory.standalone.invalidate();
     }
     status.standalone_databases = standalone_databases(&api).await;
+    status.json_documents = api.0.router.documents.known();
     let table = Arc::clone(&api.0.tables.borrow());
     let router = json!({
         "ring_epoch": table.ring_epoch,

@@ -77,10 +77,21 @@ const WRITE_COLLECTIONS: &str = "\
     xackdel {k}x g IDS 1 1; xdelex {k}x IDS 1 1; \
     geoadd {k}z 1 1 b; georadius {k}z 0 0 20000 km STORE {k}n; \
     georadiusbymember {k}z a 1 m STORE {k}n; geosearchstore {k}n {k}z FROMMEMBER a BYRADIUS 1 m";
+/// Here, `{k}j` is a JSON document.
+const READ_DOCUMENTS: &str = "\
+    json.arrindex {k}j $.a 1; json.arrlen {k}j $.a; json.debug MEMORY {k}j; json.get {k}j; \
+    json.mget {k}j other $; json.objkeys {k}j; json.objlen {k}j; json.resp {k}j; \
+    json.strlen {k}j $.s; json.type {k}j";
+const WRITE_DOCUMENTS: &str = "\
+    json.arrappend {k}j $.a 2; json.arrinsert {k}j $.a 0 2; json.arrpop {k}j $.a; \
+    json.arrtrim {k}j $.a 0 0; json.clear {k}j $.a; json.del {k}j $.a; json.forget {k}j $.a; \
+    json.merge {k}j $.n 3; json.mset {k}j $.n 3 {k}n $ 1; json.numincrby {k}j $.n 1; \
+    json.nummultby {k}j $.n 2; json.numpowby {k}j $.n 2; json.set {k}j $.n 3; \
+    json.strappend {k}j $.s \"x\"; json.toggle {k}j $.b";
 const ADMIN: &str = "\
     client unblock 99999; config resetstat; config set save x; flushall; flushdb; \
     script flush; script kill; slowlog get; slowlog len; slowlog reset; client kill id 99999; \
-    latency latest; monitor";
+    config set json-documents yes; latency latest; monitor";
 /// The commands above that fail for other reasons than the role.
 const FAILING: &str = "\
     discard; exec; evalsha 0 0; evalsha_ro 0 0; config set save x; script kill; fcall f 0; \
@@ -91,6 +102,7 @@ const CREATE_KEYS: &str = "\
     SET {k}s 1; SET {k}t 1 EXAT 9999999999; HSET {k}h f 1 t 1; \
     HEXPIREAT {k}h 9999999999 FIELDS 1 t; RPUSH {k}l 1; SADD {k}m 1; ZADD {k}z 1 a; PFADD {k}p a; \
     XADD {k}x 1 f v; XADD {k}x 2 f v; XGROUP CREATE {k}x g 0; \
+    JSON.SET {k}j $ {\"a\":[1,2],\"b\":true,\"n\":2,\"s\":\"a\"}; \
     XREADGROUP GROUP g c COUNT 1 STREAMS {k}x >";
 
 /// Calls the command in its arguments. The key confines it to the hash tag of the others.
@@ -100,6 +112,7 @@ const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 fn cases() -> impl Iterator<Item = (&'static str, Role, &'static CommandSpec)> {
     let lines = [READ, WRITE, ADMIN].into_iter().zip(Role::ALL);
     let lines = lines.chain([READ_COLLECTIONS, WRITE_COLLECTIONS].into_iter().zip(Role::ALL));
+    let lines = lines.chain([READ_DOCUMENTS, WRITE_DOCUMENTS].into_iter().zip(Role::ALL));
     let lines = lines.flat_map(|(lines, role)| lines.split("; ").map(move |line| (line, role)));
     lines.map(|(line, role)| {
         let name = line.split(' ').next().expect("a name");
@@ -151,7 +164,7 @@ impl Fixture {
         let reads = "\
             MGET {k}s {k}t; TYPE {k}n; HGETALL {k}h; EXPIRETIME {k}s; EXPIRETIME {k}t; \
             LRANGE {k}l 0 -1; SMEMBERS {k}m; ZRANGE {k}z 0 -1 WITHSCORES; XINFO STREAM {k}x; \
-            XPENDING {k}x g; HEXPIRETIME {k}h FIELDS 2 f t";
+            XPENDING {k}x g; JSON.GET {k}j; HEXPIRETIME {k}h FIELDS 2 f t";
         reads.split("; ").map(|line| self.admin.call(line)).collect()
     }
 

@@ -8,7 +8,7 @@ use renaming::Rename;
 use resp::Command;
 use resp::redis::parse_integer;
 use ring::{DatabaseSet, Point, RangeMap};
-use router_protocol::notifications::NotificationSetting;
+use router_protocol::settings::{DocumentSetting, NotificationSetting};
 use serde::{Deserialize, Serialize};
 
 use crate::delta::{Polled, Tag};
@@ -95,6 +95,9 @@ pub struct ShardView {
     /// The stored setting `notify-keyspace-events`.
     #[serde(default, skip_serializing_if = "NotificationSetting::is_initial")]
     pub notifications: NotificationSetting,
+    /// The stored setting `json-documents`.
+    #[serde(default, skip_serializing_if = "DocumentSetting::is_initial")]
+    pub documents: DocumentSetting,
     /// The largest value that suits the shard and its routers; see [`crate::value_limit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_value_bytes: Option<usize>,
@@ -242,6 +245,7 @@ mod tests {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
             notifications: Default::default(),
+            documents: Default::default(),
             max_value_bytes: None,
             shard,
             view: 7,

@@ -66,6 +66,9 @@ pub struct Status {
     /// The databases in which CLUSTER is refused, if known. Filled in by the router.
     #[serde(default)]
     pub standalone_databases: Option<DatabaseSet>,
+    /// Whether the JSON commands are on, if known. Filled in by the router.
+    #[serde(default)]
+    pub json_documents: Option<bool>,
     /// The policy of each database that evicts keys. Filled in by the router.
     #[serde(default)]
     pub eviction_policies: Vec<EvictionPolicy>,

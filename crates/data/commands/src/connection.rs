@@ -33,6 +33,8 @@ pub struct Session {
     pub request_number: u64,
     /// The header of that request.
     pub header: Option<Header>,
+    /// Whether a request without a header may use the JSON commands.
+    has_documents: bool,
     /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
     /// Ranges in which this router's commands are rejected until it sends RINGKV.RESUME.
@@ -53,10 +55,24 @@ impl Session {
             n_requests: 0,
             request_number: 0,
             header: None,
+            has_documents: true,
             router_protocol: Protocol::Resp2WithMaps,
             blocked_ranges: RangeSet::default(),
             arrived_by: Cell::new(None),
         }
+    }
+
+    /// Hides the JSON commands, unless the header of a request says that they are on.
+    #[must_use]
+    pub const fn without_documents(mut self) -> Self {
+        self.has_documents = false;
+        self
+    }
+
+    /// Whether the running request may use the JSON commands.
+    #[inline]
+    pub fn has_documents(&self) -> bool {
+        self.header.as_ref().map_or(self.has_documents, |header| header.has_documents)
     }
 
     /// The protocol in which replies are encoded.

@@ -3,7 +3,7 @@
 use commands::collection::Work;
 use commands::{CommandError, Context, Growth, Keyspace, ResolveKey};
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Keys, check_key_length};
+use resp::commands::{CommandSpec, Id, Keys, check_key_length, unknown_command_error};
 use resp::redis::Reply;
 use ring::KeyHash;
 use store::RecordKey;
@@ -35,6 +35,10 @@ impl<'a> Call<'a> {
     ) -> Result<Reply, CommandError> {
         let Self { command, spec, keys } = self;
         let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
+        // A router may have queued the command before it knew the setting.
+        if spec.is_json() && !limits.has_documents {
+            return Err(unknown_command_error(command.name(), command.args().skip(1)).into());
+        }
         let mut ctx = Context {
             command,
             key,

@@ -25,6 +25,8 @@ pub struct Limits {
     pub max_transaction_time: Duration,
     /// The databases to which the request's user is confined.
     pub databases: Option<OwnDatabases>,
+    /// Whether the JSON commands exist.
+    pub has_documents: bool,
 }
 
 impl Limits {

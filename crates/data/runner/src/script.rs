@@ -217,7 +217,8 @@ impl<B: Backend> Host for Run<'_, B> {
 
 impl<'a, B: Backend> Run<'a, B> {
     fn try_call(&mut self, command: &Command) -> Result<Reply, CommandError> {
-        let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
+        let spec = lookup(command.name()).filter(|it| self.limits.has_documents || !it.is_json());
+        let spec = spec.ok_or_else(|| unknown(command))?;
         if !spec.accepts_arg_count(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }

@@ -30,6 +30,8 @@ pub enum MetaKey {
     Flushes,
     /// The setting `notify-keyspace-events`.
     Notifications,
+    /// The setting `json-documents`.
+    Documents,
     /// The newest [`LogMarker`] of an archiver.
     LogMarker,
     /// The databases that clients have last flushed, as the big-endian bits of a
@@ -50,6 +52,7 @@ impl MetaKey {
             Self::Stamp => b"stamp",
             Self::Flushes => b"flushes",
             Self::Notifications => b"notifications",
+            Self::Documents => b"documents",
             Self::LogMarker => LogMarker::KEY,
             Self::LastFlushed => b"last flushed",
             Self::TrimmedAt => TRIMMED_AT_KEY,

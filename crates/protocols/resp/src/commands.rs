@@ -144,6 +144,12 @@ impl CommandSpec {
         matches!(self.family(), Some(Family::Script))
     }
 
+    /// Whether the command exists only while the setting `json-documents` is on.
+    #[inline]
+    pub const fn is_json(&self) -> bool {
+        matches!(self.family(), Some(Family::Json))
+    }
+
     /// Whether the command may write or publish, so that it must not run twice.
     pub const fn has_effects(&self) -> bool {
         matches!(self.kind, Kind::Write) || self.publishes()

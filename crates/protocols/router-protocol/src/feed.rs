@@ -10,7 +10,7 @@ use resp::redis::{Message, Namespace, Topic, TopicKind};
 use resp::{Command, Value};
 use ring::Point;
 
-use super::notifications::NotificationSetting;
+use super::settings::{DocumentSetting, NotificationSetting};
 
 /// The error for pub/sub and blocking while some process is too old for them.
 pub const NOT_UPGRADED: &str = "ERR pub/sub and blocking commands are available once every shard \
@@ -90,6 +90,8 @@ pub enum Request {
     },
     /// The shard must store this setting, unless it has a greater one, before the next request.
     Notifications(NotificationSetting),
+    /// Likewise for `json-documents`. Needs cluster version 0.5.
+    Documents(DocumentSetting),
     /// From now on, the worker wants to hear of all writes to keys with one of these prefixes.
     Track(Vec<Bytes>),
 }
@@ -113,8 +115,11 @@ impl Request {
             Self::Join(router) => frame("JOIN", &[*router], &[]),
             Self::Listen(worker) => frame("LISTEN", &[*worker], &[]),
             Self::Relay { to, payload } => frame("RELAY", &[*to], &[payload]),
-            Self::Notifications(NotificationSetting { version, classes }) => {
-                frame("NOTIFICATIONS", &[*version, classes.0.into()], &[])
+            Self::Notifications(NotificationSetting { version, value }) => {
+                frame("NOTIFICATIONS", &[*version, value.0.into()], &[])
+            }
+            Self::Documents(DocumentSetting { version, value }) => {
+                frame("DOCUMENTS", &[*version, u64::from(*value)], &[])
             }
             Self::Track(prefixes) => frame("TRACK", &[], &Vec::from_iter(prefixes)),
         }
@@ -147,6 +152,9 @@ impl Request {
             }
             (b"NOTIFICATIONS", 3) => {
                 Self::Notifications((number(1)?, u16::try_from(number(2)?).ok()?).into())
+            }
+            (b"DOCUMENTS", 3) => {
+                Self::Documents((number(1)?, u16::try_from(number(2)?).ok()?).into())
             }
             (b"TRACK", words) if words <= 1 + MAX_TRACKED_PREFIXES => {
                 Self::Track(command.args().skip(1).map(Bytes::copy_from_slice).collect())

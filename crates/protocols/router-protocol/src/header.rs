@@ -11,7 +11,7 @@ use resp::redis::OwnDatabases;
 use ring::{DatabaseSet, Point};
 
 /// The size of an encoded header.
-pub const HEADER_BYTES: usize = 33;
+pub const HEADER_BYTES: usize = 34;
 /// The first byte of a header. No RESP frame starts with it.
 const MARKER: u8 = 0xff;
 
@@ -60,6 +60,8 @@ pub struct Header {
     pub is_independent: bool,
     /// Whether the request runs [`alone`](crate::alone).
     pub is_alone: bool,
+    /// Whether the setting `json-documents` is on, as far as the router knows.
+    pub has_documents: bool,
 }
 
 impl Header {
@@ -75,6 +77,7 @@ impl Header {
             has_digests: false,
             is_independent: false,
             is_alone: false,
+            has_documents: false,
         }
     }
 
@@ -103,7 +106,8 @@ impl Header {
         bytes[3..5].copy_from_slice(&databases.to_le_bytes());
         bytes[5..9].copy_from_slice(&self.caller.user.to_le_bytes());
         bytes[9..17].copy_from_slice(&self.client.to_le_bytes());
-        bytes[17..].copy_from_slice(&self.point.0.to_le_bytes());
+        bytes[17..33].copy_from_slice(&self.point.0.to_le_bytes());
+        bytes[33] = self.has_documents.into();
         bytes
     }
 
@@ -111,7 +115,7 @@ impl Header {
     /// no complete header.
     #[inline]
     pub fn decode(input: &mut &[u8]) -> Option<Self> {
-        let (&[MARKER, flags, database, ref fields @ ..], rest) =
+        let (&[MARKER, flags, database, ref fields @ .., documents], rest) =
             input.split_first_chunk::<HEADER_BYTES>()?
         else {
             return None;
@@ -137,6 +141,7 @@ impl Header {
             has_digests: has(DIGESTS),
             is_independent: has(INDEPENDENT),
             is_alone: has(ALONE),
+            has_documents: documents != 0,
         })
     }
 }
@@ -174,6 +179,7 @@ mod tests {
             point: Point(9),
             is_key_point: true,
             is_alone: true,
+            has_documents: true,
             ..Header::new(3, Caller { user: 5, databases, is_no_touch: true })
         }
     }
@@ -181,7 +187,7 @@ mod tests {
     #[test]
     fn the_wire_format_is_stable() {
         let expected =
-            [&b"\xff\xb5\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15]].concat();
+            [&b"\xff\xb5\x03\x02\x01\x05\0\0\0\x07\0\0\0\0\0\0\0\x09"[..], &[0; 15], &[1]].concat();
         assert_eq!(full().encode()[..], expected);
         let own = OwnDatabases { set: DatabaseSet::EMPTY, has_private_channels: true };
         let other = Header::new(0, Caller { databases: Some(own), ..Caller::default() });

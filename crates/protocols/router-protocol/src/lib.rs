@@ -23,8 +23,8 @@ mod handshake;
 mod header;
 pub mod legacy;
 pub mod listing;
-pub mod notifications;
 pub mod overtaking;
+pub mod settings;
 pub mod wakeup;
 pub mod workload;
 

@@ -61,6 +61,9 @@ pub(crate) struct Manifest {
 pub(crate) struct Settings {
     pub(crate) standalone_databases: DatabaseSet,
     pub(crate) notify_keyspace_events: String,
+    /// Release 0.4.0 records none, and has no JSON commands.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) json_documents: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

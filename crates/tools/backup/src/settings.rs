@@ -15,6 +15,7 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Settings, Error> {
     Ok(Settings {
         standalone_databases: list.ok_or_else(invalid)?,
         notify_keyspace_events: get(cluster, NOTIFY_KEYSPACE_EVENTS).await?,
+        json_documents: cluster.has_documents().await?,
     })
 }
 

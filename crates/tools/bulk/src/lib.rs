@@ -11,6 +11,7 @@ mod batch;
 mod cluster;
 mod databases;
 mod digest;
+mod documents;
 mod error;
 mod expiry;
 mod export;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bulk::{Cluster, Digest, Progress, Snapshot};
 use futures_util::TryStreamExt as _;
-use rdb::{Entry, Item, Part};
+use rdb::{Entry, Item, Part, Value};
 
 /// How far the clock of a shard, which expires keys, may be ahead of the router's.
 const MAX_CLOCK_SKEW_MS: u64 = 30_000;
@@ -48,7 +48,7 @@ impl Contents {
     }
 
     pub(crate) fn add(&mut self, entry: &Entry) {
-        self.has_documents |= matches!(entry.value, rdb::Value::Json(_));
+        self.has_documents |= matches!(entry.value, Value::Json(_));
         self.digest(entry.database).add(entry);
     }
 

@@ -120,6 +120,8 @@ pub async fn import_server(
             let targets = sources.filter_map(|database| options.databases.target(*database));
             discovery::check(cluster, targets, progress).await?;
         }
+        let has_json = source.status.servers.iter().any(|server| server.info.has_json);
+        cluster.adopt_documents(has_json, progress).await?;
         Importer::new(source, &claim, list, options, progress).run().await
     };
     claim.hold(Box::pin(work)).await

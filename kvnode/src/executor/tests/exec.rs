@@ -193,7 +193,7 @@ fn every_limit_aborts_a_whole_transaction_or_script() {
 #[test]
 fn an_aborted_script_aborts_its_transaction() {
     let mut fixture = Fixture::new();
-    let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('JSON.GET',KEYS[1]) 1 b";
+    let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('FT.INFO',KEYS[1]) 1 b";
     check(&mut fixture, &[("MULTI", "OK"), ("SET a 1", "QUEUED"), (script, "QUEUED")]);
     assert!(fixture.call("EXEC").starts_with("EXECABORT "));
     check(&mut fixture, &[("EXISTS a b", "0")]);

@@ -72,7 +72,7 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
         ("return redis.call('RINGKV.GET', KEYS[1])", "ERR This Redis command is not allowed from"),
         ("return redis.call('EVAL', 'return 1', 0)", "ERR This Redis command is not allowed from"),
         ("return redis.call('FLUSHALL')", "ERR This Redis command is not allowed from script"),
-        ("return redis.call('JSON.GET', KEYS[1])", "ERR Unknown Redis command called from script"),
+        ("return redis.call('FT.INFO', KEYS[1])", "ERR Unknown Redis command called from script"),
         ("return redis.call('GET')", "ERR Wrong number of args calling Redis command from script"),
         (
             "return redis.call('GET', KEYS[2])",

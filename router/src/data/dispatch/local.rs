@@ -7,8 +7,8 @@ use std::time::Duration;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
-    CommandResult, PasswordCheck, Reply, ServerInfo, Unlisted, execute_acl, execute_server_command,
-    time_reply,
+    CommandResult, JSON_DOCUMENTS, PasswordCheck, Reply, ServerInfo, Unlisted, execute_acl,
+    execute_server_command, time_reply,
 };
 
 use super::DispatchContext;
@@ -16,6 +16,7 @@ use super::diagnostics::{
     kill_clients, kill_scripts, list_clients, set_slow_threshold, sets_slow_threshold,
     start_monitor, unblock_client,
 };
+use super::documents::{Treatment, plan_probe, plan_setting, treat};
 use super::pubsub::unsubscribe_all;
 use super::tracking::{change_tracking, inspect_tracking, set_notifications, sets_notifications};
 use crate::PipelineOrder;
@@ -66,6 +67,12 @@ impl ClientState {
             Id::Config if sets_notifications(command) => set_notifications(command, ctx.worker),
             Id::Config if sets_slow_threshold(command) => set_slow_threshold(command, thread),
             Id::Script | Id::Function => Ok(kill_scripts(session, ctx.worker)),
+            Id::Config if command.arg_is(2, JSON_DOCUMENTS) => {
+                Ok(plan_setting(command, ctx.worker)?)
+            }
+            Id::Command | Id::Info | Id::Module => {
+                Ok(plan_probe(id, command, session.database(), ctx.worker)?)
+            }
             Id::Config => Ok(plan_config(command, ctx.worker)?),
             Id::Cluster => {
                 Ok(plan_cluster(command, &self.discovery, session.database(), ctx.worker)?)
@@ -154,6 +161,24 @@ impl ClientState {
             );
             self.tracking = new.map(Box::new);
         }
+    }
+
+    /// Answers a JSON command that is turned off, or may be. Returns false if it runs as usual.
+    #[cold]
+    pub(super) fn intercept_json(&mut self, command: &Command, ctx: &DispatchContext) -> bool {
+        let treatment = treat(command, ctx.worker);
+        if !matches!(treatment, Treatment::Usual) {
+            self.session.reject_command();
+        }
+        match treatment {
+            Treatment::Usual => return false,
+            Treatment::Unknown => self.handle_unlisted(command),
+            Treatment::Probe(reply) => {
+                let work = Work::task(Action::Deferred(reply));
+                self.enqueue(None, 0, command.raw().len(), work, ctx);
+            }
+        }
+        true
     }
 
     pub(super) fn handle_unlisted(&mut self, command: &Command) {

@@ -55,6 +55,12 @@ impl<'a> Sender<'a> {
         Destination { client: Rc::clone(self.ctx.client), sequence: self.sequence, part }
     }
 
+    #[inline]
+    fn header(&self, entry: &PipelineEntry) -> Header {
+        let has_documents = self.ctx.worker.thread.router.documents.is_on();
+        Header { client: self.client_id, has_documents, ..entry.header() }
+    }
+
     /// Sends as many unsent parts as possible. With `trust_table`, those for frozen ranges wait.
     #[inline]
     pub(super) fn send(
@@ -64,7 +70,7 @@ impl<'a> Sender<'a> {
     ) -> Result<(), WaitReason> {
         let &DispatchContext { client, worker, now } = self.ctx;
         let for_reads = self.in_flight.choose_read_connections(entry.writes());
-        let mut header = Header { client: self.client_id, ..entry.header() };
+        let mut header = self.header(entry);
         let PipelineEntry { work, wait, is_no_loop, .. } = entry;
         if let Some(wait) = wait {
             wait.last_sent_at = now;
@@ -197,7 +203,7 @@ impl<'a> Sender<'a> {
     pub(super) fn offer_to_shard(&mut self, entry: &mut PipelineEntry, request: &Request) -> bool {
         let &DispatchContext { client, worker, .. } = self.ctx;
         let is_cached_script = entry.is_cached_script();
-        let header = Header { client: self.client_id, ..entry.header() };
+        let header = self.header(entry);
         let Work::Spanning(spanning) = &mut entry.work else { return false };
         let points = || request.keys().iter().map(|key| key.point());
         if spanning.stage != Stage::New

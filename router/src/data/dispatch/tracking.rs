@@ -123,11 +123,16 @@ pub(super) fn set_notifications(
     Ok(Box::pin(async move {
         check_upgraded(&worker)?;
         worker.messaging.set_notifications(classes);
-        if worker.messaging.synced().await {
-            return Ok(Reply::Ok);
-        }
-        Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
+        await_setting(&worker).await
     }))
+}
+
+/// Waits until every shard has stored the settings that it has been sent.
+pub(super) async fn await_setting(worker: &Worker) -> Result<Reply, Cow<'static, str>> {
+    if worker.messaging.synced().await {
+        return Ok(Reply::Ok);
+    }
+    Err("TRYAGAIN some shard has not stored the setting; it will once it can be reached".into())
 }
 
 fn check_upgraded(worker: &Worker) -> Result<(), &'static str> {

@@ -39,6 +39,7 @@ pub(crate) fn view(index: usize, claims: &[Claimed]) -> (String, ShardView) {
             abandoned_renames: Vec::new(),
             abandoned_transactions: Vec::new(),
             notifications: Default::default(),
+            documents: Default::default(),
             max_value_bytes: None,
             shard,
             database_sizes: Default::default(),

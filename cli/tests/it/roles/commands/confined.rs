@@ -12,10 +12,11 @@ const OWN: u8 = 3;
 /// Every connection starts in the first of these.
 const FOREIGN: [u8; 2] = [0, 1];
 /// The keys that [`CREATE_KEYS`] and the cases write.
-const KEYS: &str = "{k}s {k}t {k}h {k}l {k}m {k}z {k}p {k}x {k}n other";
+const KEYS: &str = "{k}s {k}t {k}h {k}l {k}m {k}z {k}p {k}x {k}j {k}n other";
 const ADD_CANARIES: &str = "\
     SET canary 1; SET other canary; SET {k}s canary; SET {k}t canary KEEPTTL; HSET {k}h f canary; \
-    LPUSH {k}l canary; SADD {k}m canary; ZADD {k}z 0 canary; XADD {k}x 2-1 f canary";
+    LPUSH {k}l canary; SADD {k}m canary; ZADD {k}z 0 canary; XADD {k}x 2-1 f canary; \
+    JSON.SET {k}j $.canary \"canary\"";
 const LIBRARY: &str = "#!lua name=library
     redis.register_function('run', function(keys, args) return redis.call(unpack(args)) end)";
 

@@ -22,6 +22,7 @@ const HASH: KeyHash =
     KeyHash { hash_tags: HashTags::On, colocated: DatabaseSet::EMPTY, database: 0 };
 const LIMITS: Limits = Limits {
     databases: None,
+    has_documents: true,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_working_bytes: 64 << 20,

@@ -12,20 +12,29 @@ pub(super) const MISSING: &[(&str, &str)] = &[
     ("diagnostic commands", "debug lolwut pfdebug pfselftest"),
 ];
 
-/// The commands of the modules that come with Redis Stack and Redis 8 start with these and a dot.
-const MODULE_PREFIXES: &str = "bf cf cms ft _ft graph json tdigest topk ts";
-/// The commands of the module for vector sets.
+/// Like [`MISSING`], for the modules that come with Redis Stack and Redis 8. Their commands start
+/// with one of the words and a dot.
+const MODULES: &[(&str, &str)] = &[
+    ("JSON while json-documents is off; run CONFIG SET json-documents yes on a router", "json"),
+    ("search, which is out of scope", "ft _ft"),
+    ("Bloom filters and other sketches, which are out of scope", "bf cf cms tdigest topk"),
+    ("time series, which are out of scope", "ts"),
+    ("graphs, which are out of scope", "graph"),
+];
+const VECTORS: &str = "vector sets, which are out of scope";
 const VECTOR_COMMANDS: &str =
     "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
-const MODULES: &str = "JSON, search or other modules";
 
 /// Returns the feature, such as `swapping databases`, that an unsupported command of Redis 7.4 or
 /// of a well-known module belongs to. Returns `None` for any other name. Ignores ASCII case.
 pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
     let has = |list: &str, word: &[u8]| list.split(' ').any(|it| is_keyword(word, it));
-    let prefix = name.iter().position(|byte| *byte == b'.').and_then(|dot| name.get(..dot));
-    if prefix.is_some_and(|prefix| has(MODULE_PREFIXES, prefix)) || has(VECTOR_COMMANDS, name) {
-        return Some(MODULES);
+    let find = |table: &[(&'static str, &str)], word: &[u8]| {
+        table.iter().find(|(_, words)| has(words, word)).map(|(feature, _)| *feature)
+    };
+    match name.iter().position(|byte| *byte == b'.') {
+        Some(dot) => find(MODULES, name.get(..dot)?),
+        None if has(VECTOR_COMMANDS, name) => Some(VECTORS),
+        None => find(MISSING, name),
     }
-    MISSING.iter().find(|(_, commands)| has(commands, name)).map(|(feature, _)| *feature)
 }

@@ -101,13 +101,16 @@ fn the_unknown_command_error_matches_redis() {
 
 #[test]
 fn an_unsupported_command_names_the_missing_feature() {
-    let modules = "JSON, search or other modules";
     for (name, feature) in [
         ("SWAPDB", "swapping databases"),
         ("bgSave", "RDB and AOF files; use `ringkv backup`"),
-        ("JSON.GET", modules),
-        ("ft._list", modules),
-        ("VADD", modules),
+        (
+            "JSON.GET",
+            "JSON while json-documents is off; run CONFIG SET json-documents yes on a router",
+        ),
+        ("ft._list", "search, which is out of scope"),
+        ("BF.ADD", "Bloom filters and other sketches, which are out of scope"),
+        ("VADD", "vector sets, which are out of scope"),
     ] {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
@@ -121,7 +124,7 @@ fn an_unsupported_command_names_the_missing_feature() {
 fn every_command_of_redis_is_either_present_or_missing() {
     /// The 250 commands of Redis 7.4, SENTINEL, and those of later versions and of Valkey.
     const REDIS_COMMANDS: usize = 259;
-    let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.starts_with("ringkv."));
+    let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.contains('.'));
     let missing = MISSING.iter().flat_map(|(_, commands)| commands.split(' '));
     let all: Vec<&str> = present.chain(missing).collect();
     assert_eq!(all.len(), REDIS_COMMANDS);

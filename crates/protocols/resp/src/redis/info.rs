@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::{Command, is_keyword};
 
 use super::server_info::{CommandLatency, CommandStats, ServerInfo};
-use super::{DATABASES, REDIS_VERSION, Reply};
+use super::{DATABASES, REDIS_VERSION, Reply, modules};
 
 /// Section, name and value.
 type Line = (&'static str, &'static str, String);
@@ -56,7 +56,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
 ];
 
 /// The sections of INFO, in output order.
-const SECTIONS: [&str; 12] = [
+const SECTIONS: [&str; 13] = [
     "Server",
     "Clients",
     "Memory",
@@ -64,6 +64,7 @@ const SECTIONS: [&str; 12] = [
     "Stats",
     "Replication",
     "CPU",
+    "Modules",
     "Commandstats",
     "Errorstats",
     "Latencystats",
@@ -77,7 +78,8 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
     let asks_for_default = command.len() == 1 || asks_for("default");
     let is_requested = |section: &&str| {
         let is_default = !matches!(*section, "Commandstats" | "Latencystats");
-        asks_for_all || (asks_for_default && is_default) || asks_for(section)
+        let is_present = *section != "Modules" || server_info.has_documents;
+        is_present && (asks_for_all || (asks_for_default && is_default) || asks_for(section))
     };
     let common =
         [measured_lines(server_info), process_lines(server_info), constant_lines()].concat();
@@ -95,6 +97,7 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
         }
         let commands = server_info.command_stats.iter();
         match *section {
+            "Modules" => text.push_str(&modules::info_line()),
             "Commandstats" => text.extend(commands.map(commandstats_line)),
             "Latencystats" => text.extend(commands.filter_map(latencystats_line)),
             _ => {}

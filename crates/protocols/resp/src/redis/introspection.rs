@@ -4,52 +4,69 @@
 
 mod key_specs;
 
-use crate::Command;
 use crate::commands::{COMMANDS, Caching, CommandSpec, Id, Kind, Role, lookup};
+use crate::{Command, is_keyword};
 
 use super::arguments::arguments;
+use super::modules::JSON_MODULE;
 use super::subcommands::{subcommand_error, subcommands};
 use super::{CommandResult, Glob, Reply, SYNTAX_ERROR};
 
 /// Maximum size of a COMMAND INFO, DOCS or LIST, whose work grows with its names or its pattern.
 pub(super) const MAX_QUERY_BYTES: usize = 16 << 10;
 
-pub(super) fn execute(command: &Command) -> CommandResult {
-    let describe_all = || Reply::Array(public().map(|spec| Entry::of(spec).describe()).collect());
+pub(super) fn execute(command: &Command, has_documents: bool) -> CommandResult {
+    let visible = Visible { has_documents };
+    let describe_all =
+        || Reply::Array(visible.all().map(|spec| Entry::of(spec).describe()).collect());
     let Some(subcommand) = command.arg(1) else { return Ok(describe_all()) };
     let names = command.args().skip(2);
     match (subcommand.to_ascii_lowercase().as_slice(), command.len()) {
         (b"info" | b"docs" | b"list", _) if command.raw().len() > MAX_QUERY_BYTES => {
             Err(format!("ERR this command takes at most {MAX_QUERY_BYTES} bytes").into())
         }
-        (b"count", 2) => Ok(Reply::count(public().count())),
-        (b"list", _) => list(command),
+        (b"count", 2) => Ok(Reply::count(visible.all().count())),
+        (b"list", _) => list(command, visible),
         (b"info", 2) => Ok(describe_all()),
         (b"info", _) => {
-            let describe = |name| Entry::named(name).map_or(Reply::NullArray, Entry::describe);
+            let describe =
+                |name| Entry::named(name, visible).map_or(Reply::NullArray, Entry::describe);
             Ok(Reply::Array(names.map(describe).collect()))
         }
-        (b"docs", 2) => Ok(Reply::Map(public().map(document).collect())),
-        (b"docs", _) => Ok(Reply::Map(names.filter_map(lookup_public).map(document).collect())),
-        (b"getkeys", 3..) => keys(command, |key, _| key),
+        (b"docs", 2) => Ok(Reply::Map(visible.all().map(document).collect())),
+        (b"docs", _) => {
+            Ok(Reply::Map(names.filter_map(|name| visible.lookup(name)).map(document).collect()))
+        }
+        (b"getkeys", 3..) => keys(command, visible, |key, _| key),
         (b"getkeysandflags", 3..) => {
-            keys(command, |key, spec| Reply::Array(vec![key, key_specs::flags(spec)]))
+            keys(command, visible, |key, spec| Reply::Array(vec![key, key_specs::flags(spec)]))
         }
         _ => Err(subcommand_error(Id::Command, command)),
     }
 }
 
-/// Internal commands between routers and shards are hidden from clients.
-fn public() -> impl Iterator<Item = &'static CommandSpec> {
-    COMMANDS.iter().filter(|spec| spec.kind != Kind::Internal)
+/// The commands that clients see. Those between routers and shards are hidden.
+#[derive(Clone, Copy)]
+struct Visible {
+    has_documents: bool,
 }
 
-fn lookup_public(name: &[u8]) -> Option<&'static CommandSpec> {
-    lookup(name).filter(|spec| spec.kind != Kind::Internal)
+impl Visible {
+    fn includes(self, spec: &CommandSpec) -> bool {
+        spec.kind != Kind::Internal && (self.has_documents || !spec.is_json())
+    }
+
+    fn all(self) -> impl Iterator<Item = &'static CommandSpec> {
+        COMMANDS.iter().filter(move |spec| self.includes(spec))
+    }
+
+    fn lookup(self, name: &[u8]) -> Option<&'static CommandSpec> {
+        lookup(name).filter(|spec| self.includes(spec))
+    }
 }
 
-fn list(command: &Command) -> CommandResult {
-    let all = public().map(Entry::of).flat_map(|entry| entry.children().chain([entry]));
+fn list(command: &Command, visible: Visible) -> CommandResult {
+    let all = visible.all().map(Entry::of).flat_map(|entry| entry.children().chain([entry]));
     let has_filter =
         |name| command.len() == 5 && command.arg_is(2, "FILTERBY") && command.arg_is(3, name);
     let value = command.arg(4).unwrap_or_default().to_ascii_lowercase();
@@ -62,7 +79,7 @@ fn list(command: &Command) -> CommandResult {
         let category = [b"@", value.as_slice()].concat();
         all.filter(|entry| entry.categories().any(|name| name.as_bytes() == category)).collect()
     } else if has_filter("MODULE") {
-        Vec::new()
+        all.filter(|entry| entry.spec.is_json() && is_keyword(&value, JSON_MODULE)).collect()
     } else {
         return Err(SYNTAX_ERROR.into());
     };
@@ -70,9 +87,14 @@ fn list(command: &Command) -> CommandResult {
 }
 
 /// Lists the keys of the command that follows the subcommand.
-fn keys(command: &Command, element: impl Fn(Reply, &CommandSpec) -> Reply) -> CommandResult {
+fn keys(
+    command: &Command,
+    visible: Visible,
+    element: impl Fn(Reply, &CommandSpec) -> Reply,
+) -> CommandResult {
     const NO_KEYS: &str = "ERR The command has no key arguments";
-    let spec = command.arg(2).and_then(lookup_public).ok_or("ERR Invalid command specified")?;
+    let spec = command.arg(2).and_then(|name| visible.lookup(name));
+    let spec = spec.ok_or("ERR Invalid command specified")?;
     if spec.keys.first == 0 {
         return Err(NO_KEYS.into());
     }
@@ -99,8 +121,8 @@ impl Entry {
     }
 
     /// Looks up a name such as `get` or `client|id`, ignoring ASCII case.
-    fn named(name: &[u8]) -> Option<Self> {
-        let parent = Self::of(lookup_public(name.split(|byte| *byte == b'|').next()?)?);
+    fn named(name: &[u8], visible: Visible) -> Option<Self> {
+        let parent = Self::of(visible.lookup(name.split(|byte| *byte == b'|').next()?)?);
         let mut family = parent.children().chain([parent]);
         family.find(|entry| entry.name().as_bytes().eq_ignore_ascii_case(name))
     }
@@ -196,6 +218,7 @@ const fn tip(spec: &CommandSpec) -> Option<&'static str> {
 
 fn document(spec: &CommandSpec) -> (Reply, Reply) {
     let group = match spec.kind {
+        _ if spec.is_json() => "module",
         Kind::Connection => "connection",
         Kind::PubSub => "pubsub",
         Kind::Server | Kind::Internal => "server",

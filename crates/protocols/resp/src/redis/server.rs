@@ -9,9 +9,9 @@ use super::info::info;
 use super::server_info::{InfoFields, ServerInfo};
 use super::subcommands::{subcommand_error, subcommand_help};
 use super::{
-    CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, MAX_SLOW_COMMANDS,
-    NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING, introspection,
-    parse_integer, parse_timeout_ms,
+    CommandResult, DATABASES, DEFAULT_SLOW_THRESHOLD_MICROS, DEFAULT_USER, Glob, JSON_DOCUMENTS,
+    MAX_SLOW_COMMANDS, NOT_AN_INTEGER, NOTIFY_KEYSPACE_EVENTS, Reply, SLOW_THRESHOLD_SETTING,
+    introspection, modules, parse_integer, parse_timeout_ms,
 };
 
 /// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
@@ -31,12 +31,12 @@ pub fn execute_server_command(
     match id {
         Id::Info => Ok(info(command, server_info)),
         Id::Config => config(command, server_info),
-        Id::Command => introspection::execute(command),
+        Id::Command => introspection::execute(command, server_info.has_documents),
         Id::Cluster | Id::Sentinel => {
             Err("ERR a shard answers neither CLUSTER nor SENTINEL; connect to a router".into())
         }
         Id::Acl => execute_acl(command, DEFAULT_USER),
-        Id::Module => single_subcommand(id, command, "list", Reply::Array(Vec::new())),
+        Id::Module => single_subcommand(id, command, "list", modules::list(server_info)),
         Id::Function => Err("ERR a shard does not know the functions; connect to a router".into()),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
@@ -126,6 +126,9 @@ fn config(command: &Command, server_info: &ServerInfo) -> CommandResult {
         }
         (b"set", words) if (2..words).any(|it| command.arg_is(it, SLOW_THRESHOLD_SETTING)) => {
             Err("ERR send slowlog-log-slower-than to a router, alone, with its value".into())
+        }
+        (b"set", words) if (2..words).any(|it| command.arg_is(it, JSON_DOCUMENTS)) => {
+            Err("ERR send json-documents to a router, alone, with yes or no".into())
         }
         (b"set" | b"rewrite", _) => {
             Err("ERR the configuration is fixed; restart with different options to change it"

@@ -11,6 +11,7 @@ pub type InfoFields = Vec<(&'static str, String)>;
 
 /// The current statistics and settings of a router or shard.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct ServerInfo {
     /// The wall clock, in microseconds since the Unix epoch.
     pub unix_micros: u64,
@@ -75,6 +76,8 @@ pub struct ServerInfo {
     pub syncs_writes: bool,
     /// The setting `notify-keyspace-events`. Only routers report it.
     pub notified_classes: super::EventClasses,
+    /// Whether the setting `json-documents` is on. Only routers report it.
+    pub has_documents: bool,
     /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
     /// Reads resource usage from the operating system. A function, so that only INFO pays for it.

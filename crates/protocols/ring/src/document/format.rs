@@ -77,6 +77,13 @@ impl RingDocument {
         self.initial_version >= Some(ClusterVersion::V0_4)
     }
 
+    /// Whether `json-documents` is on until someone changes it (ADR 67). The applications of an
+    /// older cluster may depend on the absence of the JSON commands.
+    #[must_use]
+    pub fn has_documents_by_default(&self) -> bool {
+        self.initial_version >= Some(Feature::Documents.version())
+    }
+
     /// Whether the cluster may hold only part of the backup that it was created from.
     #[must_use]
     pub fn is_restoring(&self) -> bool {

@@ -43,6 +43,7 @@ pub(super) fn source() -> Source {
         settings: Settings {
             standalone_databases: DatabaseSet::EMPTY,
             notify_keyspace_events: String::new(),
+            json_documents: false,
         },
     }
 }

@@ -8,7 +8,7 @@ use crate::redis::{CommandResult, Reply};
 use super::{command, encoded};
 
 fn send(line: &str) -> CommandResult {
-    execute(&command(line))
+    execute(&command(line), true)
 }
 
 fn elements(line: &str) -> Vec<Reply> {
@@ -46,6 +46,21 @@ fn internal_commands_are_hidden() {
     assert_eq!(named[1..], [Reply::NullArray, Reply::NullArray, Reply::NullArray]);
     assert!(!elements("COMMAND LIST").contains(&Reply::text("ringkv.watch")));
     assert!(matches!(send("COMMAND DOCS get nothing"), Ok(Reply::Map(docs)) if docs.len() == 1));
+}
+
+#[test]
+fn the_json_commands_are_hidden_while_they_are_off() {
+    let hidden = |line: &str| execute(&command(line), false);
+    for line in ["COMMAND", "COMMAND DOCS", "COMMAND LIST", "COMMAND INFO json.set"] {
+        assert!(text(&[send(line).unwrap()]).contains("json.set"), "{line}");
+        assert!(!text(&[hidden(line).unwrap()]).contains("json"), "{line}");
+    }
+    let line = "COMMAND LIST FILTERBY MODULE ReJSON";
+    assert_eq!(hidden(line), Ok(Reply::Array(Vec::new())));
+    let n_hidden = elements(line).len();
+    assert_eq!(hidden("COMMAND COUNT"), Ok(Reply::count(elements("COMMAND").len() - n_hidden)));
+    assert_eq!(text(&elements("COMMAND GETKEYS JSON.MGET a b $")), "a b");
+    assert_eq!(hidden("COMMAND GETKEYS JSON.GET a"), Err("ERR Invalid command specified".into()));
 }
 
 #[test]

@@ -1,0 +1,59 @@
+//! JSON documents through backups, exports and imports.
+
+use bulk::{Digest, Progress, Write};
+use rdb::{Entry, Value};
+
+use crate::bulk::{client, string};
+use crate::local::Cluster;
+
+/// Starts a cluster with a string and a document of the largest size, and saves it in both ways.
+async fn saved() -> Cluster {
+    let cluster = Cluster::start("--nodes 2 --virtual-nodes 4 --max-value-bytes 2000");
+    let value = Value::Json(format!("[\"{}\"]", "x".repeat(1_996)).into());
+    let entries = [string(0, "plain", "v", None), Entry { value, ..string(0, "doc", "", None) }];
+    client(&cluster).write(&entries.map(Write::Insert)).await.expect("written");
+    cluster.run("backup backups");
+    cluster.run("export dump.rdb");
+    cluster
+}
+
+async fn digest(cluster: &Cluster) -> Digest {
+    let snapshot = client(cluster).snapshot(std::time::Duration::from_secs(2)).await;
+    let snapshot = snapshot.expect("a snapshot");
+    let digest = snapshot.digest(0, &Progress::new()).await.expect("a digest");
+    snapshot.close().await;
+    digest
+}
+
+#[tokio::test]
+async fn a_document_returns_from_a_backup_and_from_an_export() {
+    let cluster = saved().await;
+    let expected = digest(&cluster).await.checksum(0);
+    for command in ["restore backups", "import dump.rdb"] {
+        assert_eq!(cluster.send_commands("FLUSHALL"), "+OK\r\n");
+        cluster.run(command);
+        assert_eq!(digest(&cluster).await.checksum(0), expected, "{command}");
+        let found = cluster.send_commands("TYPE doc\r\nSCAN 0 COUNT 100 TYPE rejson-rl");
+        assert!(found.starts_with("+ReJSON-RL\r\n") && !found.contains("plain"), "{found}");
+    }
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_cluster_of_version_0_4_refuses_documents_before_any_write() {
+    let source = saved().await;
+    let old = Cluster::start("--nodes 1 --max-value-bytes 2000 --cluster-version 0.4");
+    testkit::until("the version is reported", || old.run("status --json").contains("\"Pinned\""));
+    let directory = source.dir.path().display().to_string();
+    let restore = format!("restore {directory}/backups");
+    for command in [&restore, &format!("import {directory}/dump.rdb")] {
+        let output = old.command(command).output().expect("runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("--cluster-version to 0.5"), "{error}");
+        assert_eq!(old.send_commands("DBSIZE"), ":0\r\n");
+    }
+    old.run(&format!("{restore} --only plain"));
+    assert_eq!(old.send_commands("DBSIZE"), ":1\r\n");
+    old.stop();
+    source.stop();
+}
