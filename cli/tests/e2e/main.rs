@@ -21,6 +21,7 @@ mod full_log;
 mod functions;
 mod hash_tags;
 mod import;
+mod info;
 mod key_counts;
 mod name_service;
 mod notifications;

@@ -1,5 +1,8 @@
-//! Pure. The reply to INFO. A field that ringkv does not measure is left out, not reported as 0.
+//! Pure. The reply to INFO.
 
+mod neutral;
+
+use std::env::consts::{ARCH, OS};
 use std::fmt::Write as _;
 
 use crate::{Command, is_keyword};
@@ -9,51 +12,6 @@ use super::{DATABASES, REDIS_VERSION, Reply, modules};
 
 /// Section, name and value.
 type Line = (&'static str, &'static str, String);
-
-/// Fields that never change, mostly because ringkv does not fork.
-const CONSTANTS: &[(&str, &str, &str)] = &[
-    ("Clients", "tracking_clients", "0"),
-    ("Memory", "active_defrag_running", "0"),
-    ("Memory", "lazyfree_pending_objects", "0"),
-    ("Persistence", "async_loading", "0"),
-    ("Persistence", "rdb_bgsave_in_progress", "0"),
-    ("Persistence", "rdb_last_bgsave_status", "ok"),
-    ("Persistence", "rdb_saves", "0"),
-    ("Persistence", "aof_enabled", "1"),
-    ("Persistence", "aof_rewrite_in_progress", "0"),
-    ("Persistence", "aof_rewrite_scheduled", "0"),
-    ("Persistence", "aof_last_bgrewrite_status", "ok"),
-    ("Persistence", "rdb_last_bgsave_time_sec", "-1"),
-    ("Persistence", "rdb_current_bgsave_time_sec", "-1"),
-    ("Persistence", "rdb_last_cow_size", "0"),
-    ("Persistence", "aof_last_rewrite_time_sec", "-1"),
-    ("Persistence", "aof_current_rewrite_time_sec", "-1"),
-    ("Persistence", "aof_last_cow_size", "0"),
-    ("Persistence", "aof_pending_rewrite", "0"),
-    ("Persistence", "module_fork_in_progress", "0"),
-    ("Persistence", "module_fork_last_cow_size", "0"),
-    // A failed write terminates the process.
-    ("Persistence", "aof_last_write_status", "ok"),
-    ("Stats", "latest_fork_usec", "0"),
-    ("Stats", "total_forks", "0"),
-    ("Stats", "migrate_cached_sockets", "0"),
-    ("Stats", "active_defrag_hits", "0"),
-    ("Stats", "active_defrag_misses", "0"),
-    ("Stats", "active_defrag_key_hits", "0"),
-    ("Stats", "active_defrag_key_misses", "0"),
-    // As in ROLE: there is no Redis replication stream.
-    ("Replication", "master_repl_offset", "0"),
-    ("Replication", "second_repl_offset", "-1"),
-    ("Replication", "repl_backlog_size", "0"),
-    ("Replication", "repl_backlog_first_byte_offset", "0"),
-    ("Replication", "repl_backlog_histlen", "0"),
-    ("Memory", "mem_clients_slaves", "0"),
-    ("Stats", "sync_full", "0"),
-    ("Stats", "sync_partial_ok", "0"),
-    ("Stats", "sync_partial_err", "0"),
-    ("Stats", "slave_expires_tracked_keys", "0"),
-    ("Replication", "repl_backlog_active", "0"),
-];
 
 /// The sections of INFO, in output order.
 const SECTIONS: [&str; 13] = [
@@ -81,8 +39,7 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
         let is_present = *section != "Modules" || server_info.has_documents;
         is_present && (asks_for_all || (asks_for_default && is_default) || asks_for(section))
     };
-    let common =
-        [measured_lines(server_info), process_lines(server_info), constant_lines()].concat();
+    let common = [measured_lines(server_info), process_lines(server_info)].concat();
     let mut text = String::new();
     for section in SECTIONS.iter().filter(|section| is_requested(section)) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
@@ -92,7 +49,12 @@ pub(super) fn info(command: &Command, server_info: &ServerInfo) -> Reply {
         let own =
             server_info.extra_fields.iter().filter(|(of, _)| of.eq_ignore_ascii_case(section));
         let own = own.flat_map(|(_, lines)| lines).map(|(name, value)| (name, value));
-        for (name, value) in lines.chain(own) {
+        let measured = Vec::from_iter(lines.chain(own).map(|(name, it)| (*name, it.as_str())));
+        for (name, value) in &measured {
+            let _ = write!(text, "{name}:{value}\r\n");
+        }
+        let is_measured = |name: &str| measured.iter().any(|(it, _)| *it == name);
+        for (name, value) in neutral::fields(section).filter(|(name, _)| !is_measured(name)) {
             let _ = write!(text, "{name}:{value}\r\n");
         }
         let commands = server_info.command_stats.iter();
@@ -126,16 +88,21 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
     let peak_bytes = server_info.sampler.peak_stored_bytes.max(server_info.stored_bytes);
     let [channels, patterns, shard_channels] = server_info.topics;
     let (max_bytes, policy) = server_info.eviction();
+    let peak_percent = 100.0 * server_info.stored_bytes.max(1) as f64 / peak_bytes.max(1) as f64;
+    let unix_seconds = server_info.unix_micros / 1_000_000;
     let mut lines = vec![
         ("Server", "redis_version", REDIS_VERSION.to_owned()),
         ("Server", "redis_mode", "standalone".to_owned()),
         ("Server", "ringkv_version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("Server", "os", format!("{OS} {ARCH}")),
         ("Server", "arch_bits", usize::BITS.to_string()),
         ("Server", "process_id", server_info.process_id.to_string()),
         ("Server", "tcp_port", server_info.port.to_string()),
         ("Server", "server_time_usec", server_info.unix_micros.to_string()),
         ("Server", "uptime_in_seconds", server_info.uptime_seconds.to_string()),
         ("Server", "uptime_in_days", (server_info.uptime_seconds / 86_400).to_string()),
+        ("Server", "lru_clock", (unix_seconds % (1 << 24)).to_string()),
+        ("Server", "listener0", format!("name=tcp,port={}", server_info.port)),
         ("Clients", "connected_clients", server_info.connected_clients.to_string()),
         ("Clients", "maxclients", server_info.max_clients.to_string()),
         ("Clients", "blocked_clients", server_info.blocked_clients.to_string()),
@@ -143,11 +110,14 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Memory", "used_memory_human", human_size(server_info.stored_bytes)),
         ("Memory", "used_memory_peak", peak_bytes.to_string()),
         ("Memory", "used_memory_peak_human", human_size(peak_bytes)),
+        ("Memory", "used_memory_peak_perc", format!("{peak_percent:.2}%")),
         ("Memory", "used_memory_dataset", server_info.stored_bytes.to_string()),
         ("Memory", "maxmemory", max_bytes.to_string()),
         ("Memory", "maxmemory_human", human_size(max_bytes)),
         ("Memory", "maxmemory_policy", policy.to_owned()),
         ("Persistence", "loading", u8::from(server_info.is_loading).to_string()),
+        // Writes are saved as they happen.
+        ("Persistence", "rdb_last_save_time", unix_seconds.to_string()),
         ("Stats", "total_connections_received", server_info.total_connections.to_string()),
         ("Stats", "total_commands_processed", server_info.total_commands.to_string()),
         ("Stats", "instantaneous_ops_per_sec", server_info.sampler.commands_per_second.to_string()),
@@ -181,10 +151,6 @@ fn process_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("CPU", "used_cpu_sys", format!("{:.6}", usage.system_time.as_secs_f64())),
         ("CPU", "used_cpu_user", format!("{:.6}", usage.user_time.as_secs_f64())),
     ]
-}
-
-fn constant_lines() -> Vec<Line> {
-    CONSTANTS.iter().map(|&(section, name, value)| (section, name, value.to_owned())).collect()
 }
 
 const DATABASE_NAMES: [&str; DATABASES as usize] = [
