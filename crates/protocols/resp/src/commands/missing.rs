@@ -1,5 +1,6 @@
 //! Pure. The Redis 7.4 commands that ringkv does not support, grouped by feature.
 
+use super::{CommandSpec, lookup};
 use crate::is_keyword;
 
 /// Each feature with any alternative to it, and the names of its commands separated by spaces.
@@ -15,12 +16,13 @@ pub(super) const MISSING: &[(&str, &str)] = &[
 /// Like [`MISSING`], for the modules that come with Redis Stack and Redis 8. Their commands start
 /// with one of the words and a dot.
 const MODULES: &[(&str, &str)] = &[
-    ("JSON while json-documents is off; run CONFIG SET json-documents yes on a router", "json"),
     ("search, which is out of scope", "ft _ft"),
     ("Bloom filters and other sketches, which are out of scope", "bf cf cms tdigest topk"),
     ("time series, which are out of scope", "ts"),
     ("graphs, which are out of scope", "graph"),
 ];
+const JSON: &str =
+    "JSON while json-documents is off; run CONFIG SET json-documents yes on a router";
 const VECTORS: &str = "vector sets, which are out of scope";
 const VECTOR_COMMANDS: &str =
     "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
@@ -33,6 +35,7 @@ pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
         table.iter().find(|(_, words)| has(words, word)).map(|(feature, _)| *feature)
     };
     match name.iter().position(|byte| *byte == b'.') {
+        _ if lookup(name).is_some_and(CommandSpec::is_json) => Some(JSON),
         Some(dot) => find(MODULES, name.get(..dot)?),
         None if has(VECTOR_COMMANDS, name) => Some(VECTORS),
         None => find(MISSING, name),

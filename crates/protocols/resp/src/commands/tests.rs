@@ -115,7 +115,7 @@ fn an_unsupported_command_names_the_missing_feature() {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
     }
-    for name in ["get", "", "swap", "bgsave lastsave", "json", ".get", "ringkv.nothing"] {
+    for name in ["get", "", "swap", "bgsave lastsave", "json", "json.x", ".get", "ringkv.nothing"] {
         assert_eq!(missing_feature(name.as_bytes()), None, "{name}");
     }
 }
