@@ -7,6 +7,7 @@
 //! | A preceding [`INDEPENDENT`] | `is_independent` |
 //! | `RINGKV.SCRIPTS <point and positions of scripts> <request>` | `has_digests` and `point` |
 //! | `RINGKV.IN <database>[@<origin>[@T]] <request>` | `database`, `origin()` and `is_no_touch` |
+//! | `@J` after those three, of which `T` may then be empty | `has_documents`, from version 0.5 |
 //! | `RINGKV.ALONE`, in place of `RINGKV.IN` | `is_alone` |
 //! | A [`mark`] in each script and pub/sub command | `databases` |
 
@@ -42,12 +43,16 @@ pub fn encode(header: &Header, frame: &Bytes) -> Bytes {
     let Header { database, caller, .. } = *header;
     let origin = header.origin();
     let request = if header.is_key_point { None } else { Command::from_frame(frame) };
+    let has_documents = header.has_documents && may_use_documents(frame);
     let marked = request.as_ref().and_then(|request| mark_request(request, caller.databases));
     let mut frame = marked.map_or_else(|| frame.clone(), Command::into_raw);
-    let is_wrapped = header.is_alone || database != 0 || origin != 0 || caller.is_no_touch;
+    let is_wrapped =
+        header.is_alone || database != 0 || origin != 0 || caller.is_no_touch || has_documents;
     if is_wrapped {
         let name = if header.is_alone { "RINGKV.ALONE" } else { "RINGKV.IN" };
         let context = match (origin, caller.is_no_touch) {
+            (_, false) if has_documents => format!("{database}@{origin}@@J"),
+            (_, true) if has_documents => format!("{database}@{origin}@T@J"),
             (0, false) => database.to_string(),
             (_, false) => format!("{database}@{origin}"),
             (_, true) => format!("{database}@{origin}@T"),
@@ -61,6 +66,12 @@ pub fn encode(header: &Header, frame: &Bytes) -> Bytes {
         context.extend(u32::try_from(offset + position).unwrap_or(u32::MAX).to_be_bytes());
     }
     Command::prefixed_frame(&[b"RINGKV.SCRIPTS", &context], &frame)
+}
+
+fn may_use_documents(frame: &Bytes) -> bool {
+    let Some(request) = Command::from_frame(frame) else { return false };
+    request.name_is("RINGKV.EXEC")
+        || lookup(request.name()).is_some_and(|spec| spec.is_json() || spec.is_script())
 }
 
 /// Reverses [`encode`]. Returns `None` if the command has no context, or is malformed.
@@ -106,12 +117,13 @@ pub fn unwrap(wrapper: &Command) -> Option<(Header, Command)> {
     let database = u8::try_from(parse_integer(parts.next()?)?).ok()?;
     let client = parts.next().and_then(parse_number).unwrap_or(0);
     let caller = Caller { is_no_touch: parts.next() == Some(b"T"), ..Caller::default() };
+    let has_documents = parts.next() == Some(b"J");
     let command = wrapper.slice(WRAPPER_ARGUMENTS..wrapper.len())?;
     let spec = lookup(command.name())?;
     let is_allowed = matches!(spec.kind, Kind::Read | Kind::Write | Kind::Internal)
         && !matches!(spec.id, Id::RingkvIn | Id::RingkvAlone);
-    let header =
-        Header { client, is_no_loop: client != 0, is_alone, ..Header::new(database, caller) };
+    let plain = Header::new(database, caller);
+    let header = Header { client, is_no_loop: client != 0, is_alone, has_documents, ..plain };
     is_allowed.then_some((header, command))
 }
 

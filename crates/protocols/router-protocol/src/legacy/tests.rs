@@ -21,6 +21,7 @@ fn each_field_has_the_encoding_of_release_0_4() {
         (Header { database: 3, ..plain }, "GET k", "RINGKV.IN 3 GET k"),
         (Header { client: 77, is_no_loop: true, ..plain }, "DEL k", "RINGKV.IN 0@77 DEL k"),
         (no_touch, "GET k", "RINGKV.IN 3@0@T GET k"),
+        (Header { has_documents: true, ..plain }, "JSON.GET k", "RINGKV.IN 0@0@@J JSON.GET k"),
         (Header { is_alone: true, ..plain }, "DEL a b", "RINGKV.ALONE 0 DEL a b"),
         (confined, "EVAL s 1 k", "RINGKV.IN 1 EVAL s 1@1,2 k"),
         (Header { database: 0, ..confined }, "PUBSUB CHANNELS", "PUBSUB CHANNELS@1,2"),
