@@ -1,0 +1,181 @@
+//! Pure. A value in a normalized document, and the values inside it.
+
+use std::borrow::Cow;
+use std::iter;
+
+use crate::budget::MAX_DEPTH;
+use crate::number::Number;
+use crate::scan::{between, string_end, tail, value_end};
+use crate::string::unquote;
+
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    /// `null`.
+    Null,
+    /// `true` or `false`.
+    Boolean,
+    /// An integer or a floating-point number.
+    Number,
+    /// A string.
+    String,
+    /// An array.
+    Array,
+    /// An object.
+    Object,
+}
+
+/// A range of a document's text that holds one value.
+#[derive(Clone, Copy, Debug)]
+pub struct Value<'a> {
+    pub(crate) text: &'a [u8],
+    /// The name, in quotes, if this is a member of an object. Otherwise it is empty.
+    pub(crate) name: &'a [u8],
+    /// The position of the text in the document.
+    pub(crate) start: usize,
+    /// The number of arrays and objects around the value.
+    pub(crate) depth: usize,
+}
+
+impl<'a> Value<'a> {
+    /// The whole of a normalized document.
+    pub const fn root(text: &'a [u8]) -> Self {
+        Self { text, name: &[], start: 0, depth: 0 }
+    }
+
+    /// Whether the value is the whole document.
+    pub const fn is_root(self) -> bool {
+        self.depth == 0
+    }
+
+    /// The normalized text.
+    pub const fn text(self) -> &'a [u8] {
+        self.text
+    }
+
+    /// The type.
+    pub const fn kind(self) -> Type {
+        match self.text.first() {
+            Some(b'{') => Type::Object,
+            Some(b'[') => Type::Array,
+            Some(b'"') => Type::String,
+            Some(b't' | b'f') => Type::Boolean,
+            Some(b'-' | b'0'..=b'9') => Type::Number,
+            _ => Type::Null,
+        }
+    }
+
+    /// The name that JSON.TYPE reports.
+    pub fn type_name(self) -> &'static str {
+        match self.kind() {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Number if self.text.iter().any(|it| matches!(it, b'.' | b'e')) => "number",
+            Type::Number => "integer",
+            Type::String => "string",
+            Type::Array => "array",
+            Type::Object => "object",
+        }
+    }
+
+    /// The number, if the value is one.
+    pub fn number(self) -> Option<Number> {
+        if self.kind() == Type::Number { Number::parse(self.text) } else { None }
+    }
+
+    /// The content of a string, without escapes.
+    pub fn content(self) -> Cow<'a, [u8]> {
+        unquote(self.text)
+    }
+
+    /// The name of a member, without escapes.
+    pub fn name(self) -> Cow<'a, [u8]> {
+        unquote(self.name)
+    }
+
+    /// Whether the value is an array or an object.
+    pub const fn is_container(self) -> bool {
+        matches!(self.kind(), Type::Array | Type::Object)
+    }
+
+    /// The elements of an array or the members of an object. Other values have none.
+    pub fn children(self) -> impl Iterator<Item = Self> {
+        // The limit ends every recursion, even in damaged text.
+        let mut at = if self.is_container() && self.depth < MAX_DEPTH { 1 } else { usize::MAX };
+        iter::from_fn(move || {
+            let child = self.child_at(at)?;
+            at = child.end() - self.start + 1;
+            Some(child)
+        })
+    }
+
+    /// The child that starts, with its name, at this position in the text of a container.
+    #[inline]
+    fn child_at(self, at: usize) -> Option<Self> {
+        let inside = between(self.text, 0, self.text.len().checked_sub(1)?);
+        inside.get(at)?;
+        let mut name: &[u8] = &[];
+        let mut start = at;
+        if self.kind() == Type::Object {
+            name = between(inside, at, string_end(inside, at));
+            start += name.len() + 1;
+        }
+        let text = inside.get(start..value_end(inside, start))?;
+        Some(Self { text, name, start: self.start + start, depth: self.depth + 1 })
+    }
+
+    /// Finds the member of an object by its name in quotes.
+    pub(crate) fn member(self, name: &[u8]) -> Option<Self> {
+        if self.kind() == Type::Object { self.children().find(|it| it.name == name) } else { None }
+    }
+
+    /// The position in the document at which the name starts, or the value if it has none.
+    pub(crate) const fn item_start(self) -> usize {
+        if self.name.is_empty() { self.start } else { self.start - self.name.len() - 1 }
+    }
+
+    /// The position in the document after the value.
+    pub(crate) const fn end(self) -> usize {
+        self.start + self.text.len()
+    }
+
+    /// The position in the document of the closing bracket or quote.
+    pub(crate) const fn last(self) -> usize {
+        self.start + self.text.len().saturating_sub(1)
+    }
+}
+
+/// Finds the members of an object in logarithmic time. It takes one word for each member.
+pub(crate) struct MemberIndex<'a> {
+    object: Value<'a>,
+    /// The positions in the object's text, by name. No name in quotes is a prefix of another, so
+    /// the texts from these positions on are in the same order.
+    positions: Vec<usize>,
+}
+
+impl<'a> MemberIndex<'a> {
+    pub(crate) fn new(object: Value<'a>) -> Self {
+        let mut positions =
+            Vec::from_iter(object.children().map(|it| it.item_start() - object.start));
+        positions.sort_unstable_by_key(|at| tail(object.text, *at));
+        Self { object, positions }
+    }
+
+    pub(crate) const fn len(&self) -> usize {
+        self.positions.len()
+    }
+
+    /// Finds a member by its name in quotes. Also returns its rank among the names.
+    pub(crate) fn find(&self, name: &[u8]) -> Option<(usize, Value<'a>)> {
+        let rank = self.positions.partition_point(|at| tail(self.object.text, *at) < name);
+        let at = *self.positions.get(rank)?;
+        let is_found = tail(self.object.text, at).starts_with(name);
+        if is_found { Some((rank, self.object.child_at(at)?)) } else { None }
+    }
+}
+
+/// Converts an index, which counts from the end if it is negative, to one from 0 to `length`.
+pub(crate) fn clamp_index(index: i64, length: usize) -> usize {
+    let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+    if index < 0 { length.saturating_sub(distance) } else { distance.min(length) }
+}
