@@ -42,6 +42,7 @@ pub(crate) fn max_lua_bytes(reply: &Reply) -> usize {
         Reply::Map(pairs) | Reply::PairMap(pairs) | Reply::Pairs(pairs) => {
             pairs.iter().map(|(name, value)| max_lua_bytes(name) + max_lua_bytes(value)).sum()
         }
+        Reply::ByProtocol(forms) => forms.iter().map(max_lua_bytes).sum(),
         Reply::Ok
         | Reply::Integer(_)
         | Reply::Null
@@ -119,6 +120,7 @@ pub(crate) fn to_lua(
         Reply::Set(members) => array(&mut members.iter())?,
         Reply::Double(text) if is_resp3 => typed("double", Value::Number(parse_double(text)))?,
         Reply::Double(text) => return string(text),
+        Reply::ByProtocol(_) => return convert(reply.form(is_resp3)),
         // No command available to scripts returns these types.
         Reply::Verbatim(_) | Reply::VerbatimAs(..) | Reply::BigNumber(_) | Reply::Boolean(_) => {
             return Err(Abort::Unsupported("this type of reply".into()));

@@ -103,6 +103,31 @@ pub(crate) const MAP: u8 = b'%';
 pub(crate) const PAIRS: u8 = b'&';
 /// Like [`PAIRS`], for [`Reply::PairMap`](crate::redis::Reply::PairMap).
 pub(crate) const PAIR_MAP: u8 = b'^';
+/// Like [`PAIRS`], for [`Reply::ByProtocol`](crate::redis::Reply::ByProtocol). It always has two
+/// elements. Only JSON commands have such replies, so a router without those never receives one.
+pub(crate) const BY_PROTOCOL: u8 = b'@';
+
+/// Starts a reply that has one form for RESP2 and one for RESP3. Returns which of them to write.
+pub(crate) fn by_protocol_header(out: &mut BytesMut, protocol: Protocol) -> [bool; 2] {
+    match protocol {
+        Protocol::Resp2 | Protocol::Resp2WithMaps => [true, false],
+        Protocol::Resp3 => [false, true],
+        Protocol::Resp3WithResp2Nulls => {
+            length(out, BY_PROTOCOL, 2);
+            [true, true]
+        }
+    }
+}
+
+/// Like [`by_protocol_header`], but returns the forms to write.
+pub(crate) fn by_protocol<T>(
+    out: &mut BytesMut,
+    protocol: Protocol,
+    forms: [T; 2],
+) -> impl Iterator<Item = T> + use<T> {
+    let is_written = by_protocol_header(out, protocol);
+    forms.into_iter().zip(is_written).filter_map(|(form, is_written)| is_written.then_some(form))
+}
 
 /// Writes an aggregate of the type [`MAP`], [`PAIRS`] or [`PAIR_MAP`].
 pub(crate) fn pairs<T>(

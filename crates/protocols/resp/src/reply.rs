@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use crate::encode::{MAP, PAIR_MAP, PAIRS};
+use crate::encode::{BY_PROTOCOL, MAP, PAIR_MAP, PAIRS};
 use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::number::{self, NumberLine};
@@ -184,6 +184,11 @@ pub(crate) fn read_element(
             let values = count.checked_mul(per_entry).ok_or(INVALID_LENGTH)?;
             Ok(Some(Element { size, values: Some(values) }))
         }
+        &BY_PROTOCOL => match read_length(rest, false)? {
+            Some((values @ Some(2), size)) => Ok(Some(Element { size, values })),
+            Some(_) => Err(INVALID_LENGTH),
+            None => Ok(None),
+        },
         _ => Err(ProtocolError::InvalidReply("unknown type of")),
     }
 }

@@ -3,7 +3,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
-use crate::encode::{self, MAP, PAIR_MAP, PAIRS, Protocol};
+use crate::encode::{self, BY_PROTOCOL, MAP, PAIR_MAP, PAIRS, Protocol};
 use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::reply::{Element, TOO_DEEP, read_element};
@@ -134,6 +134,21 @@ struct Reader {
     more: std::vec::IntoIter<Bytes>,
 }
 
+impl Reader {
+    fn skip_value(&mut self) -> Result<(), ProtocolError> {
+        let mut n_missing = 1_u64;
+        while n_missing > 0 {
+            if self.rest.is_empty() {
+                self.rest = self.more.next().ok_or(NOT_ONE)?;
+            }
+            let Element { size, values } = read_element(&self.rest, &mut 0)?.ok_or(NOT_ONE)?;
+            self.rest.advance(size);
+            n_missing = (n_missing - 1).saturating_add(values.unwrap_or(0));
+        }
+        Ok(())
+    }
+}
+
 struct Writer {
     pieces: Vec<Bytes>,
     /// The piece that is being written.
@@ -200,6 +215,9 @@ impl Writer {
         };
         rest.advance(size);
         let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
+        if kind == BY_PROTOCOL {
+            return self.transcode_forms(reader, depth_left);
+        }
         let count = usize::try_from(count).map_err(|_| NOT_ONE)?;
         let is_nested = if matches!(kind, MAP | PAIRS | PAIR_MAP) {
             encode::pairs_header(&mut self.out, self.protocol, kind, count / 2)
@@ -213,6 +231,19 @@ impl Writer {
             }
             self.transcode(reader, depth_left)
         })
+    }
+
+    /// Writes the forms of a reply that the protocol needs, and skips any other.
+    #[cold]
+    fn transcode_forms(
+        &mut self,
+        reader: &mut Reader,
+        depth_left: usize,
+    ) -> Result<(), ProtocolError> {
+        for is_written in encode::by_protocol_header(&mut self.out, self.protocol) {
+            if is_written { self.transcode(reader, depth_left)? } else { reader.skip_value()? }
+        }
+        Ok(())
     }
 
     fn share(&mut self, piece: Bytes) {

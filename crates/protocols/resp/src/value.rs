@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::encode::{self, MAP, PAIR_MAP, PAIRS, Protocol};
+use crate::encode::{self, BY_PROTOCOL, MAP, PAIR_MAP, PAIRS, Protocol};
 use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::reply::{Element, TOO_DEEP, read_element};
@@ -30,6 +30,8 @@ pub enum Value {
     Pairs(Vec<(Value, Value)>),
     /// A shard's [`Reply::PairMap`](crate::redis::Reply::PairMap) (`^`).
     PairMap(Vec<(Value, Value)>),
+    /// A shard's [`Reply::ByProtocol`](crate::redis::Reply::ByProtocol) (`@`).
+    ByProtocol(Box<[Value; 2]>),
     /// A push message (`>`).
     Push(Vec<Value>),
     /// A set (`~`), in the order received.
@@ -105,6 +107,10 @@ impl Value {
             Self::Map(pairs) => encode::pairs(out, protocol, MAP, pairs, Self::encode),
             Self::Pairs(pairs) => encode::pairs(out, protocol, PAIRS, pairs, Self::encode),
             Self::PairMap(pairs) => encode::pairs(out, protocol, PAIR_MAP, pairs, Self::encode),
+            Self::ByProtocol(forms) => {
+                let forms = encode::by_protocol(out, protocol, forms.each_ref());
+                forms.for_each(|form| form.encode(out, protocol));
+            }
         }
     }
 
@@ -150,6 +156,9 @@ fn parse_value(
     let Some(count) = values else { return parse_scalar(kind, &element) };
     let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
     let mut next = |_| parse_value(rest, more, depth_left);
+    if kind == BY_PROTOCOL {
+        return Ok(Value::ByProtocol(Box::new([next(0)?, next(1)?])));
+    }
     // Grow the vectors as values are parsed, because the count in the header is untrusted.
     if matches!(kind, MAP | PAIRS | PAIR_MAP) {
         let pairs = (0..count / 2).map(|n| Ok((next(n)?, next(n)?)));

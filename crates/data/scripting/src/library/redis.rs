@@ -91,7 +91,7 @@ pub(crate) fn call_host(
     let value =
         meter.allocate(lua, max_lua_bytes(&reply), || to_lua(lua, meter, &reply, is_resp3))?;
     meter.adjust_hook(lua)?;
-    Ok((value, matches!(reply, Reply::Error(_))))
+    Ok((value, matches!(reply.form(is_resp3), Reply::Error(_))))
 }
 
 /// Builds a command from Lua values. Returns `None` if one is neither a string nor a number.

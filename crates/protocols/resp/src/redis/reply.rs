@@ -36,6 +36,8 @@ pub enum Reply {
     Pairs(Vec<(Reply, Reply)>),
     /// The reply of XREAD: a map in RESP3, and an array of arrays in RESP2.
     PairMap(Vec<(Reply, Reply)>),
+    /// A reply with unrelated forms in RESP2 and in RESP3, in that order.
+    ByProtocol(Box<[Reply; 2]>),
     /// A set, encoded as an array in RESP2.
     Set(Vec<Reply>),
     /// A verbatim string of human-readable text.
@@ -54,6 +56,18 @@ impl Reply {
     /// Creates a bulk string from text.
     pub fn text(text: impl Into<String>) -> Self {
         Self::Bulk(Bytes::from(text.into()))
+    }
+
+    /// Creates a reply whose form depends on the client's protocol, which a shard does not know.
+    pub fn by_protocol(resp2: Self, resp3: Self) -> Self {
+        Self::ByProtocol(Box::new([resp2, resp3]))
+    }
+
+    /// The form that applies to one protocol. Most replies have only one.
+    pub fn form(&self, is_resp3: bool) -> &Self {
+        let Self::ByProtocol(forms) = self else { return self };
+        let [resp2, resp3] = &**forms;
+        if is_resp3 { resp3 } else { resp2 }
     }
 
     /// Creates the integer reply 1 or 0.
@@ -95,6 +109,7 @@ impl Reply {
             Self::Map(pairs) | Self::Pairs(pairs) | Self::PairMap(pairs) => {
                 pairs.iter().map(|(name, value)| name.n_bytes() + value.n_bytes()).sum()
             }
+            Self::ByProtocol(forms) => forms.iter().map(Self::n_bytes).sum(),
             _ => 0,
         };
         size_of::<Self>() + n_held
@@ -118,6 +133,10 @@ impl Reply {
             Self::Map(pairs) => encode::pairs(out, protocol, MAP, pairs, Self::encode),
             Self::Pairs(pairs) => encode::pairs(out, protocol, PAIRS, pairs, Self::encode),
             Self::PairMap(pairs) => encode::pairs(out, protocol, PAIR_MAP, pairs, Self::encode),
+            Self::ByProtocol(forms) => {
+                let forms = encode::by_protocol(out, protocol, forms.each_ref());
+                forms.for_each(|form| form.encode(out, protocol));
+            }
             Self::Set(values) => {
                 encode::aggregate_header(out, protocol, b'~', values.len());
                 values.iter().for_each(|value| value.encode(out, protocol));

@@ -91,6 +91,11 @@ fn a_relayed_reply_converts_to_what_a_server_would_send_directly() {
             "*1\r\n*2\r\n+OK\r\n$-1\r\n",
             "%1\r\n+OK\r\n_\r\n",
         ),
+        (
+            Reply::by_protocol(Reply::Array(vec![Reply::Ok]), Reply::Array(vec![Reply::Null])),
+            "*1\r\n+OK\r\n",
+            "*1\r\n_\r\n",
+        ),
         (Reply::NullArray, "*-1\r\n", "_\r\n"),
         (Reply::text("\r\n#t"), "$4\r\n\r\n#t\r\n", "$4\r\n\r\n#t\r\n"),
     ] {

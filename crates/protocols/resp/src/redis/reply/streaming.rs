@@ -34,6 +34,10 @@ impl Reply {
             Self::Map(pairs) => encode_pairs(sink, protocol, MAP, pairs),
             Self::Pairs(pairs) => encode_pairs(sink, protocol, PAIRS, pairs),
             Self::PairMap(pairs) => encode_pairs(sink, protocol, PAIR_MAP, pairs),
+            Self::ByProtocol(forms) => {
+                let forms = encode::by_protocol(sink.buffer(), protocol, *forms);
+                forms.for_each(|form| form.encode_into(sink, protocol));
+            }
             _ => self.encode(sink.buffer(), protocol),
         }
     }
