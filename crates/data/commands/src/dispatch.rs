@@ -6,8 +6,8 @@ use resp::redis::Reply;
 use crate::expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 use crate::{
     CommandError, CommandResult, Context, bit_field, bits, counter, dump, events, expiry, hash,
-    hyperloglog, keys, lcs, list, not_a_command, object, set, slice, sort, sorted_set, stream,
-    string, versioned,
+    hyperloglog, json, keys, lcs, list, not_a_command, object, set, slice, sort, sorted_set,
+    stream, string, versioned,
 };
 
 /// Runs a key command other than a script. The caller must have checked its arity and collected
@@ -23,6 +23,7 @@ pub fn run(spec: &CommandSpec, ctx: &mut Context<'_>) -> Result<Reply, CommandEr
         Some(Family::SortedSet) => sorted_set::run,
         Some(Family::Stream) => stream::run,
         Some(Family::HyperLogLog) => hyperloglog::run,
+        Some(Family::Json) => json::run,
         Some(Family::Script) | None => return Err(not_a_command(spec.id)),
     };
     if ctx.keyspace.notified_classes().is_active() {

@@ -15,6 +15,7 @@ use store::{FieldExpiry, RecordKey};
 
 use crate::{CommandError, CommandResult, Context, Keyspace};
 use naming::Outcome;
+pub(crate) use naming::json_event;
 use observer::{Effect, Observer};
 
 /// The class and the name of an event.

@@ -16,6 +16,7 @@ mod events;
 mod expiry;
 mod hash;
 mod hyperloglog;
+mod json;
 mod keys;
 mod lcs;
 mod list;

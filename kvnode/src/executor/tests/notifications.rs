@@ -102,3 +102,19 @@ fn events_of(shard: &mut Fixture, line: &str) -> String {
     }
     names.join(" ")
 }
+
+#[test]
+fn a_json_event_is_named_after_its_command() {
+    for (line, expected) in [
+        ("JSON.SET h $ 2", "json.set"),
+        ("JSON.NUMINCRBY h [0] 0", "json.numincrby"),
+        ("JSON.TOGGLE h $", ""),
+        ("JSON.ARRPOP h", "json.arrpop"),
+        ("JSON.MSET h $ 1", "json.mset"),
+        ("JSON.FORGET h", "json.del"),
+    ] {
+        let mut shard = Fixture::new();
+        shard.call("JSON.SET h $ [1]");
+        assert_eq!(events_of(&mut shard, line), expected, "{line}");
+    }
+}

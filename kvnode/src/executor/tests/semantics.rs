@@ -19,6 +19,7 @@ mod expiry;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod json;
 mod keys;
 mod list;
 mod model;
@@ -53,6 +54,7 @@ pub(super) fn show(reply: &Reply) -> String {
         Reply::Map(pairs) => {
             show(&Reply::Array(pairs.iter().cloned().flat_map(<[Reply; 2]>::from).collect()))
         }
+        Reply::ByProtocol(forms) => format!("{} | {}", show(&forms[0]), show(&forms[1])),
         Reply::NullArray => "(nil array)".to_owned(),
         other => panic!("unexpected reply to a key command: {other:?}"),
     }

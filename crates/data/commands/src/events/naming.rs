@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use resp::Command;
-use resp::commands::Id;
+use resp::commands::{COMMANDS, Family, Id, Kind};
 use resp::redis::{EventClasses, Reply, parse_integer};
 use store::RecordKey;
 
@@ -22,6 +22,13 @@ const DEL: EventName = (GENERIC, "del");
 const EXPIRE: EventName = (GENERIC, "expire");
 const GROUP_EVENTS: [&str; 4] =
     ["xgroup-create", "xgroup-setid", "xgroup-destroy", "xgroup-delconsumer"];
+
+/// The event of a write to a JSON document, which is named after its command.
+pub(crate) fn json_event(id: Id) -> Option<EventName> {
+    let spec = COMMANDS.get(id as usize)?;
+    let has_event = spec.family() == Some(Family::Json) && spec.kind == Kind::Write;
+    has_event.then_some((EventClasses::MODULE, spec.name))
+}
 
 /// A command that has succeeded.
 pub(super) struct Outcome<'a> {
@@ -164,10 +171,12 @@ impl Outcome<'_> {
                 };
                 GROUP_EVENTS.into_iter().find(is_run).map_or(Generic, |it| Modifies((STREAM, it)))
             }
+            Id::JsonDel | Id::JsonForget => Leaves(json_event(Id::JsonDel)?),
             _ => {
+                let json = || json_event(self.id).map(Modifies);
                 let list = || self.list_event(is_first).map(Modifies);
                 let hash = || self.hash_event().map(|name| Modifies((HASH, name)));
-                list().or_else(hash).or_else(|| self.sorted_set_rule())?
+                list().or_else(hash).or_else(json).or_else(|| self.sorted_set_rule())?
             }
         })
     }
@@ -288,8 +297,6 @@ impl Outcome<'_> {
 
 #[cfg(test)]
 mod tests {
-    use resp::commands::{COMMANDS, Kind};
-
     use super::*;
 
     #[test]

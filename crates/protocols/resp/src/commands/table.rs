@@ -356,7 +356,7 @@ commands! {
         "key increment";
     Info "info" -1 [0 0 0] Server One Read Open "1.0.0" []
         "Shows status and counters as text." "[section]...";
-    JsonArrAppend "json.arrappend" -3 [1 1 1] Write One Write Selected "8.0.0"
+    JsonArrAppend "json.arrappend" -4 [1 1 1] Write One Write Selected "8.0.0"
         [Json Values Short Data Content Dependent]
         "Appends values to the arrays at a path." "key path value...";
     JsonArrIndex "json.arrindex" -4 [1 1 1] Read One Read Selected "8.0.0"

@@ -37,6 +37,8 @@ impl EventClasses {
     pub const EVICTED: Self = Self(1 << 7);
     /// Stream commands.
     pub const STREAM: Self = Self(1 << 8);
+    /// JSON commands, which Redis implements in a module.
+    pub const MODULE: Self = Self(1 << 9);
     /// Keys that are created.
     pub const NEW: Self = Self(1 << 10);
     /// Reads of missing keys.

@@ -17,6 +17,7 @@ const fn listed(id: Id) -> Option<&'static str> {
         }
         Id::Command => "count docs getkeys getkeysandflags info list help",
         Id::Config => "get resetstat set help",
+        Id::JsonDebug => "memory help",
         Id::Memory => "usage help",
         Id::Module => "list help",
         Id::Object => "encoding freq idletime refcount help",
