@@ -7,6 +7,7 @@ mod codec;
 mod collections;
 mod documents;
 mod feeds;
+mod json_documents;
 mod keyspace;
 mod rdb_input;
 mod receipts;
@@ -20,7 +21,7 @@ mod users;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 33] = [
+pub const TARGETS: [Target; 34] = [
     ("administration", administration::requests),
     ("backup_manifest", backup::fuzz_manifest),
     ("certificate_file", certificates::file),
@@ -37,6 +38,7 @@ pub const TARGETS: [Target; 33] = [
     ("handoff_frames", kvnode::fuzzing::frames),
     ("hyperloglog", keyspace::hyperloglog),
     ("import_source", import::fuzzing::replies),
+    ("json_document", json_documents::path_and_document),
     ("kvcluster", operator::fuzzing::cluster),
     ("rdb_file", rdb_input::file),
     ("receipts", receipts::slots),
