@@ -22,7 +22,6 @@ const LATER_FIELDS: &str = "\
 /// The section and the name of each field.
 async fn fields(client: &mut Client) -> Result<BTreeSet<(String, String)>> {
     let info = client.words("INFO server clients memory persistence stats replication cpu").await?;
-    let info = info.text();
     let mut section = "";
     let mut fields = BTreeSet::new();
     for line in info.lines() {
