@@ -146,70 +146,94 @@ impl<'a> Search<'a, '_> {
                 }
                 Ok(!decisive)
             }
-            Filter::Exists(term) => Ok(self.evaluate(current, term)?.is_some()),
+            Filter::Exists(term) => Ok(!self.evaluate(current, term)?.is_empty()),
             Filter::Compare(left, comparison, right) => {
-                let operands = self.evaluate(current, left)?.zip(self.evaluate(current, right)?);
-                self.compare(operands, *comparison)
+                let holds = self.any_pair(current, [left, right], |search, left, right| {
+                    compare(left, *comparison, right, search.budget)
+                })?;
+                Ok(holds != matches!(comparison, Comparison::NotEqual))
             }
-            Filter::Matches(term, pattern) => self.search(current, term, pattern),
+            Filter::Matches(term, pattern) => {
+                for value in self.evaluate(current, term)? {
+                    self.visit(value)?;
+                    if self.search(value, pattern)? {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            }
             Filter::MatchesTerm(term, source) => {
-                let source = self.evaluate(current, source)?.filter(|it| it.kind() == Type::String);
-                let Some(source) = source else { return Ok(false) };
-                self.budget.spend(MAX_PATTERN_BYTES)?;
-                let pattern = Pattern::compile(&source.content());
-                pattern.map_or(Ok(false), |pattern| self.search(current, term, &pattern))
+                self.any_pair(current, [term, source], |search, value, source| {
+                    if source.kind() != Type::String {
+                        return Ok(false);
+                    }
+                    search.budget.spend(MAX_PATTERN_BYTES)?;
+                    let pattern = Pattern::compile(&source.content());
+                    pattern.map_or(Ok(false), |pattern| search.search(value, &pattern))
+                })
             }
         }
     }
 
-    fn compare(
-        &mut self,
-        operands: Option<(Value<'_>, Value<'_>)>,
-        comparison: Comparison,
-    ) -> Result<bool, Error> {
-        let ordering = operands.and_then(|(left, right)| order(left, right));
-        let mut is_equal = || match operands {
-            Some((left, right)) if left.is_container() => are_same(left, right, self.budget),
-            _ => Ok(ordering == Some(Ordering::Equal)),
-        };
-        Ok(match comparison {
-            Comparison::Equal => is_equal()?,
-            Comparison::NotEqual => !is_equal()?,
-            Comparison::Less => ordering.is_some_and(Ordering::is_lt),
-            Comparison::LessOrEqual => ordering.is_some_and(Ordering::is_le),
-            Comparison::Greater => ordering.is_some_and(Ordering::is_gt),
-            Comparison::GreaterOrEqual => ordering.is_some_and(Ordering::is_ge),
-        })
-    }
-
-    fn search(
+    /// Whether any value of the left term and any value of the right one pass a test.
+    fn any_pair(
         &mut self,
         current: Value<'a>,
-        term: &Term,
-        pattern: &Pattern,
+        [left, right]: [&Term; 2],
+        mut test: impl FnMut(&mut Self, Value<'_>, Value<'_>) -> Result<bool, Error>,
     ) -> Result<bool, Error> {
-        let string = self.evaluate(current, term)?.filter(|it| it.kind() == Type::String);
-        string.map_or(Ok(false), |string| pattern.is_in(&string.content(), self.budget))
+        let lefts = self.evaluate(current, left)?;
+        self.n_held += lefts.len();
+        let rights = self.evaluate(current, right)?;
+        self.n_held -= lefts.len();
+        for left in lefts {
+            for &right in &rights {
+                self.visit(left)?;
+                self.visit(right)?;
+                if test(self, left, right)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
-    /// The value of a term. A path has one only if it has exactly one match.
-    fn evaluate<'t>(
-        &mut self,
-        current: Value<'a>,
-        term: &'t Term,
-    ) -> Result<Option<Value<'t>>, Error>
+    fn search(&mut self, value: Value<'_>, pattern: &Pattern) -> Result<bool, Error> {
+        Ok(value.kind() == Type::String && pattern.is_in(&value.content(), self.budget)?)
+    }
+
+    /// The values of a term.
+    fn evaluate<'t>(&mut self, current: Value<'a>, term: &'t Term) -> Result<Vec<Value<'t>>, Error>
     where
         'a: 't,
     {
-        let found = match term {
-            Term::Literal(text) => vec![Value::root(text)],
-            Term::Current(steps) => self.follow(current, steps)?,
-            Term::Root(steps) => self.follow(self.root, steps)?,
-        };
-        let [value] = found[..] else { return Ok(None) };
-        self.visit(value)?;
-        Ok(Some(value))
+        self.budget.spend(VISIT_BYTES)?;
+        match term {
+            Term::Literal(text) => Ok(vec![Value::root(text)]),
+            Term::Current(steps) => self.follow(current, steps),
+            Term::Root(steps) => self.follow(self.root, steps),
+        }
     }
+}
+
+/// Compares one pair. `!=` holds if no pair is equal, so it is tested like `==` and then negated.
+fn compare(
+    left: Value<'_>,
+    comparison: Comparison,
+    right: Value<'_>,
+    budget: &mut dyn Budget,
+) -> Result<bool, Error> {
+    let accepts = match comparison {
+        Comparison::Equal | Comparison::NotEqual if left.is_container() => {
+            return are_same(left, right, budget);
+        }
+        Comparison::Equal | Comparison::NotEqual => Ordering::is_eq,
+        Comparison::Less => Ordering::is_lt,
+        Comparison::LessOrEqual => Ordering::is_le,
+        Comparison::Greater => Ordering::is_gt,
+        Comparison::GreaterOrEqual => Ordering::is_ge,
+    };
+    Ok(order(left, right).is_some_and(accepts))
 }
 
 /// Converts an index to one from the start. Only a negative index needs the array's length.
