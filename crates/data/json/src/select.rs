@@ -124,8 +124,7 @@ impl<'a> Search<'a, '_> {
                 elements.try_for_each(|element| self.keep(element, found))
             }
             Selector::Filter(filter) => {
-                // As in RedisJSON, a filter on a scalar tests the scalar itself.
-                for candidate in value.children().chain((!value.is_container()).then_some(value)) {
+                for candidate in value.children() {
                     if self.test(candidate, filter)? {
                         self.keep(candidate, found)?;
                     }

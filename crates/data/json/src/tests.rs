@@ -114,7 +114,8 @@ fn paths_select_as_in_redis() {
         $.l[?(@>$.q.*)] -> 2 3
         $.p[?(@.none!=1)].n -> 1 2.5
         $.o[?(@==null)] -> null
-        $.a[?(@==1)] -> 1"#;
+        $..[?(@==3)] -> 3
+        $.a[?(@==1)] ->"#;
     for (text, expected) in cases(table) {
         let found = matches(text_of(&document), text);
         let found = Vec::from_iter(found.iter().map(|it| text_of(it.text())));

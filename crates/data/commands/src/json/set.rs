@@ -157,11 +157,6 @@ pub(super) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
     }
     let Some(document) = call.document()? else { return Ok(Reply::Integer(0)) };
     let targets = call.select(&document.value, &path)?;
-    // A filter can match a document that is a scalar.
-    if targets.iter().any(|target| target.is_root()) {
-        call.ctx.keyspace.remove(key);
-        return Ok(Reply::Integer(1));
-    }
     let mut edit = Edit::new(&document.value);
     let n_removed = edit.remove(targets);
     call.save(&document, edit).map(|()| Reply::count(n_removed))

@@ -36,8 +36,8 @@ fn paths_are_limited() {
     assert!(path("$[?@=~'(a{100}){100}']").is_err());
     let patterns = format!("$[?{}@]", "@=~'a{999}'||".repeat(20));
     assert_eq!(path(&patterns).err(), Some(Error::PatternTooCostly));
-    let string = quote(&[b'a'; 1 << 20]);
-    let found = select(&string, &path("$[?@=~'a{999}']").unwrap(), &mut unlimited());
+    let strings = format!("[\"{}\"]", "a".repeat(1 << 20));
+    let found = select(strings.as_bytes(), &path("$[?@=~'a{999}']").unwrap(), &mut unlimited());
     assert_eq!(found.err(), Some(Error::PatternTooCostly));
 }
 
