@@ -27,10 +27,10 @@ pub(crate) fn path_and_document(input: &[u8]) {
     matches.iter().copied().map(Value::text).for_each(check);
     let new = Fragment::parse(br#"{"a":null,"b":[1]}"#, &mut { BUDGET }).expect("valid JSON");
     let [mut removal, mut merge, mut addition] = [(); 3].map(|()| Edit::new(document));
-    removal.remove(matches.clone());
+    let removal = removal.remove(matches.clone(), budget).map(|_| removal);
     let merge = merge.merge(matches, &new, budget).map(|()| merge);
     let addition = addition.add(&path, &new, budget).map(|()| addition);
-    for edit in [Ok(removal), merge, addition].into_iter().flatten() {
+    for edit in [removal, merge, addition].into_iter().flatten() {
         edit.apply(budget).iter().for_each(|text| check(text));
     }
 }

@@ -170,7 +170,7 @@ impl<'a> Edit<'a> {
         let length = array.children().count();
         let element =
             array.children().nth(clamp_index(index, length).min(length.checked_sub(1)?))?;
-        self.cut_children(element.start..element.end());
+        self.cut_element(element.start..element.end());
         Some(element)
     }
 
@@ -204,19 +204,27 @@ impl<'a> Edit<'a> {
     }
 
     /// Removes members and elements, but not the root. Returns how many, without those in others.
-    pub fn remove(&mut self, mut targets: Vec<Value<'_>>) -> usize {
+    ///
+    /// # Errors
+    /// Fails if the budget is used up.
+    pub fn remove(
+        &mut self,
+        mut targets: Vec<Value<'_>>,
+        budget: &mut dyn Budget,
+    ) -> Result<usize, Error> {
         targets.retain(|target| !target.is_root());
         let targets = outermost(targets);
-        for neighbours in targets.chunk_by(|left, right| left.end() + 1 == right.item_start()) {
-            if let Some((first, last)) = neighbours.first().zip(neighbours.last()) {
-                self.cut_children(first.item_start()..last.end());
-            }
+        if !targets.is_empty() {
+            let mut text = Vec::with_capacity(self.document.len());
+            copy_without(Value::root(self.document), &targets, &mut text, budget)?;
+            text.shrink_to_fit();
+            self.splice(0..self.document.len(), text);
         }
-        targets.len()
+        Ok(targets.len())
     }
 
-    /// Cuts consecutive children out of a container, with one of the commas around them.
-    fn cut_children(&mut self, Range { start, end }: Range<usize>) {
+    /// Cuts an element out of an array, with one of the commas around it.
+    fn cut_element(&mut self, Range { start, end }: Range<usize>) {
         if between(self.document, 0, start).ends_with(b",") {
             self.cut(start - 1..end);
         } else {
@@ -304,6 +312,32 @@ impl<'a> Edit<'a> {
         out.extend_from_slice(tail(self.document, copied));
         Ok(out)
     }
+}
+
+/// Appends a value to `out`, without the `removed` values, which are in the order of the document.
+fn copy_without(
+    value: Value<'_>,
+    removed: &[Value<'_>],
+    out: &mut Vec<u8>,
+    budget: &mut dyn Budget,
+) -> Result<(), Error> {
+    budget.spend(value.text.len())?;
+    let next = removed.get(removed.partition_point(|it| it.start <= value.start));
+    if next.is_none_or(|next| next.start >= value.end()) {
+        out.extend_from_slice(value.text);
+        return Ok(());
+    }
+    let is_removed =
+        |child: Value<'_>| removed.binary_search_by_key(&child.start, |it| it.start).is_ok();
+    out.extend(value.text.first());
+    for (index, child) in value.children_without(is_removed).enumerate() {
+        out.extend((index > 0).then_some(b','));
+        out.extend_from_slice(child.name);
+        out.extend((!child.name.is_empty()).then_some(b':'));
+        copy_without(child, removed, out, budget)?;
+    }
+    out.extend(value.text.last());
+    Ok(())
 }
 
 /// Puts values into the order of the document, without repetitions and values inside others.

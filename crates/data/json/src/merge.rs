@@ -4,8 +4,8 @@ use crate::budget::Budget;
 use crate::error::Error;
 use crate::value::{MemberIndex, Type, Value};
 
-/// Appends the result of patching `target` to `out`. Members keep their positions, and new
-/// ones follow them. Fails soon after `out` exceeds `max_bytes`.
+/// Appends the result of patching `target` to `out`. New members follow those that remain.
+/// Fails soon after `out` exceeds `max_bytes`.
 pub(crate) fn merge(
     target: Option<Value<'_>>,
     patch: Value<'_>,
@@ -30,7 +30,10 @@ pub(crate) fn merge(
     let mut apply_once =
         |rank: usize| is_applied.get_mut(rank).is_some_and(|it| !std::mem::replace(it, true));
     let object = target.filter(|target| target.kind() == Type::Object);
-    let members = object.into_iter().flat_map(Value::children).map(|it| (it.name, Some(it)));
+    let is_removed =
+        |old: Value<'_>| changes.find(old.name).is_some_and(|(_, it)| it.kind() == Type::Null);
+    let members = object.into_iter().flat_map(|object| object.children_without(is_removed));
+    let members = members.map(|it| (it.name, Some(it)));
     for (name, old) in members.chain(patch.children().map(|it| (it.name, None))) {
         budget.spend(name.len())?;
         if out.len() > max_bytes {

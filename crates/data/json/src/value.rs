@@ -109,6 +109,24 @@ impl<'a> Value<'a> {
         })
     }
 
+    /// The children that remain after a removal. As in RedisJSON, whose clients' tests compare the
+    /// text, the last member of an object takes the place of a removed one.
+    pub(crate) fn children_without(
+        self,
+        is_removed: impl Fn(Self) -> bool,
+    ) -> impl Iterator<Item = Self> {
+        let mut n_places = usize::MAX;
+        let mut moved = Vec::new();
+        if self.kind() == Type::Object {
+            n_places = self.children().filter(|it| !is_removed(*it)).count();
+            let last = self.children().skip(n_places).filter(|it| !is_removed(*it));
+            moved.extend(last.map(|it| it.item_start() - self.start));
+        }
+        self.children().take(n_places).filter_map(move |child| {
+            if is_removed(child) { self.child_at(moved.pop()?) } else { Some(child) }
+        })
+    }
+
     /// The child that starts, with its name, at this position in the text of a container.
     #[inline]
     fn child_at(self, at: usize) -> Option<Self> {

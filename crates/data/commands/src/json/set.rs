@@ -158,7 +158,7 @@ pub(super) fn delete(call: &mut Call<'_, '_>) -> CommandResult {
     let Some(document) = call.document()? else { return Ok(Reply::Integer(0)) };
     let targets = call.select(&document.value, &path)?;
     let mut edit = Edit::new(&document.value);
-    let n_removed = edit.remove(targets);
+    let n_removed = edit.remove(targets, call)?;
     call.save(&document, edit).map(|()| Reply::count(n_removed))
 }
 

@@ -97,7 +97,7 @@ fn damaged_text_causes_no_panic() {
             let _ = (value.content(), value.name(), value.number(), edit.pop(value, -1));
             let _ = (edit.trim(value, 1, 1), edit.insert(value, Some(0), &elements));
         }
-        let _ = (edit.remove(found.clone()), edit.clear(found.clone()));
+        let _ = (edit.remove(found.clone(), budget), edit.clear(found.clone()));
         let _ =
             (edit.merge(found, &patch, budget), edit.add(&path("a.b").unwrap(), &patch, budget));
         Format::default().size(&edit.apply(budget).unwrap());

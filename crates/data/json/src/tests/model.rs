@@ -101,19 +101,42 @@ impl Tree {
         found
     }
 
+    /// Marks a value for [`Self::sweep`].
+    const REMOVED: Self = Self::Scalar(String::new());
+
+    fn sweep(&mut self) {
+        match self {
+            Self::Scalar(_) => {}
+            Self::Array(elements) => {
+                elements.retain(|it| !it.text().is_empty());
+                elements.iter_mut().for_each(Self::sweep);
+            }
+            Self::Object(members) => {
+                while let Some(index) = members.iter().position(|it| it.1.text().is_empty()) {
+                    members.swap_remove(index);
+                }
+                members.iter_mut().for_each(|it| it.1.sweep());
+            }
+        }
+    }
+
     fn merge(&mut self, patch: &Self) {
         let Self::Object(changes) = patch else { return self.clone_from(patch) };
         let mut members =
             if let Self::Object(members) = self { members.clone() } else { Vec::new() };
+        let (removals, changes): (Vec<_>, Vec<_>) =
+            changes.iter().partition(|(_, change)| change.text() == "null");
+        while let Some(index) =
+            members.iter().position(|member| removals.iter().any(|it| it.0 == member.0))
+        {
+            members.swap_remove(index);
+        }
         for (name, change) in changes {
             let index = members.iter().position(|(other, _)| other == name).unwrap_or_else(|| {
-                members.push((name, change.clone()));
+                members.push((name, Self::REMOVED));
                 members.len() - 1
             });
             members[index].1.merge(change);
-            if change.text() == "null" {
-                members.remove(index);
-            }
         }
         *self = Self::Object(members);
     }
@@ -134,18 +157,11 @@ enum Change {
 }
 
 fn change_tree(tree: &mut Tree, location: &[usize], change: Change, new: &Tree) {
-    if let (Change::Remove, Some((index, parent))) = (change, location.split_last()) {
-        match tree.at(parent) {
-            Tree::Array(elements) => drop(elements.remove(*index)),
-            Tree::Object(members) => drop(members.remove(*index)),
-            Tree::Scalar(_) => unreachable!(),
-        }
-        return;
-    }
     let from_start = |index: i64, length: usize| {
         (if index < 0 { index + length as i64 } else { index }).max(0) as usize
     };
     match (change, tree.at(location)) {
+        (Change::Remove, target) if !location.is_empty() => *target = Tree::REMOVED,
         (Change::Replace, target) => target.clone_from(new),
         (Change::Merge, target) => target.merge(new),
         (Change::Clear, Tree::Array(elements)) => elements.clear(),
@@ -188,7 +204,7 @@ fn change_text(document: &str, targets: Vec<Value<'_>>, change: Change, new: &st
     }
     match change {
         Change::Merge => edit.merge(targets, &new, budget).unwrap(),
-        Change::Remove => _ = edit.remove(targets),
+        Change::Remove => _ = edit.remove(targets, budget).unwrap(),
         Change::Clear => _ = edit.clear(targets),
         _ => {}
     }
@@ -239,6 +255,7 @@ fn paths_and_edits_agree_with_a_tree() {
         for location in BTreeSet::from_iter(locations).iter().rev() {
             change_tree(&mut tree, location, change, &new);
         }
+        tree.sweep();
         let result = change_text(&document, targets, change, &new.text());
         assert_eq!(text_of(&result), tree.text(), "seed {seed}: {change:?} {text} in {document}");
     }

@@ -62,6 +62,13 @@ scripts! {
         JSON.DEL d -> 0
         JSON.CLEAR d -> ERR could not perform this operation on a key that doesn't exist
     "#
+    the_last_member_takes_the_place_of_a_removed_one r#"
+        JSON.SET d $ {"a":1,"b":2,"c":3,"d":{"a":4}} -> OK
+        JSON.DEL d $..a -> 2
+        JSON.GET d -> "{\"d\":{},\"b\":2,\"c\":3}"
+        JSON.MERGE d $ {"d":null} -> OK
+        JSON.OBJKEYS d -> ["c", "b"]
+    "#
     values_of_one_type_change_together_or_not_at_all r#"
         JSON.SET d $ {"a":[1,2],"b":[],"s":"x","t":true,"n":3,"m":9223372036854775807} -> OK
         JSON.ARRINSERT d $.* 1 0 -> ERR index out of bounds
