@@ -357,28 +357,28 @@ commands! {
     Info "info" -1 [0 0 0] Server One Read Open "1.0.0" []
         "Shows status and counters as text." "[section]...";
     JsonArrAppend "json.arrappend" -4 [1 1 1] Write One Write Selected "8.0.0"
-        [Json Values Short Data Content Dependent]
+        [Json Values Long Data Content Dependent]
         "Appends values to the arrays at a path." "key path value...";
     JsonArrIndex "json.arrindex" -4 [1 1 1] Read One Read Selected "8.0.0"
-        [Json Values Short Touches Cacheable]
+        [Json Values Long Touches Cacheable]
         "Finds a value in the arrays at a path." "key path value [start [stop]]";
     JsonArrInsert "json.arrinsert" -5 [1 1 1] Write One Write Selected "8.0.0"
-        [Json Values Short Data Content Dependent]
+        [Json Values Long Data Content Dependent]
         "Inserts values into the arrays at a path." "key path index value...";
     JsonArrLen "json.arrlen" -2 [1 1 1] Read One Read Selected "8.0.0"
-        [Json Values Short Touches Cacheable]
+        [Json Values Long Touches Cacheable]
         "Gives the lengths of the arrays at a path." "key [path]";
     JsonArrPop "json.arrpop" -2 [1 1 1] Write One Write Selected "8.0.0"
         [Json Values Long None Content Dependent]
         "Takes an element out of the arrays at a path." "key [path [index]]";
     JsonArrTrim "json.arrtrim" 5 [1 1 1] Write One Write Selected "8.0.0"
-        [Json Values Short None Content Dependent]
+        [Json Values Long None Content Dependent]
         "Keeps only a range of the arrays at a path." "key path start stop";
     JsonClear "json.clear" -2 [1 1 1] Write One Write Selected "8.0.0"
         [Json Values Short None Content Dependent]
         "Empties the containers at a path, and sets its numbers to 0." "key [path]";
     JsonDebug "json.debug" -2 [2 2 1] Read One Read Selected "8.0.0"
-        [Json Values Short Touches Cacheable]
+        [Json Values Long Touches Cacheable]
         "Gives the stored size of the values at a path, in bytes." "(MEMORY|HELP) [key] [path]";
     JsonDel "json.del" -2 [1 1 1] Write One Write Selected "8.0.0"
         [Json Values Short None Content Dependent]
@@ -412,7 +412,7 @@ commands! {
         [Json Values Long Touches Cacheable]
         "Lists the names in the objects at a path." "key [path]";
     JsonObjLen "json.objlen" -2 [1 1 1] Read One Read Selected "8.0.0"
-        [Json Values Short Touches Cacheable]
+        [Json Values Long Touches Cacheable]
         "Counts the members of the objects at a path." "key [path]";
     JsonResp "json.resp" -2 [1 1 1] Read One Read Selected "8.0.0"
         [Json Values Long Touches Cacheable]
@@ -421,13 +421,13 @@ commands! {
         [Json Values Short Data Content Dependent]
         "Writes a JSON document, or the values at a path." "key path value [(NX|XX)]";
     JsonStrAppend "json.strappend" -3 [1 1 1] Write One Write Selected "8.0.0"
-        [Json Values Short Data Content Dependent]
+        [Json Values Long Data Content Dependent]
         "Appends to the strings at a path." "key [path] value";
     JsonStrLen "json.strlen" -2 [1 1 1] Read One Read Selected "8.0.0"
-        [Json Values Short Touches Cacheable]
+        [Json Values Long Touches Cacheable]
         "Gives the sizes of the strings at a path, in bytes." "key [path]";
     JsonToggle "json.toggle" 3 [1 1 1] Write One Write Selected "8.0.0"
-        [Json Values Short Data Content Dependent]
+        [Json Values Long Data Content Dependent]
         "Inverts the Booleans at a path." "key path";
     JsonType "json.type" -2 [1 1 1] Read One Read Selected "8.0.0"
         [Json Values Long Touches Cacheable]
