@@ -1,7 +1,9 @@
-//! Tests of CLUSTER and SENTINEL.
+//! Tests of CLUSTER, SENTINEL and the probes for JSON.
 
 use resp::redis::DiscoveryMode;
+use router::Source;
 
+use crate::servers::{any_port, background};
 use crate::world::World;
 
 #[test]
@@ -51,4 +53,15 @@ fn no_client_can_publish_a_failover() {
         assert!(reply.contains("reserved for Sentinel's events"), "{command}: {reply}");
     }
     assert_eq!(client.call("PUBLISH +other message"), "0");
+}
+
+#[test]
+fn a_router_that_knows_nothing_of_its_cluster_denies_having_json() {
+    let closed = testkit::free_address().expect("an address");
+    let source = Source::Coordinator(format!("http://{closed}"));
+    let world = World::with_source(&background(), &[any_port()], source);
+    let mut client = world.client();
+    let reply = client.call("JSON.GET");
+    assert!(reply.starts_with("-ERR unknown command"), "{reply}");
+    assert_eq!(client.call("MODULE LIST"), "[]");
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::time::Duration;
 
 use resp::Command;
 use resp::commands::{Id, lookup, unknown_command_error};
@@ -15,6 +16,9 @@ use crate::data::worker::Worker;
 
 const UNKNOWN: &str = "TRYAGAIN the router has not reached a shard yet, so it does not know \
     whether json-documents is on";
+/// How long a probe waits for the setting. Dapr takes its own timeout of a few seconds, like any
+/// error other than "unknown command", to mean that there are JSON commands.
+const MAX_PROBE_WAIT: Duration = Duration::from_secs(1);
 
 /// How to treat a command whose name starts with `JSON.`.
 pub(super) enum Treatment {
@@ -33,7 +37,7 @@ pub(super) fn treat(command: &Command, worker: &Rc<Worker>) -> Treatment {
             let unknown = unknown_command_error(command.name(), command.args().skip(1));
             let worker = Rc::clone(worker);
             Treatment::Probe(Box::pin(async move {
-                let error = if read(&worker).await? { spec.arity_error() } else { unknown };
+                let error = if probe(&worker).await { spec.arity_error() } else { unknown };
                 Err(error.into())
             }))
         }
@@ -55,7 +59,7 @@ pub(super) fn plan_probe(
     let command = command.clone();
     let worker = Rc::clone(worker);
     Some(Box::pin(async move {
-        read(&worker).await?;
+        probe(&worker).await;
         let mut server_info = worker.server_info();
         server_info.database = database;
         execute_server_command(id, &command, &server_info)
@@ -76,6 +80,13 @@ pub(super) fn plan_setting(command: &Command, worker: &Rc<Worker>) -> Option<Def
         }
         _ => None,
     }
+}
+
+/// Whether the commands are on. If no shard reports that in time, the answer is the default of the
+/// ring document, or false without one.
+async fn probe(worker: &Worker) -> bool {
+    let documents = &worker.thread.router.documents;
+    timeout(MAX_PROBE_WAIT, documents.wait()).await.unwrap_or_else(|_| documents.is_on())
 }
 
 async fn read(worker: &Worker) -> Result<bool, Cow<'static, str>> {
