@@ -25,6 +25,7 @@ fn clients_reach_no_shard_until_the_restore_has_finished() {
     let mut client = world.client();
     let by_hash = format!("EVALSHA {} 1 a", "0".repeat(40));
     let commands = [
+        "PING",
         "GET a",
         "SET a 1",
         "MGET a b c",

@@ -7,8 +7,8 @@ use std::time::Duration;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind};
 use resp::redis::{
-    CommandResult, JSON_DOCUMENTS, PasswordCheck, Reply, ServerInfo, Unlisted, execute_acl,
-    execute_server_command, time_reply,
+    CommandResult, JSON_DOCUMENTS, PasswordCheck, RESTORING, Reply, ServerInfo, Unlisted,
+    execute_acl, execute_server_command, time_reply,
 };
 
 use super::DispatchContext;
@@ -136,6 +136,10 @@ impl ClientState {
             }
             Id::Latency => {
                 metrics.latency_monitor.lock().execute(command, &metrics.command_stats())
+            }
+            // Dapr must not get as far as its probe before the restore has set `json-documents`.
+            Id::Ping if self.thread.is_restoring.get() && self.connection.is_stream() => {
+                Err(RESTORING.into())
             }
             Id::SlowLog => metrics.slow_log.lock().execute(command),
             // A data command is local only if it asks for HELP.
