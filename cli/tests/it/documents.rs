@@ -25,6 +25,7 @@ fn has_documents(cluster: &Cluster) -> bool {
     assert!(reply.contains(if is_on { "wrong number" } else { "json-documents" }), "{reply}");
     for (command, sign) in [
         ("MODULE LIST", "ReJSON"),
+        ("HELLO", "ReJSON"),
         ("INFO", "module:name=ReJSON"),
         ("COMMAND INFO json.set", "json.set"),
         ("CONFIG GET json-documents", "yes"),

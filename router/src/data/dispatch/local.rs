@@ -197,6 +197,7 @@ impl ClientState {
     }
 
     fn execute_connection_command(&mut self, id: Id, command: &Command) -> CommandResult {
+        self.session.lists_json_module = self.thread.router.documents.is_on();
         let was_locked = self.session.is_locked();
         let mut refused_name = None;
         let check = |name: &[u8], given: &[u8]| {

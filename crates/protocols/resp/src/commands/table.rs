@@ -482,7 +482,7 @@ commands! {
     MGet "mget" -2 [1 -1 1] Read Elements Read Selected "1.0.0"
         [String Values Long Touches Cacheable] "Reads several strings." "key...";
     Module "module" -2 [0 0 0] Server One Admin Open "4.0.0" []
-        "Replies with an empty list: ringkv has no modules." "subcommand [argument]...";
+        "Lists JSON as a module while it is turned on." "subcommand [argument]...";
     Monitor "monitor" 1 [0 0 0] Server One Admin Denied "1.0.0" []
         "Streams the commands that all routers receive." "";
     Move "move" 3 [1 1 1] Write One Write Destination "1.0.0"

@@ -15,7 +15,7 @@ use super::pubsub::{Subscriptions, reply_in_subscriber_mode};
 use super::transaction::{MAX_QUEUED_BYTES, State};
 use super::{
     CommandResult, NOT_AN_INTEGER, REDIS_VERSION, Reply, SYNTAX_ERROR, Transaction, WatchedKey,
-    parse_integer,
+    modules, parse_integer,
 };
 
 /// The number of databases that clients can SELECT.
@@ -55,6 +55,8 @@ pub struct Session {
     is_on_router: bool,
     /// The channels and patterns that the client has subscribed to.
     pub subscriptions: Subscriptions,
+    /// Whether HELLO lists the JSON module.
+    pub lists_json_module: bool,
     id: u64,
     client_address: String,
     local_address: String,
@@ -80,6 +82,7 @@ impl Session {
             max_queued_bytes: MAX_QUEUED_BYTES,
             is_on_router: false,
             subscriptions: Subscriptions::default(),
+            lists_json_module: false,
             id,
             client_address,
             local_address,
@@ -419,7 +422,7 @@ impl Session {
             pair("id", Reply::Integer(i64::try_from(self.id).unwrap_or(i64::MAX))),
             pair("mode", Reply::text("standalone")),
             pair("role", Reply::text("master")),
-            pair("modules", Reply::Array(Vec::new())),
+            pair("modules", modules::list(self.lists_json_module)),
         ]))
     }
 }

@@ -1,6 +1,6 @@
 //! Pure. The modules that clients find. JSON documents are reported as one while they are on.
 
-use super::{Reply, ServerInfo};
+use super::Reply;
 use crate::commands::Id;
 use crate::{Command, is_keyword};
 
@@ -27,15 +27,15 @@ pub fn probes_for_json(id: Id, command: &Command) -> bool {
     }
 }
 
-/// The reply to MODULE LIST.
-pub(super) fn list(server_info: &ServerInfo) -> Reply {
+/// The reply to MODULE LIST, which is also a part of the reply to HELLO.
+pub(super) fn list(has_documents: bool) -> Reply {
     let json = Reply::Map(vec![
         (Reply::text("name"), Reply::text(JSON_MODULE)),
         (Reply::text("ver"), Reply::Integer(JSON_VERSION)),
         (Reply::text("path"), Reply::text("")),
         (Reply::text("args"), Reply::Array(Vec::new())),
     ]);
-    Reply::Array(Vec::from_iter(server_info.has_documents.then_some(json)))
+    Reply::Array(Vec::from_iter(has_documents.then_some(json)))
 }
 
 /// The line of the section `Modules` of INFO.

@@ -36,7 +36,9 @@ pub fn execute_server_command(
             Err("ERR a shard answers neither CLUSTER nor SENTINEL; connect to a router".into())
         }
         Id::Acl => execute_acl(command, DEFAULT_USER),
-        Id::Module => single_subcommand(id, command, "list", modules::list(server_info)),
+        Id::Module => {
+            single_subcommand(id, command, "list", modules::list(server_info.has_documents))
+        }
         Id::Function => Err("ERR a shard does not know the functions; connect to a router".into()),
         Id::Role => Ok(role()),
         Id::Wait => wait(command, server_info),
