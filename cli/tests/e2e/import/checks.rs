@@ -6,7 +6,7 @@ use e2e::scenario;
 use serde_json::{Value, json};
 
 use super::files::{import, save};
-use super::{import_of, require_failure, run, target};
+use super::{bulk_client, import_of, require_failure, run, target};
 
 #[test]
 fn missing_commands_cause_warnings_but_no_failure() -> Result<()> {
@@ -56,6 +56,23 @@ fn a_library_that_does_not_load_is_listed_and_can_be_skipped() -> Result<()> {
             let skipping = import.arg("--skip-unsupported").arg(server.directory().join("skipped"));
             assert_eq!(skipping.json().await?["skipped"], 1);
             run(&mut cluster.client().await?, "FLUSHALL").await?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn json_stays_on_only_for_a_source_that_answers_the_probe() -> Result<()> {
+    scenario(async {
+        // This server knows JSON.GET, but lists no such module.
+        let renamed = ["--rename-command", "LCS", "JSON.GET"];
+        for (arguments, expected) in [(&renamed[..], true), (&renamed[..0], false)] {
+            let Some(server) = RedisServer::start(Flavor::Redis, arguments).await? else {
+                return Ok(());
+            };
+            let cluster = target().await?;
+            import_of(&server).url(&cluster).json().await?;
+            assert_eq!(bulk_client(&cluster).has_documents().await?, expected);
         }
         Ok(())
     })

@@ -108,7 +108,9 @@ pub async fn import_server(
     let work = async {
         let list = options.skip_file.as_deref().map(SkipList::create).transpose()?;
         let list = list.unwrap_or_else(SkipList::strict);
-        if let Some(needed) = cluster.version_for_documents().await
+        let has_json = source.has_json_commands().await?;
+        if has_json
+            && let Some(needed) = cluster.version_for_documents().await
             && source.has_documents().await?
         {
             return Err(bulk::Error::DocumentsRefused(needed).into());
@@ -120,7 +122,6 @@ pub async fn import_server(
             let targets = sources.filter_map(|database| options.databases.target(*database));
             discovery::check(cluster, targets, progress).await?;
         }
-        let has_json = source.status.servers.iter().any(|server| server.info.has_json);
         cluster.adopt_documents(has_json, progress).await?;
         Importer::new(source, &claim, list, options, progress).run().await
     };

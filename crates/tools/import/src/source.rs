@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use resp::redis::DataType;
+use resp::redis::{DataType, ErrorKind};
 
 use crate::connection::{Command, Connection, Settings, command};
 use crate::error::Error;
@@ -183,6 +183,15 @@ impl Source {
             return Ok((keys, (next != "0").then(|| next.clone())));
         }
         Err(Error::unexpected("SCAN", &reply))
+    }
+
+    /// Whether the source has the JSON commands. This is Dapr's probe, which needs no permission,
+    /// and also works on a server that lists no modules.
+    pub(crate) async fn has_json_commands(&mut self) -> Result<bool, Error> {
+        let contact = self.contact.clone();
+        let reply = self.server(&contact).await?.call(command!["JSON.GET"]).await?;
+        let Reply::Error(text) = reply else { return Ok(true) };
+        Ok(ErrorKind::of(text) != ErrorKind::UnknownCommand)
     }
 
     /// Whether a selected database has a JSON document. If none has, this scans all their keys.

@@ -8,7 +8,6 @@ use resp::redis::key_slot;
 
 /// The fields of INFO that an import needs. Some managed services omit those about replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent fields of INFO")]
 pub(crate) struct Info {
     /// Changes whenever the server restarts.
     pub(crate) run_id: String,
@@ -28,8 +27,6 @@ pub(crate) struct Info {
     pub(crate) evicted_keys: u64,
     /// The writes since the last save. On a primary, expiry does not count.
     pub(crate) unsaved_changes: u64,
-    /// Whether the server has the JSON module of Redis or of Valkey.
-    pub(crate) has_json: bool,
 }
 
 impl Info {
@@ -65,9 +62,6 @@ impl Info {
             expiring_keys,
             evicted_keys: field("evicted_keys").parse().unwrap_or(0),
             unsaved_changes: field("rdb_changes_since_last_save").parse().unwrap_or(0),
-            has_json: text.lines().any(|line| {
-                line.starts_with("module:name=ReJSON,") || line.starts_with("module:name=json,")
-            }),
         })
     }
 
@@ -324,13 +318,5 @@ e 10.0.0.5:7005@17005 master - 0 1 0 connected
         assert!(replica.has_lost_keys(&info("old", 10)));
         assert!(!info("new", 5).has_lost_keys(&info("old", 10)));
         assert!(!info("old", 0).has_lost_keys(&info("old", 10)));
-    }
-
-    #[test]
-    fn the_json_modules_of_redis_and_valkey_are_recognized() {
-        for (name, expected) in [("ReJSON", true), ("json", true), ("vectorset", false)] {
-            let text = format!("# Modules\r\nmodule:name={name},ver=1\r\n\r\n# Keyspace\r\n");
-            assert_eq!(Info::parse(&text).map(|info| info.has_json), Some(expected), "{name}");
-        }
     }
 }
