@@ -98,9 +98,11 @@ fn only_an_empty_cluster_follows_the_source_of_a_restore_or_an_import() {
         ("FLUSHALL", "import plain.rdb".to_owned(), false, false),
         ("FLUSHALL", "import documents.rdb".to_owned(), true, false),
     ] {
+        let was_on = has_documents(&cluster);
         cluster.send_commands(preparation);
         let warnings = warnings(&cluster, &command);
         assert_eq!(warnings.contains("json-documents stays off"), warns, "{command}: {warnings}");
+        assert_eq!(warnings.contains("set json-documents to"), is_on != was_on, "{warnings}");
         assert_eq!(has_documents(&cluster), is_on, "{command}");
     }
     assert_eq!(connect(cluster.local.resp).call("JSON.GET document"), "[1]");

@@ -91,7 +91,7 @@ fn a_restore_changes_no_answer_in_a_database_that_is_in_use() {
 #[test]
 fn data_from_standalone_databases_gets_a_warning_only_in_an_older_cluster() {
     let new = Cluster::start(OPTIONS);
-    new.send_commands("SELECT 2\r\nSET setting volume");
+    new.send_commands("CONFIG SET json-documents no\r\nSELECT 2\r\nSET setting volume");
     new.run("export dump.rdb");
     let older = Cluster::start(&format!("{OPTIONS} --cluster-version 0.3"));
     for command in [back_up(&new), format!("import {}/dump.rdb", new.dir.path().display())] {

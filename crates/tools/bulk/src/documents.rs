@@ -17,22 +17,28 @@ impl Cluster {
     }
 
     /// Turns the JSON commands on or off like those of a source, unless the cluster has keys. Warns
-    /// if the source's applications may miss them. Returns whether the setting has changed.
-    pub async fn adopt_documents(&self, wanted: bool, progress: &Progress) -> Result<bool, Error> {
+    /// of a change, and if the source's applications may miss the commands.
+    pub async fn adopt_documents(&self, wanted: bool, progress: &Progress) -> Result<(), Error> {
         if self.has_documents().await? == wanted {
-            return Ok(false);
+            return Ok(());
         }
         let value = if wanted { "yes" } else { "no" };
         let set = [Command::new(&["CONFIG", "SET", JSON_DOCUMENTS, value])];
         let is_set = self.is_empty().await?
             && matches!(self.pipeline(0, &set).await?[..], [Value::Simple(_)]);
-        if wanted && !is_set {
-            progress.warn(format!(
+        match (wanted, is_set) {
+            (true, true) => progress.warn(format!("set {JSON_DOCUMENTS} to yes, as in the source")),
+            (false, true) => progress.warn(format!(
+                "set {JSON_DOCUMENTS} to no, because the source shows no sign of JSON; if you need \
+                 the JSON commands and do not use Dapr, run CONFIG SET {JSON_DOCUMENTS} yes"
+            )),
+            (true, false) => progress.warn(format!(
                 "the source has the JSON commands, but {JSON_DOCUMENTS} stays off in this cluster; \
                  if applications use documents, run CONFIG SET {JSON_DOCUMENTS} yes, which needs \
                  cluster version 0.5 and breaks the state that Dapr has stored without it"
-            ));
+            )),
+            (false, false) => {}
         }
-        Ok(is_set)
+        Ok(())
     }
 }

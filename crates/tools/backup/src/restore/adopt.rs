@@ -1,7 +1,7 @@
 //! Shell. Gives a cluster the settings of a backup, unless its own applications may depend on the
 //! present ones. Every change, and every difference that remains, gets a warning.
 
-use resp::redis::{JSON_DOCUMENTS, NOTIFY_KEYSPACE_EVENTS};
+use resp::redis::NOTIFY_KEYSPACE_EVENTS;
 use ring::DatabaseSet;
 use shard_api::STANDALONE_DATABASES;
 
@@ -20,7 +20,8 @@ impl Run<'_> {
     /// Lets applications that probe with CLUSTER or for JSON find their keys. This must precede the
     /// first write, because it looks for empty databases.
     pub(super) async fn adopt_discovery(&self, occupancy: Occupancy) -> Result<(), Error> {
-        self.adopt_documents().await?;
+        let has_json = self.backup.manifest.settings.as_ref().is_some_and(|it| it.json_documents);
+        self.cluster.adopt_documents(has_json, self.progress).await?;
         let mut current = settings::read(self.cluster).await?.standalone_databases;
         let manifest = &self.backup.manifest;
         let mut wanted = manifest.standalone_databases(current, &self.options.databases);
@@ -58,15 +59,6 @@ impl Run<'_> {
                      JuiceFS does, {remedy}"
                 ));
             }
-        }
-        Ok(())
-    }
-
-    async fn adopt_documents(&self) -> Result<(), Error> {
-        let wanted = self.backup.manifest.settings.as_ref().is_some_and(|it| it.json_documents);
-        if self.cluster.adopt_documents(wanted, self.progress).await? {
-            let value = if wanted { "yes" } else { "no" };
-            self.progress.warn(format!("set {JSON_DOCUMENTS} to {value}, as in the backup"));
         }
         Ok(())
     }
