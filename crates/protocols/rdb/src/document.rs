@@ -12,6 +12,8 @@ use crate::value::Value;
 
 /// The name `ReJSON-RL` in 6 bits for each character, followed by 10 bits for the version.
 const TYPE_ID: u64 = 0x45e2_5238_df91_2c00;
+const VERSION_MASK: u64 = 0x3ff;
+/// The last version that stores text. Redis 8.8 still reads it, but writes a binary encoding.
 const VERSION: u64 = 3;
 /// In this version, the name of a search index may follow the text. Earlier ones store a tree.
 const OLDEST_VERSION: u64 = 2;
@@ -30,10 +32,11 @@ pub(crate) fn read<S: Read>(
     input: &mut Input<S>,
     limit: usize,
 ) -> Result<Result<Value, SkipReason>, Error> {
-    let is_document =
-        matches!(input.length()?.checked_sub(TYPE_ID), Some(OLDEST_VERSION..=VERSION));
-    let value = if !is_document {
+    let id = input.length()?;
+    let value = if id & !VERSION_MASK != TYPE_ID {
         Err(SkipReason::OtherType("module"))
+    } else if !(OLDEST_VERSION..=VERSION).contains(&(id & VERSION_MASK)) {
+        Err(SkipReason::DocumentEncoding)
     } else if input.length()? == STRING_TAG {
         input.string(limit)?.map(Value::Json).ok_or(SkipReason::DocumentTooLarge { limit })
     } else {

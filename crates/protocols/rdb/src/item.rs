@@ -107,6 +107,12 @@ pub enum SkipReason {
         /// The limit, in bytes.
         limit: usize,
     },
+    /// A JSON document is not stored as text.
+    #[error(
+        "the JSON document has the binary encoding of Redis 8.8 and later, or of RedisJSON 1.x; \
+         import it from a running server instead"
+    )]
+    DocumentEncoding,
     /// A JSON document cannot be normalized.
     #[error("the JSON document is invalid, or nested more than {max_depth} levels deep")]
     InvalidDocument {

@@ -17,7 +17,7 @@ fn document() -> Value {
 
 #[test]
 fn the_versions_that_store_text_are_read_and_others_are_skipped() {
-    let other = || skipped("k", SkipReason::OtherType("module"));
+    let other = || skipped("k", SkipReason::DocumentEncoding);
     for (version, items, expected) in [
         (3, &b"\x05\x03[1]"[..], stored("k", document())),
         (3, &b"\x05\xc0\x07"[..], stored("k", Value::Json(bytes("7")))),
