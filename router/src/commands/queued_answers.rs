@@ -10,7 +10,7 @@ use resp::redis::{CommandResult, Reply, is_answered_by_router};
 use resp::{Command, Protocol, Rope};
 
 /// Once the answered commands of a transaction and their replies have this size, further ones fail.
-const MAX_ANSWERED_BYTES: usize = 1 << 20;
+pub(super) const MAX_ANSWERED_BYTES: usize = 1 << 20;
 const TOO_MANY: &str =
     "ERR the transaction has too many commands without keys; send this one outside MULTI";
 

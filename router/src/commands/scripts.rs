@@ -16,6 +16,7 @@ use resp::{Command, Value};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, mpsc};
 
 use crate::commands::catalog_cache::CatalogCache;
+use crate::commands::queued_answers::MAX_ANSWERED_BYTES;
 use crate::commands::request::ClientRequest;
 
 /// Capacity of the queue of scripts waiting to be stored.
@@ -71,11 +72,17 @@ impl SharedScripts {
     ) -> Vec<(&'static CommandSpec, Command)> {
         let mut requests: Vec<Command> = Vec::new();
         let is_single = matches!(request, ClientRequest::Command(_));
+        let mut n_loaded_bytes = 0;
         for command in request.commands() {
-            if role >= Role::Write
-                && let Some(text) = script_to_load(command)
-                && if scripting::is_long(text) { is_single } else { scripting::check(text).is_ok() }
-            {
+            let Some(text) = script_to_load(command) else { continue };
+            // Beyond this limit, a transaction's SCRIPT LOAD gets an error.
+            if role < Role::Write || n_loaded_bytes >= MAX_ANSWERED_BYTES {
+                break;
+            }
+            n_loaded_bytes += command.raw().len();
+            let is_valid =
+                if scripting::is_long(text) { is_single } else { scripting::check(text).is_ok() };
+            if is_valid {
                 requests.push(store_script_command(text));
             }
         }
@@ -202,4 +209,19 @@ fn script_to_load(command: &Command) -> Option<&[u8]> {
 pub(crate) fn long_script_to_load(command: &Command) -> Option<Bytes> {
     script_to_load(command).filter(|text| scripting::is_long(text))?;
     command.arg_bytes(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::redis::Transaction;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_stores_no_scripts_beyond_the_limit_of_its_answers() {
+        let (scripts, _) = SharedScripts::new(usize::MAX);
+        let load = Command::new(&["SCRIPT", "LOAD", &" ".repeat(MAX_ANSWERED_BYTES / 32)]);
+        let request = ClientRequest::Transaction(Transaction::new(Vec::new(), vec![load; 40]));
+        assert_eq!(scripts.lookups(&request, Role::Write).len(), 32);
+    }
 }
