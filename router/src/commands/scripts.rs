@@ -4,16 +4,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::commands::{CommandSpec, Role, lookup};
 use resp::redis::{
-    CommandResult, RepeatedScripts, ScriptCache, ScriptSource, Sha, is_function_call,
+    CommandResult, RepeatedScripts, Reply, ScriptCache, ScriptSource, Sha, is_function_call,
     script_digest, store_script_command,
 };
 use resp::{Command, Value};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, mpsc};
+use tokio::time::timeout;
 
 use crate::commands::catalog_cache::CatalogCache;
 use crate::commands::queued_answers::MAX_ANSWERED_BYTES;
@@ -21,6 +23,8 @@ use crate::commands::request::ClientRequest;
 
 /// Capacity of the queue of scripts waiting to be stored.
 const MAX_PENDING_STORES: usize = 256;
+
+const BUSY_COMPILING: &str = "TRYAGAIN the router is busy compiling other long scripts";
 
 /// A script that is waiting to be stored in the cluster.
 #[derive(Debug)]
@@ -38,6 +42,8 @@ pub(crate) struct SharedScripts {
     to_store: mpsc::Sender<QueuedScript>,
     /// Held while a queued script is being stored.
     storing: Arc<AsyncMutex<()>>,
+    /// Held while a long script is being checked, which takes memory outside the clients' budget.
+    checking: Arc<AsyncMutex<()>>,
     n_flushes: Arc<AtomicU64>,
     pub(crate) functions: Arc<CatalogCache>,
 }
@@ -51,6 +57,7 @@ impl SharedScripts {
             texts,
             to_store,
             storing: Arc::default(),
+            checking: Arc::default(),
             n_flushes: Arc::default(),
             functions: Arc::default(),
         };
@@ -164,6 +171,15 @@ impl SharedScripts {
         request.frame()
     }
 
+    /// Compiles a long script on another thread, after waiting up to `max_wait` for earlier ones.
+    pub(crate) async fn check_long(self, text: Bytes, max_wait: Duration) -> CommandResult {
+        let turn = timeout(max_wait, self.checking.lock()).await;
+        let _turn = turn.map_err(|_| BUSY_COMPILING)?;
+        let outcome = shell::blocking::run(move || scripting::check(&text)).await;
+        outcome.map_err(|error| format!("ERR {error}"))??;
+        Ok(Reply::Ok)
+    }
+
     /// Executes a SCRIPT command. A [long script](long_script_to_load) must have been checked.
     pub(crate) fn execute(&self, command: &Command) -> CommandResult {
         // Other threads must not wait for the compiler.
@@ -223,5 +239,15 @@ mod tests {
         let load = Command::new(&["SCRIPT", "LOAD", &" ".repeat(MAX_ANSWERED_BYTES / 32)]);
         let request = ClientRequest::Transaction(Transaction::new(Vec::new(), vec![load; 40]));
         assert_eq!(scripts.lookups(&request, Role::Write).len(), 32);
+    }
+
+    #[tokio::test]
+    async fn long_scripts_are_compiled_one_at_a_time() {
+        let (scripts, _) = SharedScripts::new(usize::MAX);
+        let check = || scripts.clone().check_long(" ".repeat(100_000).into(), Duration::ZERO);
+        let earlier = scripts.checking.lock().await;
+        assert_eq!(check().await, Err(BUSY_COMPILING.into()));
+        drop(earlier);
+        assert_eq!(check().await, Ok(Reply::Ok));
     }
 }

@@ -1,8 +1,6 @@
 //! Shell. Resolves the scripts and functions of a request from the router's caches, so that the
 //! request can be planned.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use resp::Command;
@@ -64,12 +62,7 @@ impl<'a> ScriptResolver<'a> {
         if let Err(why) = self.thread.version.get().require(Feature::LargeScripts) {
             return Err(Reply::Error(format!("ERR scripts over 64 KiB are {why}").into()));
         }
-        let check = async move {
-            match shell::blocking::run(move || scripting::check(&text)).await {
-                Ok(outcome) => outcome.map(|()| Reply::Ok).map_err(Cow::<str>::Owned),
-                Err(error) => Err(Cow::<str>::Owned(format!("ERR {error}"))),
-            }
-        };
+        let check = self.thread.scripts.clone().check_long(text, self.thread.retry_timeout());
         Ok((SCRIPT_DATABASE, Work::after_task(Action::Deferred(check.boxed_local()), request)))
     }
 
