@@ -286,6 +286,34 @@ async fn a_new_lineage_records_until_when_its_data_was_archived() {
     cluster.stop();
 }
 
+#[tokio::test]
+async fn restoring_a_shard_bridges_the_loss_of_the_lineage_only_in_the_same_cluster() {
+    let cluster = Cluster::start("--nodes 2 --max-value-bytes 1024");
+    cluster.converged();
+    cluster.send_commands("MSET a 1 b 2 c 3");
+    let good = run(&cluster, "backup saved");
+    let selection = format!("--shard kv-0 --id {}", good["id"].as_str().unwrap());
+    let key = format!("{LINEAGE_PREFIX}record");
+    let loss = resp::Command::new(&["DEL", key.as_str()]);
+    client(&cluster).call(MARKER_DATABASE, loss).await.unwrap();
+    run(&cluster, &format!("restore saved {selection} --only a"));
+    run(&cluster, "backup saved");
+    assert_fails(&cluster, "restore saved --only a", "does not descend");
+
+    run(&cluster, &format!("restore saved {selection}"));
+    let repaired = run(&cluster, "backup saved");
+    assert_eq!(run(&cluster, "restore saved --only a")["id"], repaired["id"]);
+
+    let other = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    fs::rename(cluster.dir.path().join("saved"), other.dir.path().join("saved")).unwrap();
+    cluster.stop();
+    run(&other, &format!("restore saved {selection}"));
+    let key = format!("{LINEAGE_PREFIX}restored");
+    let lookup = resp::Command::new(&["GET", key.as_str()]);
+    assert!(client(&other).call(MARKER_DATABASE, lookup).await.unwrap().as_bytes().is_none());
+    other.stop();
+}
+
 #[test]
 fn an_archive_without_a_point_is_not_taken_for_an_empty_location() {
     let cluster = Cluster::start("--nodes 1");

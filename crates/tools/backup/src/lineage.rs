@@ -18,7 +18,7 @@ pub struct Lineage {
     /// Shared by the backups that may replace each other.
     pub id: String,
     pub(crate) parent: Option<Parent>,
-    /// The last restore of a whole backup into the cluster.
+    /// The last restore into the cluster of a whole backup, or of the shard that held the lineage.
     pub restored: Option<Restoration>,
 }
 

@@ -299,6 +299,15 @@ impl Run<'_> {
         {
             self.finish().await?;
         }
+        if self.options.shard.is_some()
+            && self.options.only.is_empty()
+            && self.options.databases.is_all()
+            && let Some(lineage) = &self.backup.manifest.lineage
+        {
+            let path = &self.backup.manifest.path;
+            Box::pin(stored::record_shard_restore(self.cluster, path, lineage, MAX_PAUSE_IN_USE))
+                .await?;
+        }
         Ok(self.result())
     }
 

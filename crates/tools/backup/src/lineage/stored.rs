@@ -1,5 +1,7 @@
 //! Shell. Keeps a cluster's lineage in keys of its marker database.
 
+use std::time::Duration;
+
 use bulk::{Cluster, Progress};
 use resp::Command;
 use router_protocol::{LINEAGE_PREFIX, MARKER_DATABASE};
@@ -9,7 +11,7 @@ use shard_api::{ClusterSnapshot, LastBackup};
 
 use super::{Lineage, Owner, Record, Restoration};
 use crate::error::Error;
-use crate::layout::BackupId;
+use crate::layout::{BackupId, BackupPath};
 
 /// Returns the lineage for a backup of `snapshot`, and starts one if the cluster owns none. The ID
 /// of a first lineage is `random`.
@@ -51,6 +53,25 @@ pub(crate) async fn establish(
 pub(crate) async fn record_restore(cluster: &Cluster, backup: BackupId) -> Result<(), Error> {
     let at_ms = cluster.now_ms().await?.max(backup.unix_ms());
     set(cluster, &restoration_key(), &Restoration { backup, at_ms }, None).await
+}
+
+/// Makes up for the records that were lost with a shard, once its keys have been restored from
+/// `backup`, which has `lineage`. Otherwise, no later backup would count as the latest.
+pub(crate) async fn record_shard_restore(
+    cluster: &Cluster,
+    backup: &BackupPath,
+    lineage: &Lineage,
+    max_pause: Duration,
+) -> Result<(), Error> {
+    if id(cluster).await?.is_some_and(|own| own == lineage.id) {
+        let Some(restored) = &lineage.restored else { return Ok(()) };
+        return set(cluster, &restoration_key(), restored, Some("NX")).await;
+    }
+    // Another cluster lacks the keys of the other shards.
+    let snapshot = cluster.snapshot_for_restore(max_pause).await?;
+    let is_same_cluster = snapshot.info().cluster_id == backup.cluster_id;
+    snapshot.close().await;
+    if is_same_cluster { record_restore(cluster, backup.id).await } else { Ok(()) }
 }
 
 /// The ID of the lineage in which the cluster's data was last backed up.
