@@ -379,15 +379,12 @@ async fn find_history(args: &HistoryArgs) -> Result<Report, Failure> {
     let progress = Progress::new();
     let work = Box::pin(archive::history(&storage, &query, key.as_ref(), &progress));
     let histories = with_progress(&progress, work).await?;
-    let source: Vec<OsString> = match &args.restore_command {
-        Some(command) => command.split(' ').map(OsString::from).collect(),
-        None => {
-            let location = args.catalog.location.clone().into_os_string();
-            let start = vec!["ringkv".into(), "restore".into(), location];
-            [start, args.key.arguments(), args.catalog.storage.arguments()].concat()
-        }
-    };
-    let source = Vec::from_iter(source.into_iter().map(OsString::into_encoded_bytes));
+    let source = args.restore_command.clone().unwrap_or_else(|| {
+        let location = args.catalog.location.clone().into_os_string();
+        let start: Vec<OsString> = vec!["ringkv".into(), "restore".into(), location];
+        let words = [start, args.key.arguments(), args.catalog.storage.arguments()].concat();
+        Vec::from_iter(words.iter().map(|word| history::quote(word.as_encoded_bytes()))).join(" ")
+    });
     let (mut document, text) = history::report(&histories, &query, &source);
     document["warnings"] = json!(progress.reading().warnings);
     Ok((document, text))

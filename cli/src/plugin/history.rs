@@ -46,8 +46,7 @@ pub(super) async fn run(args: &HistoryArgs, options: KubectlOptions) -> Result<(
     let cluster = args.target.find(options).await?;
     let kubectl = &cluster.kubectl;
     let cron_job = job::backup_cron_job(&cluster).await?;
-    let restore =
-        format!("kubectl ringkv restore {} --namespace {}", cluster.name(), cluster.namespace());
+    let restore = kubectl.command_line(&format!("ringkv restore {}", cluster.name()));
     let mut arguments = vec![format!("--restore-command={restore}"), format!("--db={}", args.db)];
     arguments.extend(args.since.map(|it| format!("--since={}", time_argument(it, now_ms))));
     arguments.extend(args.json.then(|| "--json".to_owned()));

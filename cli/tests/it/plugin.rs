@@ -124,6 +124,14 @@ fn a_restore_ends_as_its_job_does_and_is_refused_while_another_one_runs() {
 }
 
 #[test]
+fn the_command_that_a_history_suggests_keeps_the_context() {
+    let plugin = Installation::with_kubectl(RESTORING_KUBECTL);
+    plugin.check("history a --key k --context prod", 74, &["the search failed"]);
+    let job = fs::read_to_string(plugin.0.path().join("created")).expect("a Job");
+    assert!(job.contains("=kubectl ringkv restore a --namespace=x --context=prod"), "{job}");
+}
+
+#[test]
 fn redis_cli_gets_a_password_that_was_saved_as_utf_16() {
     // The Secret holds "pw" and CRLF, as Windows PowerShell saves them.
     let plugin = Installation::with_kubectl(

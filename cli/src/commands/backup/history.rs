@@ -10,12 +10,8 @@ use crate::output::humanize;
 /// A counter changes at every point. The JSON output has all changes.
 const MAX_ROWS_SHOWN: usize = 50;
 
-/// `source` is the start of the command that restores from the same location.
-pub(super) fn report(
-    histories: &[History],
-    query: &HistoryQuery,
-    source: &[Vec<u8>],
-) -> (Value, String) {
+/// `source` is the start of the shell command that restores from the same location.
+pub(super) fn report(histories: &[History], query: &HistoryQuery, source: &str) -> (Value, String) {
     let mut documents = Vec::new();
     let mut sections = Vec::new();
     for history in histories {
@@ -91,8 +87,7 @@ fn undo(history: &History) -> Option<(BackupId, bool)> {
     Some((loss.before?, exists))
 }
 
-fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &[Vec<u8>]) -> String {
-    let source = Vec::from_iter(source.iter().map(|argument| quote(argument))).join(" ");
+fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &str) -> String {
     let mut pattern = Vec::new();
     for byte in &query.name {
         pattern.extend(br"*?[\".contains(byte).then_some(b'\\'));
@@ -107,7 +102,7 @@ fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &[Vec<u
 }
 
 /// Formats bytes as one word for a shell, without any that a terminal would interpret.
-fn quote(bytes: &[u8]) -> String {
+pub(super) fn quote(bytes: &[u8]) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
     match str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && text.chars().all(is_plain) => text.to_owned(),
@@ -132,7 +127,7 @@ mod tests {
         ] {
             let query = HistoryQuery { database: 3, name: name.to_vec(), since_ms: 0 };
             assert_eq!(
-                command(id, false, &query, &["ringkv", "restore", "my backups"].map(Vec::from)),
+                command(id, false, &query, &format!("ringkv restore {}", quote(b"my backups"))),
                 format!("ringkv restore 'my backups' --id {id} --db 3 --only={pattern}")
             );
         }
