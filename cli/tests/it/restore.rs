@@ -15,10 +15,7 @@ const KEYS: u64 = 4_200;
 
 /// Starts a cluster that is empty, and has a backup with a single chunk.
 async fn start(n_keys: u64) -> Cluster {
-    back_up_and_flush(Cluster::start("--nodes 1 --max-value-bytes 1MiB"), n_keys).await
-}
-
-async fn back_up_and_flush(cluster: Cluster, n_keys: u64) -> Cluster {
+    let cluster = Cluster::start("--nodes 1 --max-value-bytes 1MiB");
     load_library(&cluster, 1);
     let writes = (0..n_keys).map(|n| Write::Insert(string(0, &format!("k{n}"), "v", None)));
     client(&cluster).write(&writes.collect::<Vec<_>>()).await.expect("written");
@@ -86,37 +83,6 @@ async fn a_restore_that_a_client_has_disturbed_keeps_its_write_and_allows_backup
     assert_eq!(cluster.send_commands("GET k1"), "$3\r\nnew\r\n");
     assert_eq!(count_keys(&cluster), KEYS + 1);
     cluster.run("backup backups");
-    cluster.stop();
-}
-
-#[tokio::test]
-async fn a_restore_fails_if_only_one_shard_lacks_many_keys() {
-    let cluster = Cluster::start("--shards 2 --max-value-bytes 1MiB");
-    cluster.converged();
-    // Each shard's chunk takes more than one batch.
-    let cluster = back_up_and_flush(cluster, 4 * KEYS).await;
-    let snapshot = client(&cluster).snapshot(std::time::Duration::from_secs(2)).await.unwrap();
-    let shards = snapshot.info().shards.clone();
-    snapshot.close().await;
-    let lose_keys = || {
-        let mut names = Vec::new();
-        testkit::until("a shard has enough keys", || {
-            let all = cluster.send_commands("KEYS *");
-            let keys = Vec::from_iter(all.lines().filter(|line| line.starts_with('k')));
-            let owner = |name: &str| {
-                let point = store::RecordKey::new(name.as_bytes()).point();
-                shards.iter().position(|it| it.ranges.iter().any(|range| range.contains(point)))
-            };
-            let shard = keys.first().copied().and_then(owner);
-            names = keys.into_iter().filter(|it| owner(it) == shard).map(str::to_owned).collect();
-            names.len() >= 100
-        });
-        cluster.send_commands(&format!("DEL {}", names[..100].join(" ")));
-    };
-    let error = restore_with(&cluster, lose_keys).await.unwrap_err();
-    assert!(matches!(error, Error::Mismatch { .. }), "{error}");
-    cluster.run("restore backups");
-    assert_eq!(count_keys(&cluster), 4 * KEYS);
     cluster.stop();
 }
 

@@ -75,7 +75,7 @@ pub enum Error {
         expected: u64,
         /// The corresponding number in the cluster.
         found: u64,
-        /// A likely cause, such as that of [`bulk::Cluster::eviction_remark`].
+        /// From [`bulk::Cluster::eviction_remark`].
         remark: String,
     },
     /// A cluster that is in use lacks most of the keys that were restored into a database.

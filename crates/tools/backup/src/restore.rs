@@ -4,7 +4,6 @@ mod adopt;
 mod check;
 mod compare;
 mod keys;
-mod placement;
 mod target;
 mod ttls;
 

@@ -10,7 +10,6 @@ use resp::{Command, Value};
 use ring::DatabaseSet;
 
 use super::compare::{Differences, Expected, Piece};
-use super::placement::{Placement, Presence, losing_shard};
 use super::{RestoreOptions, Run};
 use crate::error::Error;
 use crate::manifest::DOCUMENTS_FORMAT;
@@ -25,11 +24,11 @@ const MAX_LOOKUP_KEYS: usize = 64;
 /// A request that compares values ends at this size, which every router accepts.
 const MAX_PROBE_BYTES: usize = 256 << 10;
 
+/// How many of a backup's keys a database should have, and how many of those it has.
 #[derive(Default)]
-struct Counts {
-    databases: BTreeMap<u8, Presence>,
-    /// Only of the keys whose shard is known.
-    shards: BTreeMap<String, Presence>,
+struct Presence {
+    expected: u64,
+    found: u64,
 }
 
 /// Warns or fails if the restore would spread out one of the `sources`, which were colocated.
@@ -97,11 +96,9 @@ impl Run<'_> {
         let databases = self.options.databases.targets();
         let mut restarts = 0;
         let mut is_closed;
-        let mut placement;
         let found = loop {
             let snapshot = self.cluster.snapshot_for_restore(max_pause).await?;
             is_closed = snapshot.info().restoring;
-            placement = Placement::of(snapshot.info());
             let digest = snapshot.digest_of(databases, start_ms, self.progress).await;
             snapshot.close().await;
             match digest {
@@ -120,23 +117,16 @@ impl Run<'_> {
         let id = self.source().to_string();
         let remark = self.cluster.eviction_remark(databases).await;
         let may_evict = !remark.is_empty();
-        let mismatch =
-            |remark| Error::Mismatch { id, expected: expected.keys, found: found.keys, remark };
+        let mismatch = Error::Mismatch { id, expected: expected.keys, found: found.keys, remark };
         if is_closed {
-            return Err(mismatch(remark));
+            return Err(mismatch);
         }
-        let counts = Box::pin(self.survey(true, &placement)).await?;
+        let counts = Box::pin(self.survey(true)).await?;
         let is_incomplete = |it: &Presence| {
             is_sharp_drop(it.expected, it.found) || may_evict && it.found < it.expected
         };
-        if counts.databases.values().any(is_incomplete) {
-            return Err(mismatch(remark));
-        }
-        if let Some(shard) = losing_shard(&counts.shards) {
-            let shard = shard.escape_debug();
-            return Err(mismatch(format!(
-                " (only {shard} lacks keys, so it has probably lost writes; repeat the restore)"
-            )));
+        if counts.values().any(is_incomplete) {
+            return Err(mismatch);
         }
         self.progress.warn(format!(
             "every key was restored, but the cluster differs from the backup, as it does if \
@@ -144,26 +134,26 @@ impl Run<'_> {
              restore into a cluster without clients",
             found.keys, expected.keys
         ));
-        self.judge_presence(counts.databases).map(drop)
+        self.judge_presence(counts).map(drop)
     }
 
     /// Looks up every selected key in a cluster that is in use, and returns their number. Clients
     /// may change any value and delete some keys, so only the loss of most of a database fails.
     pub(super) async fn check_presence(&self) -> Result<u64, Error> {
         let has_kept_keys = self.written.get().skipped_existing > 0;
-        let counts = self.survey(has_kept_keys, &Placement::default()).await?;
-        self.judge_presence(counts.databases)
+        let counts = self.survey(has_kept_keys).await?;
+        self.judge_presence(counts)
     }
 
-    /// Counts the selected keys. With `compares_values`, warns of those that differ.
-    async fn survey(&self, compares_values: bool, placement: &Placement) -> Result<Counts, Error> {
-        let counts = RefCell::new(Counts::default());
+    /// Counts the selected keys by database. With `compares_values`, warns of those that differ.
+    async fn survey(&self, compares_values: bool) -> Result<BTreeMap<u8, Presence>, Error> {
+        let counts = RefCell::new(BTreeMap::new());
         let differences = RefCell::new(Differences::default());
         let look_up = async |batch: &[Write]| {
             if compares_values {
                 Box::pin(self.compare(batch, &differences)).await?;
             }
-            self.look_up(batch, placement, &counts).await
+            self.look_up(batch, &counts).await
         };
         let read = async |rdb, ()| self.for_each_batch(rdb, &look_up).await;
         self.backup.for_each_chunk("comparing", self.progress, |(), _| {}, (), read).await?;
@@ -248,41 +238,32 @@ impl Run<'_> {
     async fn look_up(
         &self,
         batch: &[Write],
-        placement: &Placement,
-        counts: &RefCell<Counts>,
+        counts: &RefCell<BTreeMap<u8, Presence>>,
     ) -> Result<(), Error> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
-        let mut keys = BTreeMap::<(u8, Option<&str>), Vec<&[u8]>>::new();
+        let mut keys = BTreeMap::<u8, Vec<&[u8]>>::new();
         for piece in batch.iter().filter_map(Piece::of) {
             if piece.is_last
                 && piece.outlasts(end_ms)
                 && let Ok(database) = u8::try_from(piece.entry.database)
             {
-                let shard = placement.shard_of(database, &piece.entry.key);
-                keys.entry((database, shard)).or_default().push(&piece.entry.key);
+                keys.entry(database).or_default().push(&piece.entry.key);
             }
         }
-        for ((database, shard), keys) in keys {
+        for (database, keys) in keys {
             let exists = |keys: &[&[u8]]| Command::new(&[&[&b"EXISTS"[..]][..], keys].concat());
             let commands: Vec<_> = keys.chunks(MAX_LOOKUP_KEYS).map(exists).collect();
             let replies = self.cluster.pipeline(database, &commands).await?;
-            let mut n_found = 0;
+            let mut counts = counts.borrow_mut();
+            let presence = counts.entry(database).or_default();
+            presence.expected += keys.len() as u64;
             for reply in replies {
                 let Value::Integer(found) = reply else {
                     return Err(Error::Target(format!(
                         "cannot look up the restored keys: {reply:?}; check `ringkv status`"
                     )));
                 };
-                n_found += found.unsigned_abs().min(MAX_LOOKUP_KEYS as u64);
-            }
-            let add = |presence: &mut Presence| {
-                presence.expected += keys.len() as u64;
-                presence.found += n_found;
-            };
-            let mut counts = counts.borrow_mut();
-            add(counts.databases.entry(database).or_default());
-            if let Some(shard) = shard {
-                add(counts.shards.entry(shard.to_owned()).or_default());
+                presence.found += found.unsigned_abs().min(MAX_LOOKUP_KEYS as u64);
             }
         }
         Ok(())
