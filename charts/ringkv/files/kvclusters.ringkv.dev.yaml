@@ -209,6 +209,15 @@ spec:
                     minimum: 1.0
                     nullable: true
                     type: integer
+                  intervalSeconds:
+                    description: |-
+                      Time between restore points, if `continuous` is set. A longer one takes fewer requests to
+                      the storage, but more writes are lost with the cluster. If unset, it is 5 seconds.
+                    format: int32
+                    maximum: 20.0
+                    minimum: 2.0
+                    nullable: true
+                    type: integer
                   keepDays:
                     description: Number of days for which to keep this cluster's backups.
                     format: int32
