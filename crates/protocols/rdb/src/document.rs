@@ -1,5 +1,5 @@
 //! Pure. A JSON document in the encoding of Redis' JSON module: the ID of the module's type, and
-//! the text as its first tagged item.
+//! the text or its CBOR encoding as its first tagged item.
 
 use std::io::Read;
 
@@ -7,21 +7,23 @@ use crate::error::Error;
 use crate::input::Input;
 use crate::item::SkipReason;
 use crate::output::{put_length, put_string};
-use crate::skip;
 use crate::value::Value;
+use crate::{cbor, skip};
 
 /// The name `ReJSON-RL` in 6 bits for each character, followed by 10 bits for the version.
 const TYPE_ID: u64 = 0x45e2_5238_df91_2c00;
 const VERSION_MASK: u64 = 0x3ff;
-/// The last version that stores text. Redis 8.8 still reads it, but writes a binary encoding.
-const VERSION: u64 = 3;
+/// The version that Redis 8.8 writes.
+const CBOR_VERSION: u64 = 4;
+/// The last version that stores text. Redis 8.8 still reads it.
+const TEXT_VERSION: u64 = 3;
 /// In this version, the name of a search index may follow the text. Earlier ones store a tree.
 const OLDEST_VERSION: u64 = 2;
 const END_TAG: u64 = 0;
 const STRING_TAG: u64 = 5;
 
 pub(crate) fn put(out: &mut Vec<u8>, text: &[u8]) {
-    put_length(out, TYPE_ID | VERSION);
+    put_length(out, TYPE_ID | TEXT_VERSION);
     put_length(out, STRING_TAG);
     put_string(out, text);
     put_length(out, END_TAG);
@@ -33,14 +35,19 @@ pub(crate) fn read<S: Read>(
     limit: usize,
 ) -> Result<Result<Value, SkipReason>, Error> {
     let id = input.length()?;
+    let version = id & VERSION_MASK;
+    let too_large = SkipReason::DocumentTooLarge { limit };
     let value = if id & !VERSION_MASK != TYPE_ID {
         Err(SkipReason::OtherType("module"))
-    } else if !(OLDEST_VERSION..=VERSION).contains(&(id & VERSION_MASK)) {
+    } else if !(OLDEST_VERSION..=CBOR_VERSION).contains(&version) {
         Err(SkipReason::DocumentEncoding)
-    } else if input.length()? == STRING_TAG {
-        input.string(limit)?.map(Value::Json).ok_or(SkipReason::DocumentTooLarge { limit })
+    } else if input.length()? != STRING_TAG {
+        return Err(input.corrupt("a JSON document has no content"));
+    } else if version == CBOR_VERSION {
+        let encoded = input.string(limit.saturating_mul(cbor::MAX_RATIO))?;
+        encoded.ok_or(too_large).and_then(|it| cbor::to_json(&it, limit)).map(Value::Json)
     } else {
-        return Err(input.corrupt("a JSON document has no text"));
+        input.string(limit)?.map(Value::Json).ok_or(too_large)
     };
     skip::module_data(input)?;
     Ok(value)

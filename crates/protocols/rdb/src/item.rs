@@ -107,13 +107,13 @@ pub enum SkipReason {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// A JSON document is not stored as text.
+    /// A JSON document has an encoding that the reader does not know.
     #[error(
-        "the JSON document has the binary encoding of Redis 8.8 and later, or of RedisJSON 1.x; \
+        "the JSON document has an unknown encoding, from RedisJSON 1.x or a Redis after 8.8; \
          import it from a running server instead"
     )]
     DocumentEncoding,
-    /// A JSON document cannot be normalized.
+    /// A JSON document cannot be decoded or normalized.
     #[error("the JSON document is invalid, or nested more than {max_depth} levels deep")]
     InvalidDocument {
         /// The limit on nesting.

@@ -5,6 +5,7 @@
 //! [`Writer`] assembles a file from [`Fragment`]s and parts. The [`payload`] module handles the
 //! single values of DUMP and RESTORE.
 
+mod cbor;
 mod decode;
 mod document;
 mod encode;

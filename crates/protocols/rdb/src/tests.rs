@@ -1,5 +1,6 @@
 //! Tests of the reader, the writer and payloads, and the functions that they share.
 
+mod cbor;
 mod documents;
 mod errors;
 mod limits;

@@ -4,10 +4,10 @@ use super::*;
 use crate::{ErrorKind, Fragment, part, payload};
 
 /// The ID of the type `ReJSON-RL` as a length, without the last byte of its version.
-const TYPE_ID: &[u8] = b"\x81\x45\xe2\x52\x38\xdf\x91\x2c";
+pub(super) const TYPE_ID: &[u8] = b"\x81\x45\xe2\x52\x38\xdf\x91\x2c";
 
 /// The key `k` with a value of the JSON module, and then the string `s`.
-fn file_with(version: u8, items: &[u8]) -> Bytes {
+pub(super) fn file_with(version: u8, items: &[u8]) -> Bytes {
     file(&[&b"\x07\x01k"[..], TYPE_ID, &[version], items, b"\0\0\x01s\x01v"].concat())
 }
 
@@ -16,14 +16,17 @@ fn document() -> Value {
 }
 
 #[test]
-fn the_versions_that_store_text_are_read_and_others_are_skipped() {
+fn known_versions_are_read_and_others_are_skipped() {
     let other = || skipped("k", SkipReason::DocumentEncoding);
     for (version, items, expected) in [
         (3, &b"\x05\x03[1]"[..], stored("k", document())),
         (3, &b"\x05\xc0\x07"[..], stored("k", Value::Json(bytes("7")))),
         (2, &b"\x05\x03[1]\x02\x01\x05\x01k\x05\x01i"[..], stored("k", document())),
         (0, &b"\x02\x01"[..], other()),
-        (4, &b"\x05\x03[1]"[..], other()),
+        (4, &b"\x05\x02\x81\x01"[..], stored("k", document())),
+        // The encoding of -18 is the digit 1, which Redis saves as an integer.
+        (4, &b"\x05\xc0\x01"[..], stored("k", Value::Json(bytes("-18")))),
+        (5, &b"\x05\x03[1]"[..], other()),
     ] {
         assert_eq!(read(&file_with(version, items)).unwrap(), [expected, stored("s", string("v"))]);
     }
