@@ -22,7 +22,7 @@ use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
 use crate::meter::{DEFAULT_TIME_LIMIT, Meter};
 use crate::progress::Progress;
 use crate::source::{compile, is_long, tail_call_line};
-use functions::{LoadedLibraries, MEMORY_PER_SOURCE_BYTE};
+use functions::{LOAD_TIME_LIMIT, LoadedLibraries, MEMORY_PER_SOURCE_BYTE};
 
 pub use functions::{FunctionCall, load_libraries};
 
@@ -42,7 +42,9 @@ const MIN_RELEASED_BYTES: usize = 1 << 20;
 /// Returns the text of the error reply if the script is invalid or too long.
 pub fn check(text: &[u8]) -> Result<(), String> {
     let outcome = if is_long(text) {
-        Interpreter::new()?.compile_long(text).map(|outcome| outcome.map(drop))
+        let interpreter = Interpreter::new()?;
+        interpreter.meter.reset(LOAD_TIME_LIMIT);
+        interpreter.compile_long(text).map(|outcome| outcome.map(drop))
     } else {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
         lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
@@ -151,6 +153,7 @@ impl Interpreter {
     }
 
     /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
+    /// Compiling the script counts toward its time limit.
     ///
     /// A [`Reply::Error`] is an error that Redis would also return. As in Redis, the writes made
     /// before it still apply.
@@ -166,11 +169,9 @@ impl Interpreter {
     ) -> Result<Reply, String> {
         let origin = Origin::Script(script.text);
         let words = [&script.keys[..], &script.arguments];
+        self.start_timer(host);
         let outcome = self.compile(script.text).and_then(|compiled| match compiled {
-            Ok(compiled) => {
-                self.start_timer(host);
-                self.call(compiled, origin, words, max_reply_bytes, host)
-            }
+            Ok(compiled) => self.call(compiled, origin, words, max_reply_bytes, host),
             Err(error) => Ok(Reply::Error(error.into())),
         });
         self.finish(outcome)

@@ -1,16 +1,17 @@
-//! Shell. Compiles a long script in pieces, under the limits for loading a library.
+//! Shell. Compiles a long script in pieces, between which its time limit is checked.
 
 use mlua::{Function, Value};
 use resp::redis::MAX_SCRIPT_BYTES;
 
 use super::Interpreter;
-use super::functions::{LOAD_TIME_LIMIT, MAX_ERROR_BYTES};
+use super::functions::MAX_ERROR_BYTES;
 use crate::convert::ReplyBuilder;
 use crate::failure::Abort;
 use crate::source::{CHUNK_NAME, split_shebang, syntax_error};
 
 impl Interpreter {
-    /// The inner error is the reply with which Redis would reject the script.
+    /// The caller must have started the timer. The inner error is the reply with which Redis would
+    /// reject the script.
     #[cold]
     pub(super) fn compile_long(&self, text: &[u8]) -> Result<Result<Function, String>, Abort> {
         let Self { lua, meter, sandbox, .. } = self;
@@ -22,7 +23,6 @@ impl Interpreter {
             Ok((_, code)) => lua.create_string([b" ", code].concat())?,
             Err(error) => return Ok(Err(error)),
         };
-        meter.reset(LOAD_TIME_LIMIT);
         meter.adjust_hook(lua)?;
         lua.set_memory_limit(meter.max_memory_bytes())?;
         let outcome =

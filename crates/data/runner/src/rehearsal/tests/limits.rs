@@ -1,4 +1,7 @@
+use resp::redis::MAX_SCRIPT_BYTES;
+
 use super::*;
+use crate::Requester;
 
 /// Stores the keys a to d, of which a transaction may read three and write two.
 fn tight() -> Fixture {
@@ -85,4 +88,41 @@ fn a_brief_run_leaves_a_long_script_to_another_thread() {
     assert!(replies[1].contains("ran for too long"));
     assert_eq!(replies[2], "deferred");
     assert_eq!(data.call("GET n"), "1");
+}
+
+/// Lua takes quadratic time to compile a chain of conditions.
+fn slow_to_compile() -> Request {
+    script(&format!("local a return a{}", " and a".repeat(MAX_SCRIPT_BYTES / 8)))
+}
+
+#[test]
+fn compiling_counts_toward_the_time_limit_and_earns_a_penalty() {
+    let mut data = Fixture::new();
+    let mut request = slow_to_compile();
+    request.limits.max_transaction_time = Duration::from_millis(50);
+    request.requester = Requester { user: 7, client: 1 };
+    let started = thread_time();
+    let reply = data.one(request.clone());
+    assert!(reply.contains("takes too long to compile"), "{reply}");
+    assert!(thread_time() - started < Duration::from_secs(1));
+    request.requester.client = 2;
+    let reply = data.one(request);
+    assert!(reply.contains("was not started"), "{reply}");
+}
+
+#[test]
+fn a_brief_run_leaves_a_long_compilation_to_another_thread() {
+    let mut data = Fixture::new();
+    let mut rehearsal = data.start([slow_to_compile()]);
+    let started = thread_time();
+    assert!(rehearsal.run_briefly(&mut data.scripts).is_none());
+    assert!(thread_time() - started < Duration::from_secs(1));
+}
+
+#[test]
+fn an_ordinary_script_of_the_largest_size_runs() {
+    let line = "n = n + 1 -- a line of ordinary length\n";
+    let n_lines = (MAX_SCRIPT_BYTES - 100) / line.len();
+    let request = script(&format!("local n = 0 {} return n", line.repeat(n_lines)));
+    assert_eq!(Fixture::new().one(request), format!(":{n_lines}"));
 }
