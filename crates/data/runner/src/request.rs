@@ -10,8 +10,8 @@ use commands::{CommandError, Growth};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
-    Catalog, FunctionReference, OwnDatabases, Transaction, WatchedKey, is_function_call,
-    may_be_queued,
+    Catalog, FunctionReference, OwnDatabases, Sha, Transaction, WatchedKey, is_function_call,
+    may_be_queued, parse_sha, script_digest,
 };
 use ring::{ClusterVersion, KeyHash, Point};
 use router_protocol::attempt::Mode;
@@ -26,8 +26,8 @@ const OVERTAKEN: &str = "TRYAGAIN the script uses an undeclared key that a later
     pipeline has already used; it was not applied; send it again, list all its keys in KEYS, or \
     use --pipeline-order strict (router.pipelineOrder)";
 
-/// What a client has sent. Its role must have been checked, EVALSHA replaced with EVAL, and FCALL
-/// [bound](Catalog::bind).
+/// What a client has sent. Its role must have been checked, the first EVALSHA of each script
+/// replaced with EVAL, and FCALL [bound](Catalog::bind).
 #[derive(Clone, Debug)]
 pub enum Body {
     /// A command or a script.
@@ -83,6 +83,8 @@ pub struct Request {
     keys: Vec<RecordKey>,
     /// For each command, where its keys are.
     specs: Vec<(&'static CommandSpec, Range<usize>)>,
+    /// The sorted digests of the `no-writes` scripts to which an EVALSHA may refer.
+    read_only_scripts: Vec<Sha>,
     /// The reply to an invalid request.
     pub(crate) error: Option<Cow<'static, str>>,
     avoided_slots: Vec<Point>,
@@ -109,6 +111,7 @@ impl Request {
             keys: body.watched().iter().map(|it| RecordKey::of(hash, &it.key)).collect(),
             specs: Vec::with_capacity(body.commands().len()),
             body,
+            read_only_scripts: Vec::new(),
             error: None,
             avoided_slots: Vec::new(),
             catalog: None,
@@ -136,7 +139,20 @@ impl Request {
             collect_keys(command, spec, self.hash, &mut self.keys)?;
             self.specs.push((spec, start..self.keys.len()));
         }
+        if self.specs.iter().any(|(spec, _)| spec.id == Id::EvalSha) {
+            self.read_only_scripts = self.find_read_only_scripts();
+        }
         Ok(())
+    }
+
+    #[cold]
+    fn find_read_only_scripts(&self) -> Vec<Sha> {
+        let evals = self.calls().filter(|call| matches!(call.spec.id, Id::Eval | Id::EvalRo));
+        let texts = evals.filter_map(|call| call.command.arg(1));
+        let read_only = texts.filter(|text| scripting::is_read_only(text));
+        let mut digests = Vec::from_iter(read_only.map(script_digest));
+        digests.sort_unstable();
+        digests
     }
 
     /// Makes the request fail with TRYAGAIN, and without effect, if it uses a key in one of these
@@ -231,10 +247,14 @@ impl Request {
     fn has_effects(&self, Call { command, spec, .. }: Call<'_>) -> bool {
         spec.has_effects()
             && !matches!(self.body, Body::Attempt(Mode::Peek, _))
-            && !(spec.is_script() && self.declares_no_writes(command))
+            && !(spec.is_script() && self.declares_no_writes(spec.id, command))
     }
 
-    fn declares_no_writes(&self, script: &Command) -> bool {
+    fn declares_no_writes(&self, id: Id, script: &Command) -> bool {
+        if id == Id::EvalSha {
+            let digest = script.arg(1).and_then(parse_sha);
+            return digest.is_some_and(|it| self.read_only_scripts.binary_search(&it).is_ok());
+        }
         if !is_function_call(script) {
             return script.arg(1).is_some_and(scripting::is_read_only);
         }

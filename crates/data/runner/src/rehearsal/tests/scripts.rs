@@ -1,3 +1,5 @@
+use resp::redis::script_sha;
+
 use super::*;
 use crate::rehearsal::lookahead::PREDICTIONS_PER_CALL;
 use crate::rehearsal::view::MIN_GUESSED_CALLS;
@@ -79,6 +81,24 @@ fn a_read_only_script_cannot_write() {
     let request = plain("EVAL_RO redis.call('SET','a',1) 0");
     assert!(request.is_read_only());
     assert!(Fixture::new().one(request).contains("not allowed from read-only scripts"));
+}
+
+#[test]
+fn a_call_by_reference_has_the_flags_of_its_script() {
+    let reader = "#!lua flags=no-writes\nreturn 1";
+    let writer = "#!lua\nreturn 2";
+    let request = |texts: &[&str]| {
+        let evals = texts.iter().map(|text| Command::new(&["EVAL", *text, "1", "a"]));
+        let digests = texts.iter().map(|text| script_sha(text.as_bytes()));
+        let references = digests.map(|sha| command(&format!("EVALSHA {sha} 1 b")));
+        let transaction = Transaction::new(Vec::new(), evals.chain(references).collect());
+        Request::new(HASH, Body::Exec(transaction), LIMITS)
+    };
+    assert!(request(&[reader]).is_read_only());
+    assert_eq!(Fixture::new().one(request(&[reader])), ":1 :1");
+    let mixed = request(&[reader, writer]);
+    let writes = Vec::from_iter(mixed.accesses().map(|(_, may_write)| may_write));
+    assert_eq!(writes, [false, true, false, true]);
 }
 
 #[test]
