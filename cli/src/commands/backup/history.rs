@@ -1,7 +1,7 @@
 //! Pure. Describes the changes of a key for `ringkv backup history`.
 
 use backup::BackupId;
-use backup::archive::{Effect, History, HistoryQuery, format_time};
+use backup::archive::{Effect, History, HistoryQuery, KeyChange, format_time};
 use serde_json::{Value, json};
 
 use super::archives::period;
@@ -15,7 +15,8 @@ pub(super) fn report(histories: &[History], query: &HistoryQuery, source: &str) 
     let mut documents = Vec::new();
     let mut sections = Vec::new();
     for history in histories {
-        let command = undo(history).map(|(id, overwrites)| command(id, overwrites, query, source));
+        let command =
+            undo(&history.changes).map(|(id, overwrites)| command(id, overwrites, query, source));
         let changes = history.changes.iter().map(|change| {
             json!({
                 "id": change.point,
@@ -44,6 +45,7 @@ const fn word(effect: Effect) -> &'static str {
         Effect::Deleted => "deleted",
         Effect::Expired => "expired",
         Effect::Flushed => "flushed",
+        Effect::Lost => "lost",
     }
 }
 
@@ -73,6 +75,10 @@ fn text(history: &History, query: &HistoryQuery, command: Option<&str>) -> Strin
     if !history.gaps.is_empty() {
         text += "unknown: the log of that period is incomplete, so the key may have changed\n";
     }
+    if history.changes.iter().any(|it| it.effect == Effect::Lost) {
+        text += "lost: the key's shard lost its log; if it also lost its data, later points lack \
+                 the key until it is written\n";
+    }
     if let Some(command) = command {
         text += &format!("to restore the last value that was replaced or removed:\n  {command}\n");
     }
@@ -80,11 +86,22 @@ fn text(history: &History, query: &HistoryQuery, command: Option<&str>) -> Strin
 }
 
 /// The point before the last change that has lost a value, and whether the key has another by now.
-fn undo(history: &History) -> Option<(BackupId, bool)> {
-    let mut changes = history.changes.iter();
-    let loss = changes.rfind(|it| !matches!(it.effect, Effect::Created | Effect::Expired))?;
-    let exists = matches!(history.changes.last()?.effect, Effect::Written | Effect::Created);
-    Some((loss.before?, exists))
+fn undo(changes: &[KeyChange]) -> Option<(BackupId, bool)> {
+    let mut before = None;
+    // The key may be older than its first listed change.
+    let mut exists = true;
+    for change in changes {
+        let has_lost_value = match change.effect {
+            Effect::Created | Effect::Expired => false,
+            Effect::Deleted => true,
+            Effect::Written | Effect::Flushed | Effect::Lost => exists,
+        };
+        if has_lost_value {
+            before = change.before;
+        }
+        exists = matches!(change.effect, Effect::Written | Effect::Created);
+    }
+    Some((before?, exists))
 }
 
 fn command(id: BackupId, overwrites: bool, query: &HistoryQuery, source: &str) -> String {
@@ -116,6 +133,30 @@ pub(super) fn quote(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_suggested_point_is_not_one_that_a_loss_has_left_without_the_key() {
+        use Effect::{Created, Deleted, Flushed, Lost, Written};
+        let id = |number: usize| -> BackupId {
+            format!("20260314T03000{number}.000Z-5f0c91ab").parse().unwrap()
+        };
+        // Each expectation is the index of the change to undo, and whether that overwrites.
+        for (effects, expected) in [
+            (vec![Written, Lost], Some((1, false))),
+            (vec![Lost, Written], Some((0, true))),
+            (vec![Lost, Flushed], Some((0, false))),
+            (vec![Lost, Written, Written], Some((2, true))),
+            (vec![Lost, Deleted], Some((1, false))),
+            (vec![Deleted, Lost, Written], Some((0, true))),
+            (vec![Created], None),
+        ] {
+            let changes = Vec::from_iter(effects.iter().enumerate().map(|(index, effect)| {
+                KeyChange { point: id(index + 1), before: Some(id(index)), effect: *effect }
+            }));
+            let expected = expected.map(|(index, overwrites)| (id(index), overwrites));
+            assert_eq!(undo(&changes), expected, "{effects:?}");
+        }
+    }
 
     #[test]
     fn the_command_selects_only_the_key() {

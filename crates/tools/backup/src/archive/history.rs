@@ -12,11 +12,11 @@ use store::RecordKey;
 
 use self::route::{Leg, Route};
 pub use self::trail::Effect;
-use self::trail::{Sighting, Sightings, Trail};
+use self::trail::{Outcome, Sighting, Sightings, Trail};
 use super::catalog::{Archive, MAX_CONCURRENT_READS, paths};
 use super::names::{ArchivePath, PointName};
 use super::segment::Segment;
-use super::timeline::Timeline;
+use super::timeline::{Loss, Timeline};
 use crate::crypto::{Cipher, Key};
 use crate::error::{Defect, Error};
 use crate::layout::BackupId;
@@ -38,7 +38,7 @@ pub struct HistoryQuery {
 pub struct KeyChange {
     /// The first point that has the change.
     pub point: BackupId,
-    /// The last point without it, if that can be restored.
+    /// The last point without it, if that can be restored. It may be in another archive.
     pub before: Option<BackupId>,
     /// The net result of the writes between the two.
     pub effect: Effect,
@@ -53,6 +53,27 @@ pub struct History {
     pub changes: Vec<KeyChange>,
     /// The points on both sides of each period whose log may lack a change, oldest first.
     pub gaps: Vec<(BackupId, BackupId)>,
+}
+
+impl History {
+    /// Adds what has happened between the points `before` and `point`.
+    fn add(
+        &mut self,
+        before: Option<BackupId>,
+        point: BackupId,
+        outcome: Outcome,
+        losses: &[Loss],
+    ) {
+        let loss = losses.iter().find(|it| outcome.is_lost && it.after == point);
+        let before_loss = loss.map(|it| it.before);
+        if before_loss.is_some() {
+            self.changes.push(KeyChange { point, before: before_loss, effect: Effect::Lost });
+        }
+        self.changes.extend(outcome.effect.map(|effect| KeyChange { point, before, effect }));
+        if outcome.is_uncertain && before != before_loss {
+            self.gaps.extend(before.map(|id| (id, point)));
+        }
+    }
 }
 
 /// Finds the changes of a key in each archive of the location. A damaged file becomes a gap.
@@ -118,11 +139,13 @@ async fn search(
     let names = sequence(timeline, query.since_ms);
     progress.set_phase("searching the archive", Some(names.len() as u64));
     let span = names.first().zip(names.last()).map(|(oldest, newest)| (oldest.id, newest.id));
+    let losses = Box::pin(archive.losses(query.since_ms, u64::MAX)).await?;
     let mut route = Route::default();
     let manifests = stream::iter(names).map(|name| archive.point(name, key));
     let reads = manifests.buffered(MAX_CONCURRENT_READS).map(|manifest| {
         let planned = manifest.map(|(point, cipher)| {
-            let legs = route.advance(&point, point.source.record_keys(query.database, &query.name));
+            let keys = point.source.record_keys(query.database, &query.name);
+            let legs = route.advance(&point, keys, &losses);
             (point.name, point.committed, legs, cipher)
         });
         async move {
@@ -154,10 +177,7 @@ async fn search(
         for leg in &mut found {
             leg.is_complete &= before == name.previous;
         }
-        let outcome = trail.advance(name, &committed, found);
-        let change = outcome.effect.map(|effect| KeyChange { point: name.id, before, effect });
-        history.changes.extend(change);
-        history.gaps.extend(before.filter(|_| outcome.is_uncertain).map(|id| (id, name.id)));
+        history.add(before, name.id, trail.advance(name, &committed, found), &losses);
     }
     // No later point has reported those that were skipped at the end.
     if let Some((oldest, newest)) = span
@@ -190,13 +210,13 @@ async fn read_leg(
     leg: Leg,
     cipher: Option<&Arc<Cipher>>,
 ) -> Result<Sightings, Error> {
-    let Leg { key, log, former_log, is_complete } = leg;
+    let Leg { key, log, former_log, is_complete, is_lost } = leg;
     let former = match former_log {
         Some(log) => Some(read_log(archive, name, &log, &key, cipher).await?),
         None => None,
     };
     let own = read_log(archive, name, &log, &key, cipher).await?;
-    Ok(Sightings { key, former, own, is_complete })
+    Ok(Sightings { key, former, own, is_complete, is_lost })
 }
 
 async fn read_log(

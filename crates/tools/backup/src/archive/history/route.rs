@@ -8,6 +8,7 @@ use store::RecordKey;
 
 use crate::archive::point::RestorePoint;
 use crate::archive::segment::Segment;
+use crate::archive::timeline::Loss;
 use crate::layout::BackupId;
 
 /// The logs that lead to a point, for one place at which the key may be stored.
@@ -20,6 +21,8 @@ pub(super) struct Leg {
     pub(super) former_log: Option<Vec<Segment>>,
     /// Whether these have all writes since the previous point. Others are only in a base.
     pub(super) is_complete: bool,
+    /// Whether one of the owners has lost its log since the previous point, and perhaps its data.
+    pub(super) is_lost: bool,
 }
 
 /// The ranges of the shards, which a manifest lists only if they are new.
@@ -31,7 +34,12 @@ pub(super) struct Route {
 
 impl Route {
     /// Moves on to a later point. A key whose owner is unknown gets no leg.
-    pub(super) fn advance(&mut self, point: &RestorePoint, keys: Vec<RecordKey>) -> Vec<Leg> {
+    pub(super) fn advance(
+        &mut self,
+        point: &RestorePoint,
+        keys: Vec<RecordKey>,
+        losses: &[Loss],
+    ) -> Vec<Leg> {
         let mut before = std::mem::take(&mut self.ranges);
         if self.previous.replace(point.name.id) != point.name.previous {
             before.clear();
@@ -55,7 +63,10 @@ impl Route {
             let is_complete = former.is_some_and(|former| {
                 !has_paused || former.base.started_ms.max(owner.base.started_ms) <= previous_ms
             });
-            Some(Leg { key, log: owner.log.clone(), former_log, is_complete })
+            let mut lost = losses.iter().filter(|it| it.after == point.name.id);
+            let is_lost =
+                lost.any(|it| it.shard == owner.name || former_name == Some(it.shard.as_str()));
+            Some(Leg { key, log: owner.log.clone(), former_log, is_complete, is_lost })
         };
         keys.into_iter().filter_map(leg).collect()
     }

@@ -26,6 +26,8 @@ pub enum Effect {
     Expired,
     /// Its database was flushed.
     Flushed,
+    /// Its shard has lost its log. If it has also lost its data, the key is gone.
+    Lost,
 }
 
 /// Identifies the contents of a record.
@@ -155,6 +157,7 @@ pub(super) struct Sightings {
     pub(super) former: Option<Vec<Sighting>>,
     pub(super) own: Vec<Sighting>,
     pub(super) is_complete: bool,
+    pub(super) is_lost: bool,
 }
 
 /// What a point has done to the key.
@@ -163,6 +166,8 @@ pub(super) struct Outcome {
     pub(super) effect: Option<Effect>,
     /// Whether there may be a change that is not in the log.
     pub(super) is_uncertain: bool,
+    /// Whether the key may have been lost with its shard, before the effect.
+    pub(super) is_lost: bool,
 }
 
 /// The state of the key at each of the places at which it may be stored.
@@ -189,6 +194,7 @@ impl Trail {
         Outcome {
             effect: outcomes.iter().filter_map(|(_, it)| it.effect).min(),
             is_uncertain: outcomes.iter().any(|(_, it)| it.is_uncertain),
+            is_lost: outcomes.iter().any(|(_, it)| it.is_lost),
         }
     }
 }
@@ -205,7 +211,7 @@ struct Place {
 
 impl Place {
     fn advance(&mut self, point: PointName, committed: &BTreeSet<u64>, leg: Sightings) -> Outcome {
-        let Sightings { key, former, own, is_complete } = leg;
+        let Sightings { key, former, own, is_complete, is_lost } = leg;
         let has_moved = former.is_some();
         let mut is_uncertain = !is_complete;
         let mut flushes = Flushes::default();
@@ -271,6 +277,6 @@ impl Place {
             self.stored = State::Unknown;
             self.shown = State::Unknown;
         }
-        Outcome { effect, is_uncertain }
+        Outcome { effect, is_uncertain, is_lost }
     }
 }

@@ -16,7 +16,7 @@ use transactions::{Stored, Write};
 
 use super::{name, put, source};
 use crate::archive::names::PointName;
-use crate::archive::point::{Base, FORMAT, RestorePoint, ShardPoint, Source};
+use crate::archive::point::{Base, FORMAT, LostLogs, RestorePoint, ShardPoint, Source};
 use crate::archive::segment::{self, Segment};
 use crate::crypto::NONCE_BYTES;
 use crate::manifest::seal;
@@ -82,6 +82,7 @@ pub(super) struct Builder {
     /// These apply to the next point.
     pub(super) committed: BTreeSet<u64>,
     pub(super) flushed: DatabaseSet,
+    pub(super) lost_logs: Option<LostLogs>,
     n_segments: u32,
 }
 
@@ -95,6 +96,7 @@ impl Builder {
             points: Vec::new(),
             committed: BTreeSet::new(),
             flushed: DatabaseSet::EMPTY,
+            lost_logs: None,
             n_segments: 0,
         }
     }
@@ -128,7 +130,8 @@ impl Builder {
             });
         }
         let flushed = std::mem::take(&mut self.flushed);
-        let name = PointName { flushed, ..name(unix_ms, previous_ms, 1) };
+        let follows_gap = self.lost_logs.is_some();
+        let name = PointName { flushed, follows_gap, ..name(unix_ms, previous_ms, 1) };
         let point = RestorePoint {
             format: FORMAT,
             name,
@@ -137,7 +140,7 @@ impl Builder {
             marker: SnapshotId(unix_ms.into()),
             committed: std::mem::take(&mut self.committed),
             shards: listed,
-            lost_logs: None,
+            lost_logs: self.lost_logs.take(),
         };
         let file = seal(&point, None).unwrap();
         self.storage.put(&source().archive().point(&name), file.into()).await.unwrap();
