@@ -9,7 +9,7 @@ use resp::redis::DataType;
 use resp::{Command, Value};
 use ring::DatabaseSet;
 
-use super::compare::{Differences, Expected, Piece};
+use super::compare::{Differences, Expected, Finding, Piece};
 use super::{RestoreOptions, Run};
 use crate::error::Error;
 use crate::manifest::DOCUMENTS_FORMAT;
@@ -157,8 +157,7 @@ impl Run<'_> {
         };
         let read = async |rdb, ()| self.for_each_batch(rdb, &look_up).await;
         self.backup.for_each_chunk("comparing", self.progress, |(), _| {}, (), read).await?;
-        let warning = differences.into_inner().warning(self.source().id, &self.options.databases);
-        if let Some(warning) = warning {
+        for warning in differences.take().warnings(self.source().id, &self.options.databases) {
             self.progress.warn(warning);
         }
         Ok(counts.into_inner())
@@ -171,10 +170,34 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let end_ms = self.cluster.now_ms().await?.saturating_add(MAX_CLOCK_SKEW_MS);
         let pieces = Vec::from_iter(batch.iter().filter_map(Piece::of));
+        let changed = self.find_mismatches(&pieces, |_, piece| piece.probes(end_ms)).await;
+        let missing = self.find_mismatches(&pieces, |index, piece| {
+            Vec::from_iter(changed.contains(&index).then(|| piece.existence_probe()))
+        });
+        let missing = missing.await;
+        for (index, piece) in pieces.iter().enumerate() {
+            let finding = if missing.contains(&index) {
+                Finding::Missing
+            } else if changed.contains(&index) {
+                Finding::Changed
+            } else {
+                Finding::Equal
+            };
+            differences.borrow_mut().add(*piece, finding);
+        }
+        Ok(())
+    }
+
+    /// The indexes of the pieces for which a probe gets an unexpected reply.
+    async fn find_mismatches(
+        &self,
+        pieces: &[Piece<'_>],
+        probes_of: impl Fn(usize, Piece<'_>) -> Vec<(Command, Expected)>,
+    ) -> BTreeSet<usize> {
         let mut probes = BTreeMap::<u8, Vec<(usize, (Command, Expected))>>::new();
         for (index, piece) in pieces.iter().enumerate() {
             if let Ok(database) = u8::try_from(piece.entry.database) {
-                let numbered = piece.probes(end_ms).into_iter().map(|probe| (index, probe));
+                let numbered = probes_of(index, *piece).into_iter().map(|probe| (index, probe));
                 probes.entry(database).or_default().extend(numbered);
             }
         }
@@ -203,10 +226,7 @@ impl Run<'_> {
                 }
             }
         }
-        for (index, piece) in pieces.into_iter().enumerate() {
-            differences.borrow_mut().add(piece, differing.contains(&index));
-        }
-        Ok(())
+        differing
     }
 
     fn judge_presence(&self, counts: BTreeMap<u8, Presence>) -> Result<u64, Error> {

@@ -12,7 +12,7 @@ use resp::{Command, Value as Reply};
 
 use crate::layout::BackupId;
 
-/// The warning names this many keys.
+/// Each warning names this many keys.
 const MAX_NAMED_KEYS: usize = 50;
 /// A shard serves nobody else while it looks up the elements of one command.
 const MAX_PROBED_ELEMENTS: usize = 256;
@@ -126,6 +126,11 @@ impl<'a> Piece<'a> {
         probes
     }
 
+    /// Tells a key that is missing from one that has another value.
+    pub(super) fn existence_probe(self) -> (Command, Expected) {
+        (Command::new(&[&b"EXISTS"[..], &self.entry.key[..]]), Expected::Count(1))
+    }
+
     /// Compares a document. Unlike JSON.GET, DUMP works while the JSON commands are turned off.
     fn document_probe(self) -> (Command, Expected) {
         let Entry { key, value, .. } = self.entry;
@@ -195,49 +200,91 @@ fn parse_score(string: Option<&Bytes>) -> Option<f64> {
     std::str::from_utf8(string?).ok()?.parse().ok()
 }
 
+/// How a live key compares with a piece. Of the findings for its pieces, the greatest counts.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Finding {
+    #[default]
+    Equal,
+    Changed,
+    Missing,
+}
+
 /// The keys that differ from a backup.
 #[derive(Default)]
 pub(super) struct Differences {
-    count: u64,
-    /// The size in the backup, the database and the escaped name of the largest.
-    largest: BTreeSet<(Reverse<usize>, u32, String)>,
-    /// For each key with further parts, its size so far and whether it differs.
-    unfinished: BTreeMap<(u32, Vec<u8>), (usize, bool)>,
+    changed: KeyList,
+    missing: KeyList,
+    /// For each key with further parts, its size and its finding so far.
+    unfinished: BTreeMap<(u32, Vec<u8>), (usize, Finding)>,
 }
 
 impl Differences {
     /// Records the result for a piece. Those of one key must come in order.
-    pub(super) fn add(&mut self, piece: Piece<'_>, differs: bool) {
+    pub(super) fn add(&mut self, piece: Piece<'_>, finding: Finding) {
         let Entry { database, key, value, .. } = piece.entry;
         let name = (*database, key.to_vec());
         let earlier = self.unfinished.remove(&name).unwrap_or_default();
         let n_bytes = earlier.0.saturating_add(value.n_bytes());
-        let differs = differs || earlier.1;
+        let finding = finding.max(earlier.1);
         if !piece.is_last {
-            self.unfinished.insert(name, (n_bytes, differs));
-        } else if differs {
-            self.count += 1;
-            self.largest.insert((Reverse(n_bytes), *database, escape_key(key)));
-            if self.largest.len() > MAX_NAMED_KEYS {
-                self.largest.pop_last();
-            }
+            self.unfinished.insert(name, (n_bytes, finding));
+            return;
+        }
+        match finding {
+            Finding::Equal => {}
+            Finding::Changed => self.changed.add(n_bytes, piece.entry),
+            Finding::Missing => self.missing.add(n_bytes, piece.entry),
         }
     }
 
-    /// Names the keys and the ways to get their old values, unless none differs.
-    pub(super) fn warning(&self, id: BackupId, databases: &DatabaseMap) -> Option<String> {
-        let source = databases.source(self.largest.first()?.1)?;
+    /// Names the changed and the missing keys, and the ways to get their old values.
+    pub(super) fn warnings(&self, id: BackupId, databases: &DatabaseMap) -> Vec<String> {
+        let changed = self.changed.describe().and_then(|(target, names)| {
+            let source = databases.source(target)?;
+            Some(format!(
+                "these keys differ from the backup and were left as they are, largest first: \
+                 {names}; to get an old value, restore it into an empty database N with --id {id} \
+                 --db {source}:N --only KEY; --overwrite would discard what clients have written"
+            ))
+        });
+        let missing = self.missing.describe().and_then(|(target, names)| {
+            let source = databases.source(target)?;
+            Some(format!(
+                "these keys are missing from the cluster, largest first: {names}; clients may \
+                 have deleted them; to get one back, restore it with --id {id} --db \
+                 {source}:{target} --only KEY"
+            ))
+        });
+        changed.into_iter().chain(missing).collect()
+    }
+}
+
+/// Counts keys, and keeps the names of the largest.
+#[derive(Default)]
+struct KeyList {
+    count: u64,
+    /// The size in the backup, the database and the escaped name.
+    largest: BTreeSet<(Reverse<usize>, u32, String)>,
+}
+
+impl KeyList {
+    fn add(&mut self, n_bytes: usize, entry: &Entry) {
+        self.count += 1;
+        self.largest.insert((Reverse(n_bytes), entry.database, escape_key(&entry.key)));
+        if self.largest.len() > MAX_NAMED_KEYS {
+            self.largest.pop_last();
+        }
+    }
+
+    /// The database of the largest key and the list as text, unless it is empty.
+    fn describe(&self) -> Option<(u32, String)> {
         let names = self.largest.iter().map(|(_, database, key)| format!("{key} (db {database})"));
         let names = Vec::from_iter(names).join(", ");
         let rest = match self.count - self.largest.len() as u64 {
             0 => String::new(),
             n_unnamed => format!(" and {n_unnamed} more"),
         };
-        Some(format!(
-            "these keys differ from the backup and were left as they are, largest first: \
-             {names}{rest}; to get an old value, restore it into an empty database N with --id \
-             {id} --db {source}:N --only KEY; --overwrite would discard what clients have written"
-        ))
+        Some((self.largest.first()?.1, format!("{names}{rest}")))
     }
 }
 
@@ -254,19 +301,33 @@ mod tests {
     fn the_largest_keys_are_named_once_and_the_others_are_counted() {
         let id = BackupId::new(1, 1).unwrap();
         let mut differences = Differences::default();
-        differences.add(Piece { entry: &entry("equal", 999), offset: 0, is_last: true }, false);
-        assert_eq!(differences.warning(id, &DatabaseMap::default()), None);
+        let equal = entry("equal", 999);
+        differences.add(Piece { entry: &equal, offset: 0, is_last: true }, Finding::Equal);
+        assert!(differences.warnings(id, &DatabaseMap::default()).is_empty());
 
         let part = entry("parts", MAX_NAMED_KEYS - 1);
-        differences.add(Piece { entry: &part, offset: 0, is_last: false }, true);
+        differences.add(Piece { entry: &part, offset: 0, is_last: false }, Finding::Changed);
         for size in 1..=MAX_NAMED_KEYS {
             let entry = entry(&format!("k{size}"), size);
-            differences.add(Piece { entry: &entry, offset: 0, is_last: true }, true);
+            differences.add(Piece { entry: &entry, offset: 0, is_last: true }, Finding::Changed);
         }
-        differences.add(Piece { entry: &part, offset: 1, is_last: true }, false);
-        let warning = differences.warning(id, &DatabaseMap::default()).unwrap();
+        differences.add(Piece { entry: &part, offset: 1, is_last: true }, Finding::Equal);
+        let warning = differences.warnings(id, &DatabaseMap::default()).remove(0);
         assert!(warning.contains(r#"first: "parts" (db 0), "k50""#), "{warning}");
         assert!(warning.contains(r#""k2" (db 0) and 1 more"#), "{warning}");
+    }
+
+    #[test]
+    fn a_missing_key_is_not_said_to_differ() {
+        let mut differences = Differences::default();
+        for (name, finding) in [("changed", Finding::Changed), ("deleted", Finding::Missing)] {
+            let entry = entry(name, 1);
+            differences.add(Piece { entry: &entry, offset: 0, is_last: false }, finding);
+            differences.add(Piece { entry: &entry, offset: 1, is_last: true }, Finding::Changed);
+        }
+        let warnings = differences.warnings(BackupId::new(1, 1).unwrap(), &DatabaseMap::default());
+        assert!(warnings[0].contains(r#"as they are, largest first: "changed" (db 0);"#));
+        assert!(warnings[1].contains(r#"are missing from the cluster, largest first: "deleted""#));
     }
 
     #[test]
