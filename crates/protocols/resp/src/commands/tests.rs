@@ -148,7 +148,7 @@ fn options_refine_the_properties_of_a_row() {
         ("bitop not a b", [Extent::Header, Extent::Whole], true, false),
         ("mget a b", [Extent::Whole; 2], false, true),
         ("sinter a b", [Extent::Whole; 2], false, false),
-        ("json.arrlen k $..*", [Extent::Whole; 2], false, false),
+        ("json.arrlen k $..*", [Extent::Whole; 2], false, true),
     ] {
         let (spec, command) = parse(line);
         assert_eq!([0, 1].map(|index| spec.extent(&command, index)), extents, "{line}");

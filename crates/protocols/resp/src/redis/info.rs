@@ -2,7 +2,6 @@
 
 mod neutral;
 
-use std::env::consts::{ARCH, OS};
 use std::fmt::Write as _;
 
 use crate::{Command, is_keyword};
@@ -94,7 +93,7 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Server", "redis_version", REDIS_VERSION.to_owned()),
         ("Server", "redis_mode", "standalone".to_owned()),
         ("Server", "ringkv_version", env!("CARGO_PKG_VERSION").to_owned()),
-        ("Server", "os", format!("{OS} {ARCH}")),
+        ("Server", "os", if cfg!(target_os = "macos") { "Darwin" } else { "Linux" }.to_owned()),
         ("Server", "arch_bits", usize::BITS.to_string()),
         ("Server", "process_id", server_info.process_id.to_string()),
         ("Server", "tcp_port", server_info.port.to_string()),

@@ -290,9 +290,9 @@ fn document(text: &str) -> Value {
 fn a_document_is_normalized_and_is_no_string_to_other_commands() {
     let mut fixture = large_fixture();
     assert_eq!(restore(&mut fixture, &document(r#"{ "b": [1, 2], "a": null }"#)), "OK");
-    assert_eq!(fixture.call("COPY k copy"), "1");
-    assert_eq!(fixture.call("RENAME copy renamed"), "OK");
-    assert_eq!(dump(&mut fixture, "renamed"), document(r#"{"b":[1,2],"a":null}"#));
+    assert_eq!(fixture.call("COPY k {k}copy"), "1");
+    assert_eq!(fixture.call("RENAME {k}copy {k}renamed"), "OK");
+    assert_eq!(dump(&mut fixture, "{k}renamed"), document(r#"{"b":[1,2],"a":null}"#));
     assert_eq!(fixture.call("TYPE k"), "ReJSON-RL");
     assert_eq!(fixture.call("OBJECT ENCODING k"), "\"raw\"");
     assert_eq!(fixture.call("MGET k"), "[(nil)]");

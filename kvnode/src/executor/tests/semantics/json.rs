@@ -133,7 +133,7 @@ fn documents_wait_for_the_upgrade() {
     let mut shard = Fixture::new();
     shard.publish(&serving_at(ClusterVersion::V0_4));
     for line in ["JSON.SET d $ 1", "JSON.MSET d $ 1", "JSON.MERGE d $ 1"] {
-        assert!(shard.call(line).ends_with("finish the upgrade"), "{line}");
+        assert!(shard.call(line).ends_with("--cluster-version to 0.5"), "{line}");
     }
     check(&mut shard, "JSON.GET d -> (nil)");
 }

@@ -164,6 +164,7 @@ fn deleting_a_consumer_keeps_the_pending_entries_of_others() {
 /// Like [`stream_of`], with the group `g`, in which all entries but the last are pending.
 fn delivered_stream_of(n_entries: usize) -> Fixture {
     let mut fixture = stream_of(n_entries);
+    fixture.limits().max_reply_bytes = 16 << 20;
     fixture.call("XGROUP CREATE s g 0");
     fixture.call(&format!("XREADGROUP GROUP g c COUNT {} STREAMS s >", n_entries - 1));
     fixture

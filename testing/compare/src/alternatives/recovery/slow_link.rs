@@ -1,4 +1,4 @@
-//! Shell. A proxy that delays each request to object storage, and counts the bytes of the responses.
+//! Shell. A proxy that delays each request to object storage, and counts the downloaded bytes.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -57,7 +57,8 @@ fn the_json_commands_are_hidden_while_they_are_off() {
     }
     let line = "COMMAND LIST FILTERBY MODULE ReJSON";
     assert_eq!(hidden(line), Ok(Reply::Array(Vec::new())));
-    let n_hidden = elements(line).len();
+    let n_hidden =
+        elements(line).iter().filter(|name| !text(&[(*name).clone()]).contains('|')).count();
     assert_eq!(hidden("COMMAND COUNT"), Ok(Reply::count(elements("COMMAND").len() - n_hidden)));
     assert_eq!(text(&elements("COMMAND GETKEYS JSON.MGET a b $")), "a b");
     assert_eq!(hidden("COMMAND GETKEYS JSON.GET a"), Err("ERR Invalid command specified".into()));

@@ -70,6 +70,11 @@ fn select(database: u8, name: Option<&str>) -> Selection {
     Selection::new(DatabaseSet::from_iter([database]), &patterns, false)
 }
 
+fn is_from_transaction(item: &Item) -> bool {
+    let (Item::Entry(entry) | Item::Part(Part { entry, .. })) = item else { return false };
+    entry.expiry_ms >= Some(TRANSACTION_EXPIRY_MS)
+}
+
 /// Returns the number of selected keys.
 async fn compare(
     storage: &Storage,
@@ -78,11 +83,14 @@ async fn compare(
     database: u8,
     name: Option<&str>,
 ) -> usize {
-    let mut expected = whole.clone();
-    expected.retain(|(number, key), _| {
+    let is_selected = |(number, key): &(u32, Vec<u8>)| {
         *number == u32::from(database) && name.is_none_or(|name| key.as_slice() == name.as_bytes())
-    });
-    let found = contents(storage, id, &select(database, name), None).await;
+    };
+    let mut expected = whole.clone();
+    expected.retain(|place, _| is_selected(place));
+    let mut found = contents(storage, id, &select(database, name), None).await;
+    // An intent is replayed whole, and the restore passes over the other keys that it writes.
+    found.retain(|place, items| is_selected(place) || !items.iter().all(is_from_transaction));
     assert_eq!(found, expected, "database {database}, key {name:?}");
     expected.len()
 }
