@@ -5,7 +5,7 @@ set -eu
 version=8.1.0
 python3 -m venv --clear venv
 venv/bin/pip install --quiet "redis==$version" hiredis hatchling pytest pytest-asyncio \
-    pytest-timeout mock cachetools packaging
+    pytest-timeout mock cachetools packaging ujson
 # pip needs redis-py's build backend, hatchling, to read the metadata of the source archive.
 venv/bin/pip download --quiet --no-deps --no-binary :all: --no-build-isolation "redis==$version"
 tar xzf "redis-$version.tar.gz"

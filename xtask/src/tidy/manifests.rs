@@ -6,10 +6,12 @@ use super::{File, PURE_CRATES, Violations};
 /// The only crate that may have lints of its own, which allow unsafe code.
 const MAY_BE_UNSAFE: &str = "crates/foundation/resolver/Cargo.toml";
 /// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
-const PURE_DEPENDENCIES: [&str; 20] = [
+const PURE_DEPENDENCIES: [&str; 22] = [
     "bytes",
+    "ciborium-ll",
     "crc",
     "crc-fast",
+    "half",
     "handoff",
     "insta",
     "invariant",
