@@ -20,6 +20,7 @@ pub(crate) mod backup;
 pub(crate) mod databases;
 pub(crate) mod discovery;
 pub(crate) mod group;
+pub(crate) mod help;
 pub(crate) mod number;
 pub(crate) mod server;
 pub(crate) mod size;

@@ -53,14 +53,15 @@ use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
 use crate::options::number::Unit;
 use crate::options::server::{HostOptions, RouterOptions, SharedOptions};
-use crate::options::{Durability, address, placement, size, virtual_nodes};
+use crate::options::{Durability, address, help, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
 use crate::variables::CommandLine;
 
 /// Run a cluster on this machine
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args(limits::as_saved))]
+#[command(after_help = SHORT_EXAMPLE, after_long_help = EXAMPLES, mut_args(limits::as_saved))]
+#[command(mut_args(help::under_heading), mut_args(help::abridged(SHORT_HELP)))]
 pub(crate) struct LocalArgs {
     /// Number of shards in a new cluster [default: 3]
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
@@ -182,6 +183,22 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "PORT", default_value_t = 0, hide = true)]
     coordinator_port: u16,
 }
+
+/// The options that `-h` shows, each with a description that fits on its line.
+const SHORT_HELP: &[(&str, &str)] = &[
+    ("shards", "Number of shards [default: 3]"),
+    ("data", "Data directory"),
+    ("replication-factor", "Replicas, 1 or 3 [default: 1]"),
+    ("resp-port", "Port for Redis clients [default: 6379]"),
+    ("http-port", "Port for the console and HTTP API [default: 5000]"),
+    ("bind", "Listen address for both ports"),
+    ("tls-dir", "Require TLS; see `ringkv certs`"),
+    ("password-file", "Require the password in this file"),
+];
+
+const SHORT_EXAMPLE: &str = "\
+Example: ringkv local --shards 5 --replication-factor 3 --data ./demo
+Run `ringkv local --help` for all options and more examples.";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,7 +16,7 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
 use crate::options::server::{HostOptions, SharedOptions};
-use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, size};
+use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, help, size};
 use crate::output::logging::{self, LogOptions};
 use crate::variables;
 
@@ -24,7 +24,7 @@ use crate::variables;
 #[derive(Debug, Args)]
 // A host starts each replica with the host's own arguments, followed by overrides.
 #[command(after_help = EXAMPLES, args_override_self = true)]
-#[command(mut_args(variables::named_in_help("node")))]
+#[command(mut_args(variables::named_in_help("node")), mut_args(help::under_heading))]
 pub(crate) struct NodeArgs {
     /// Name of the shard, such as kv-1
     #[arg(long)]

@@ -13,13 +13,14 @@ use tokio_util::task::LocalPoolHandle;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
 use crate::options::server::{RouterOptions, SharedOptions};
-use crate::options::{AccessOptions, ClusterName, ProcessOptions, address};
+use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, help};
 use crate::output::logging::{self, LogOptions};
 use crate::variables;
 
 /// Run a router, which forwards client commands to the shards
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, mut_args(variables::named_in_help("router")))]
+#[command(mut_args(help::under_heading))]
 pub(crate) struct RouterArgs {
     /// Listen address for Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379")]

@@ -1,7 +1,7 @@
 //! Pure. The options of `ringkv router` and `ringkv node` that `ringkv local` takes too.
 //!
-//! A field here is all that the command line needs. `ringkv local` saves it and passes it on, and
-//! it has an environment variable unless `variables` lists an exception. `None` selects the
+//! An option needs only a field here and a heading in `help`. `ringkv local` saves it and passes it
+//! on, and it has an environment variable unless `variables` lists an exception. `None` selects the
 //! default. The groups are destructured without `..`, so that no field can stay unapplied.
 
 use clap::builder::BoolishValueParser;

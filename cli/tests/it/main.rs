@@ -15,6 +15,7 @@ mod components;
 mod document_transfer;
 mod documents;
 mod health;
+mod help;
 mod local;
 mod logs;
 mod notable_keys;
