@@ -5,7 +5,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use router::{Config, Router};
+use router_protocol::{Hello, Version};
+use store::RecordKey;
 use testkit::{Client, TIMEOUT, until};
+use transactions::{
+    Candidate, Extent, Lock, LockMode, LockOptions, Priority, TransactionId, WorkerId,
+};
 
 use crate::world::{World, key_in, part};
 
@@ -122,6 +127,71 @@ fn a_nominee_shuts_down_without_failing_a_request() {
         routers.remove(0).stop().expect("a clean stop");
         until_forwarded(&routers);
     });
+}
+
+/// A worker of another router, which keeps a key of the first shard locked until it is dropped.
+struct Rival {
+    connection: Client,
+    n_locks: u64,
+}
+
+impl Rival {
+    fn connect(world: &World) -> Self {
+        let shard = &world.shards[0].shard;
+        let cluster = world.memberships.borrow().document.cluster.clone();
+        let incarnation = shard.id.incarnation.to_string();
+        let hello = Hello {
+            max_value_bytes: None,
+            cluster: cluster.as_bytes(),
+            incarnation: incarnation.as_bytes(),
+            token: None,
+            version: Version::Compact,
+        };
+        let mut connection = Client::connect(shard.addresses.resp.port());
+        connection.send_raw(hello.command().raw());
+        connection.value();
+        Self { connection, n_locks: 0 }
+    }
+
+    /// Each lock is older than the previous one. It thus conflicts with it, and replaces it.
+    fn lock(&mut self, is_willing: bool) {
+        self.n_locks += 1;
+        let candidate = Candidate { worker: WorkerId(1), since_micros: None, is_willing };
+        let lock = Lock {
+            ticket: None,
+            priority: Priority { started_micros: 1, nonce: u64::MAX - self.n_locks },
+            mode: LockMode::Exclusive,
+            keys: vec![(RecordKey::new(key(0).as_bytes()), Extent::Nothing)],
+            watched: Vec::new(),
+            pages: Vec::new(),
+            queries: Vec::new(),
+            max_bytes: 0,
+            options: LockOptions { candidate: Some(candidate), ..LockOptions::default() },
+        };
+        self.connection.send_raw(&lock.encode(TransactionId(self.n_locks)));
+        self.connection.value();
+    }
+}
+
+#[test]
+fn a_request_that_waits_for_a_locked_key_hears_of_its_nominee() {
+    let world = World::start(3);
+    let retries = || statistic(&world.router, "ringkv_transaction_retries");
+    let mut rival = Rival::connect(&world);
+    rival.lock(false);
+    let mut client = world.client();
+    client.send_all([format!("MSET {} a {} b", key(0), key(1))]);
+    until("the first attempt has timed out", || {
+        rival.lock(false);
+        retries() > 0
+    });
+    // This router cannot reach the nominee, so the request comes back for another attempt.
+    until("the request has stopped waiting", || {
+        rival.lock(true);
+        retries() > 1
+    });
+    drop(rival);
+    client.expect(["OK"]);
 }
 
 #[test]

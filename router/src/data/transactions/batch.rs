@@ -78,17 +78,24 @@ pub(super) async fn run(service: Rc<Transactions>, holder: HolderId, mut batch: 
                 let only_reads = service.thread.allows(Feature::SharedLocks)
                     && entries.iter().all(|entry| !entry.exclusive.contains(&key.point()));
                 let mode = if only_reads { LockMode::Shared } else { LockMode::Exclusive };
-                obstacle = Some((key, mode, cause));
+                obstacle = Some((key, mode, cause, would_be_forwarded(&service, &entries)));
             }
             completions
         }
     };
     finish(&service, holder, entries, completions);
-    if let Some((key, mode, cause)) = obstacle {
-        probe::start(&service, key, mode, cause);
+    if let Some((key, mode, cause, yields)) = obstacle {
+        probe::start(&service, key, mode, cause, yields);
     }
     drop(memory);
     cleaning_up.await;
+}
+
+/// Whether these requests would go to another worker if that were the nominee of one of their keys.
+fn would_be_forwarded(service: &Transactions, entries: &[Entry<Job>]) -> bool {
+    service.thread.allows(Feature::SharedLocks)
+        && entries.iter().all(|entry| entry.job.may_be_forwarded)
+        && service.directory.borrow().own_since(entries.iter().flat_map(Entry::points)).is_none()
 }
 
 /// Gives new requests their age, and returns that of the oldest.
