@@ -76,6 +76,14 @@ impl LocalCluster {
         Ok(Self::new(program, process, None))
     }
 
+    /// Starts a cluster in `dir` without batch scheduling, which pods do not have. A nice value
+    /// keeps `ringkv local` from choosing it.
+    pub(crate) fn start_like_pods(program: &Path, dir: &Path, flags: &str) -> anyhow::Result<Self> {
+        let mut command = bound_to_parent("nice");
+        command.arg("-n1").arg(program);
+        Ok(Self::new(program, testkit::LocalCluster::start_with(command, dir, flags)?, None))
+    }
+
     /// Starts a cluster with a profile's replicas and delays. [`Self::start_routers`] adds its
     /// routers.
     pub(crate) fn start_in(

@@ -39,7 +39,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Benchmark {
-    /// The headline comparisons of a release, as a page of the manual and a chart; takes about 25
+    /// The headline comparisons of a release, as a page of the manual and a chart; takes about 30
     /// minutes
     Release(alternatives::headline::Options),
     #[command(flatten)]

@@ -25,9 +25,17 @@ const GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// Creates an empty data directory on the same disk as the build output. It is removed on drop, or
 /// by the next run if this process is killed.
 pub(crate) fn data_directory(task: &str) -> anyhow::Result<TempDir> {
-    let parent = release::target_directory();
+    data_directory_in(&release::target_directory(), task)
+}
+
+/// Like [`data_directory`], on a file system in memory.
+pub(crate) fn memory_directory(task: &str) -> anyhow::Result<TempDir> {
+    data_directory_in(Path::new("/dev/shm"), &format!("ringkv-{task}"))
+}
+
+fn data_directory_in(parent: &Path, task: &str) -> anyhow::Result<TempDir> {
     let _ = fs::remove_dir_all(parent.join(task));
-    let directory = tempfile::Builder::new().prefix(task).rand_bytes(0).tempdir_in(&parent);
+    let directory = tempfile::Builder::new().prefix(task).rand_bytes(0).tempdir_in(parent);
     directory.with_context(|| format!("cannot create {task} in {}", parent.display()))
 }
 

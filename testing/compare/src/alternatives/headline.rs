@@ -1,6 +1,7 @@
 //! Shell. `cargo xtask bench release`: runs the headline comparisons on one binary, and writes the
 //! manual's page on performance and its charts.
 
+mod deployed;
 mod page;
 mod parts;
 mod results;
@@ -17,12 +18,13 @@ use anyhow::Context;
 use clap::{Args, ValueEnum, value_parser};
 use stages::{conda, packages, release, root};
 use testkit::cgroup::Cgroup;
+use testkit::profile::Profile;
 
 use super::chart_files::{write, write_chart};
 use super::programs::kvrocks_environment;
 use super::{COMMAND_TIMEOUT, PROGRAMS, Setup};
 use crate::GlobalOptions;
-use crate::processes::{command, data_directory, output_of};
+use crate::processes::{command, data_directory, memory_directory, output_of};
 use page::{CHART, Conditions, PAGE};
 use parts::{Part, Run};
 
@@ -31,8 +33,8 @@ pub(crate) struct Options {
     /// Measure only these parts, print their results, and write no files
     #[arg(long, value_name = "PART", value_delimiter = ',', conflicts_with = "out")]
     only: Vec<Part>,
-    /// Rounds per workload; a confidence interval needs 6; scaling runs at most 2, and shards,
-    /// by-shards and by-routers 3
+    /// Rounds per workload; a confidence interval needs 6; scaling runs at most 2, and
+    /// deployed-disk, deployed-tls, shards, by-shards and by-routers 3
     #[arg(long, value_name = "N", default_value = "9")]
     rounds: NonZeroU32,
     /// Approximate duration of a round on one side
@@ -42,9 +44,24 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = value_parser!(u32).range(1..=40))]
     stretch: u32,
+    /// Threads of each router in deployed, deployed-disk and deployed-tls
+    #[arg(long, value_name = "N", default_value_t = Profile::PRODUCTION.router_threads)]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    router_threads: u16,
     /// Directory for reference/performance.md and its figures, relative to the repository root
     #[arg(long, value_name = "DIR", default_value = "docs")]
     out: PathBuf,
+}
+
+impl Options {
+    fn parts(&self) -> &[Part] {
+        if self.only.is_empty() { Part::value_variants() } else { &self.only }
+    }
+
+    /// Whether a part needs more than Valkey and redis-benchmark.
+    fn needs_all_peers(&self) -> bool {
+        !self.parts().iter().all(|part| part.is_deployed())
+    }
 }
 
 /// Measures the selected parts, and prints the results of each as soon as it is complete.
@@ -52,16 +69,20 @@ pub(crate) struct Options {
 /// # Errors
 /// Fails if setup or a measurement fails, in which case no file is written.
 pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<()> {
-    packages::ensure_installed(&PROGRAMS, global.install)?;
-    packages::ensure_installed(&[("etcd", "etcd-server"), ("strace", "strace")], global.install)?;
-    kvrocks_environment().install(global.install)?;
+    let tools = [("redis-benchmark", "redis-tools"), ("setpriv", "util-linux")];
+    packages::ensure_installed(&tools, global.install)?;
+    if options.needs_all_peers() {
+        let more = [("etcd", "etcd-server"), ("strace", "strace")];
+        packages::ensure_installed(&PROGRAMS, global.install)?;
+        packages::ensure_installed(&more, global.install)?;
+        kvrocks_environment().install(global.install)?;
+    }
     conda::test_servers().install(global.install)?;
     let program = release::given_or_built(global.program.as_deref())?;
     let conditions = conditions(&program, options, global)?;
     print!("{}", conditions.table());
-    let parts = if options.only.is_empty() { Part::value_variants() } else { &options.only };
     let mut sections = Vec::new();
-    for part in parts {
+    for part in options.parts() {
         if matches!(part, Part::ByShards)
             && options.only.is_empty()
             && let Err(error) = Cgroup::with_cpu_quota("probe", 1)
@@ -71,7 +92,10 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
         }
         println!("\n==> {part}");
         let started = Instant::now();
-        let directory = data_directory("compare")?;
+        let directory = match part {
+            Part::Deployed | Part::DeployedTls => memory_directory("compare")?,
+            _ => data_directory("compare")?,
+        };
         let keys = global.keys.map_or(part.default_keys(), NonZeroU64::get);
         let setup = Setup { program: &program, directory: directory.path(), keys };
         let run = Run {
@@ -79,6 +103,8 @@ pub(crate) fn run(options: &Options, global: &GlobalOptions) -> anyhow::Result<(
             rounds: options.rounds,
             seconds: options.seconds,
             stretch: options.stretch,
+            router_threads: options.router_threads,
+            cores: conditions.cores,
         };
         let section = run.part(*part).context(*part)?;
         println!("\n{section}\n{part} took {} s", started.elapsed().as_secs());
@@ -106,6 +132,18 @@ fn conditions(
             output_of(command("sh", COMMAND_TIMEOUT).args(["-c", script]).current_dir(root()))?;
         anyhow::Ok(output.trim().to_owned())
     };
+    let mut peers = vec![
+        ("redis-benchmark", version("redis-benchmark")?),
+        ("Valkey", version(conda::test_servers().program("valkey-server"))?),
+    ];
+    if options.needs_all_peers() {
+        peers.extend([
+            ("Kvrocks", version(kvrocks_environment().program("kvrocks"))?),
+            ("Redis", version("redis-server")?),
+            ("nutcracker", version("nutcracker")?),
+            ("etcd", version("etcd")?),
+        ]);
+    }
     Ok(Conditions {
         version: version(program)?,
         commit: shell("git describe --always --dirty --exclude '*' || echo unknown")?,
@@ -113,14 +151,7 @@ fn conditions(
         date: shell("date -u +%F")?,
         cpu: shell("LC_ALL=C lscpu | sed -n 's/^ *Model name: *//p' | head -n 1")?,
         cores: std::thread::available_parallelism()?.get(),
-        peers: vec![
-            ("Valkey", version(conda::test_servers().program("valkey-server"))?),
-            ("Kvrocks", version(kvrocks_environment().program("kvrocks"))?),
-            ("Redis", version("redis-server")?),
-            ("nutcracker", version("nutcracker")?),
-            ("etcd", version("etcd")?),
-            ("redis-benchmark", version("redis-benchmark")?),
-        ],
+        peers,
         seconds: options.seconds.get(),
     })
 }

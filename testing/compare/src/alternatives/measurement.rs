@@ -1,10 +1,10 @@
 //! Shell. Measures each workload on all sides of a comparison in turn, mostly with redis-benchmark.
 
 use std::num::NonZeroU32;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Args;
 
 use super::programs::{Server, pids};
@@ -44,8 +44,8 @@ pub(crate) struct MeasureOptions {
     ///
     /// The kinds are set, get, get-beside-set (GET while 8 more connections SET), release (a lock
     /// release script), bucket (a token bucket script), multi (a transaction of SET and GET, which
-    /// nutcracker does not support) and safe-set (a SET acknowledged by a second replica). May be
-    /// repeated.
+    /// nutcracker does not support), safe-set (a SET acknowledged by a second replica), mget (of
+    /// ten keys) and mset (of ten values of one byte). May be repeated.
     #[arg(long = "workload", alias = "cell", value_name = "WORKLOAD")]
     workloads: Vec<Workload>,
 }
@@ -56,6 +56,9 @@ pub(crate) struct Side {
     pub(crate) name: &'static str,
     pub(crate) port: u16,
     pub(crate) protocol: Protocol,
+    /// If there are any, each gets a redis-benchmark with an equal share of the connections, and
+    /// the other ports get none.
+    pub(crate) client_ports: Vec<u16>,
     /// PIDs of the router or proxy.
     pub(crate) proxy_pids: Vec<u32>,
     pub(crate) storage_pids: Vec<u32>,
@@ -69,6 +72,7 @@ impl Side {
             name,
             port: cluster.port,
             protocol: Protocol::Plain,
+            client_ports: Vec::new(),
             proxy_pids: cluster.routers(),
             storage_pids: [cluster.shards(), vec![cluster.supervisor()]].concat(),
             script_ports: vec![cluster.port],
@@ -81,6 +85,7 @@ impl Side {
             name,
             port: server.port,
             protocol: Protocol::Plain,
+            client_ports: Vec::new(),
             proxy_pids: Vec::new(),
             storage_pids: vec![server.process.id()],
             script_ports: vec![server.port],
@@ -114,6 +119,7 @@ impl Side {
             name,
             port,
             protocol,
+            client_ports: Vec::new(),
             proxy_pids: Vec::new(),
             storage_pids,
             script_ports: Vec::new(),
@@ -216,7 +222,8 @@ impl MeasureOptions {
 
 /// Estimates a side's throughput in requests per second.
 fn trial(workload: &Workload, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
-    let mut requests = (4 * workload.in_flight()).max(1_000);
+    let n_clients = side.client_ports.len().max(1) as u64;
+    let mut requests = (4 * workload.in_flight()).max(1_000) * n_clients;
     loop {
         let rate = benchmark(workload, side, requests, setup)?.0.per_second.max(1.0);
         if requests as f64 / rate >= TRIAL_SECONDS {
@@ -307,13 +314,42 @@ fn benchmark(
         Some((text, _)) => load(side, text)?,
         None => String::new(),
     };
-    let (mut client, mut port) = (command(PROGRAM, RUN_TIMEOUT), side.port);
-    if let Protocol::Tls { port: tls_port, ca_file } = &side.protocol {
-        client.args(["--tls", "--cacert"]).arg(ca_file);
-        port = *tls_port;
-    }
-    let args = arguments(workload, port, requests, setup.keys, &name);
-    let printed = output_of(client.args(args.split(' ')))?;
-    let outcome = parse(&printed).with_context(|| format!("on {}", side.name))?;
-    Ok((outcome, cpu_seconds_of_children()? - before))
+    let outcome = run_clients(workload, side, requests, setup.keys, &name);
+    Ok((outcome.with_context(|| format!("on {}", side.name))?, cpu_seconds_of_children()? - before))
+}
+
+/// Runs a side's redis-benchmarks together, each of which fails on an error reply. Returns their
+/// total rate, and the latencies of the slowest.
+fn run_clients(
+    workload: &Workload,
+    side: &Side,
+    requests: u64,
+    keys: u64,
+    script: &str,
+) -> anyhow::Result<BenchmarkResult> {
+    let (port, ca_file) = match &side.protocol {
+        Protocol::Tls { port, ca_file } => (*port, Some(ca_file)),
+        _ => (side.port, None),
+    };
+    let ports = if side.client_ports.is_empty() { vec![port] } else { side.client_ports.clone() };
+    let n_clients = u32::try_from(ports.len())?;
+    let share = Workload { connections: workload.connections / n_clients, ..*workload };
+    let run = &|port: u16| {
+        let mut client = command(PROGRAM, RUN_TIMEOUT);
+        if let Some(ca_file) = ca_file {
+            client.args(["--tls", "--cacert"]).arg(ca_file);
+        }
+        let args = arguments(&share, port, requests / u64::from(n_clients), keys, script);
+        parse(&output_of(client.args(args.split(' ')))?)
+    };
+    let results = thread::scope(|scope| {
+        let clients = Vec::from_iter(ports.into_iter().map(|port| scope.spawn(move || run(port))));
+        let ends = clients.into_iter().map(|client| client.join());
+        ends.map(|end| end.map_err(|_| anyhow!("a client panicked"))?)
+            .collect::<anyhow::Result<Vec<_>>>()
+    })?;
+    let slowest =
+        results.into_iter().min_by(|one, other| one.per_second.total_cmp(&other.per_second));
+    let slowest = slowest.context("no client has run")?;
+    Ok(BenchmarkResult { per_second: slowest.per_second * f64::from(n_clients), ..slowest })
 }

@@ -7,6 +7,8 @@ use super::workload::{Kind, Workload};
 
 const MIN_REQUESTS: u64 = 100;
 const MAX_REQUESTS: u64 = 50_000_000;
+/// The number of keys in an MGET or MSET.
+const KEYS_PER_COMMAND: usize = 10;
 
 /// Throughput and latency of one run.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
@@ -28,9 +30,12 @@ pub(crate) fn arguments(
     name: &str,
 ) -> String {
     let Workload { kind, connections, pipeline, value_bytes } = workload;
-    let test = match kind.script() {
-        Some((_, args)) => format!("EVALSHA {name} 1 {args}"),
-        None => format!("-t {}", if *kind == Kind::Set { "set" } else { "get" }),
+    let test = match (kind, kind.script()) {
+        (_, Some((_, args))) => format!("EVALSHA {name} 1 {args}"),
+        (Kind::Mget, _) => format!("MGET{}", " key:__rand_int__".repeat(KEYS_PER_COMMAND)),
+        (Kind::Mset, _) => format!("MSET{}", " key:__rand_int__ v".repeat(KEYS_PER_COMMAND)),
+        (Kind::Set, _) => "-t set".to_owned(),
+        _ => "-t get".to_owned(),
     };
     format!(
         "-h 127.0.0.1 -p {port} --csv --precision 3 -c {connections} -P {pipeline} \
@@ -107,5 +112,8 @@ mod tests {
         assert!(args.ends_with("-c 1 -P 16 -d 256 -r 99 -n 1000 -t get"), "{args}");
         let args = arguments(&"release,1,1,16".parse().unwrap(), 7, 1_000, 99, "5e");
         assert!(args.ends_with(" EVALSHA 5e 1 key:__rand_int__ token"), "{args}");
+        let args = arguments(&"mset,1,1,16".parse().unwrap(), 7, 1_000, 99, "");
+        assert!(args.contains("-n 1000 MSET key:"), "{args}");
+        assert_eq!(args.matches(" key:__rand_int__ v").count(), 10);
     }
 }

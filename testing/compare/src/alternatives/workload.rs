@@ -41,6 +41,10 @@ pub(crate) enum Kind {
     Multi,
     /// A SET that is acknowledged only once a second replica has it.
     SafeSet,
+    /// MGET of ten existing keys.
+    Mget,
+    /// MSET of ten keys, with values of one byte.
+    Mset,
 }
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then \
@@ -59,7 +63,13 @@ impl Kind {
         match self {
             Self::Release => Some((RELEASE, "key:__rand_int__ token")),
             Self::Bucket => Some((BUCKET, "bucket:__rand_int__ 1000000")),
-            Self::Set | Self::Get | Self::GetBesideSet | Self::Multi | Self::SafeSet => None,
+            Self::Set
+            | Self::Get
+            | Self::GetBesideSet
+            | Self::Multi
+            | Self::SafeSet
+            | Self::Mget
+            | Self::Mset => None,
         }
     }
 }
@@ -155,7 +165,7 @@ impl FromStr for Workload {
         };
         parse().context(
             "expected e.g. set,50,16,256; the kinds are set, get, get-beside-set, release, bucket, \
-             multi and safe-set",
+             multi, safe-set, mget and mset",
         )
     }
 }

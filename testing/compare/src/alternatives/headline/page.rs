@@ -1,5 +1,7 @@
 //! Pure. Renders the results of the release benchmark as a page, and as the CSV of its chart.
 
+use std::collections::BTreeMap;
+
 use super::results::{Ratio, Section, ratios_table};
 use crate::table::{markdown as table, number};
 
@@ -11,10 +13,12 @@ const METHOD: &str = "\
 - A ratio is the median of the ratios of the rounds, so it can differ from the ratio of the medians
   beside it. Its 95% confidence interval comes from the sign test. With fewer than six rounds, the
   range is given instead. Neither covers differences between runs or between machines.
-- Unless a section says otherwise, ringkv's router and shards share one process, there are 50
-  connections, and values have 100 B. Keys are chosen uniformly, and a pipeline holds 16 commands.
-- Except for replicated writes, ringkv, Valkey and Redis sync their logs once a second. Kvrocks
-  never syncs its log. It has a worker for each core, and Valkey has its default of one I/O thread.
+- A router and shards in one thread or process are what `ringkv local` runs by default. A request
+  costs much less there than between the separate processes that Kubernetes runs.
+- Unless a section says otherwise, there are 50 connections, and values have 100 B. Keys are chosen
+  uniformly, and a pipeline holds 16 commands.
+- Without replicas, ringkv, Valkey and Redis sync their logs once a second. Kvrocks never syncs its
+  log. It has a worker for each core, and Valkey has its default of one I/O thread.
 - The client is redis-benchmark, except for scripts, collections, replicated writes and scaling. It
   runs on the same machine. Where it uses nearly one core, it may be the bottleneck.
 - Measuring starts once the servers have finished compacting the loaded data. Rounds follow each
@@ -56,12 +60,31 @@ pub(super) fn version_in(text: &str) -> Option<&str> {
     words.find(|word| word.trim_matches('.').contains('.'))
 }
 
-fn headlines(sections: &[Section]) -> impl Iterator<Item = &Ratio> {
-    sections.iter().flat_map(|section| section.ratios.iter().take(section.headlines))
+/// Returns the headlines, each marked with a letter, and the shape and size for each letter.
+fn headlines(sections: &[Section]) -> (Vec<Ratio>, Vec<String>) {
+    let mut ratios = Vec::new();
+    let mut notes: Vec<String> = Vec::new();
+    let mut letters = BTreeMap::new();
+    let mut unused = 'a'..='z';
+    for section in sections {
+        for ratio in section.ratios.iter().take(section.headlines) {
+            let letter = *letters.entry(&section.shape).or_insert_with(|| {
+                let letter = unused.next().unwrap_or('?');
+                notes.push(format!("({letter}) {}", section.shape));
+                letter
+            });
+            let mut ratio = ratio.clone();
+            ratio.work.insert_str(0, &format!("({letter}) "));
+            ratios.push(ratio);
+        }
+    }
+    (ratios, notes)
 }
 
 pub(super) fn markdown(conditions: &Conditions, sections: &[Section]) -> String {
-    let summary = ratios_table(headlines(sections));
+    let (ratios, notes) = headlines(sections);
+    let summary = ratios_table(ratios.iter());
+    let notes: String = notes.iter().map(|note| format!("- {note}\n")).collect();
     let sections: String = sections.iter().map(|section| format!("{section}\n")).collect();
     format!(
         "# Performance\n\n\
@@ -69,7 +92,8 @@ pub(super) fn markdown(conditions: &Conditions, sections: &[Section]) -> String 
          All figures come from [one run](#method) of `cargo xtask bench release` on ringkv {}.\n\
          A ratio above 1 means that ringkv is faster.\n\n\
          ![The ratios of the following table](../{CHART})\n\n\
-         {summary}\n{sections}## Method\n\n{}\n\
+         {summary}\nThe letters give the shape and the size of ringkv:\n\n\
+         {notes}\n{sections}## Method\n\n{}\n\
          - In each round, the systems take turns of about {} s. Their order alternates.\n\
          {METHOD}",
         conditions.version,
@@ -80,14 +104,19 @@ pub(super) fn markdown(conditions: &Conditions, sections: &[Section]) -> String 
 
 /// The input of the chart. Its first line becomes the caption.
 pub(super) fn csv(conditions: &Conditions, sections: &[Section]) -> anyhow::Result<String> {
+    let (ratios, notes) = headlines(sections);
     let caption = format!(
         "# ringkv {} · {} · {}, {} cores · Medians with 95% confidence intervals \
-         (* the range of a few rounds)\n",
-        conditions.version, conditions.date, conditions.cpu, conditions.cores
+         (* the range of a few rounds) · {}\n",
+        conditions.version,
+        conditions.date,
+        conditions.cpu,
+        conditions.cores,
+        notes.join(" · ")
     );
     let mut writer = csv::Writer::from_writer(caption.into_bytes());
     writer.write_record(["work", "peer", "ratio", "low", "high"])?;
-    for ratio in headlines(sections) {
+    for ratio in &ratios {
         let work = ratio.work.clone() + if ratio.is_range() { " *" } else { "" };
         let fields = [work, ratio.peer.to_owned(), number(ratio.median())];
         writer.write_record(fields.into_iter().chain(ratio.interval().map(number)))?;

@@ -9,6 +9,7 @@ use anyhow::Context;
 use clap::ValueEnum;
 use testkit::profile::Profile;
 
+use super::deployed::{Deployment, REPLICAS, ROUTERS, SHARDS};
 use super::results::{self, Ratio, Section, grouped};
 use super::scripts::{JOBS_PER_QUEUE, Jobs, PIPELINE, measure_bucket};
 use crate::alternatives::cached::{start_kvrocks, start_shard};
@@ -40,6 +41,16 @@ const PIPELINED_GET: Workload = Workload { pipeline: 16, ..GET };
 const PIPELINED_SET: Workload = Workload { kind: Kind::Set, ..PIPELINED_GET };
 /// The reads come first, because the writes displace what the warm-up has cached.
 const READS_AND_WRITES: [Workload; 4] = [PIPELINED_GET, GET, PIPELINED_SET, SET];
+const DEPLOYED_GET: Workload = Workload { connections: 48, value_bytes: 200, ..GET };
+/// Each with the most CPU time that it should take, as a multiple of Valkey's.
+const DEPLOYED: [(Workload, f64); 6] = [
+    (DEPLOYED_GET, 2.5),
+    (Workload { kind: Kind::Set, ..DEPLOYED_GET }, 2.5),
+    (Workload { pipeline: 16, ..DEPLOYED_GET }, 2.3),
+    (Workload { kind: Kind::Set, pipeline: 16, ..DEPLOYED_GET }, 1.6),
+    (Workload { kind: Kind::Mget, ..DEPLOYED_GET }, 5.0),
+    (Workload { kind: Kind::Mset, ..DEPLOYED_GET }, 6.0),
+];
 const LARGE_CACHE_MIB: u32 = 512;
 const SMALL_CACHE_MIB: u32 = 32;
 /// The number of keys that receive large values, which bounds their total size.
@@ -51,6 +62,13 @@ const MAX_SHARDS_ROUNDS: NonZeroU32 = NonZeroU32::new(3).unwrap();
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Part {
+    /// CPU time for each request in the shape that Kubernetes runs, against Valkey with two
+    /// replicas, with the data in /dev/shm; three rounds take about a minute
+    Deployed,
+    /// Like deployed, with the data on disk
+    DeployedDisk,
+    /// Like deployed, with TLS
+    DeployedTls,
     /// GET and SET of cached keys, and memory, against Valkey and Kvrocks
     Cached,
     /// CPU time of a token bucket and of a BullMQ job, against Valkey; requires the libraries of
@@ -77,11 +95,19 @@ pub(super) enum Part {
 }
 
 impl Part {
+    pub(super) const fn is_deployed(self) -> bool {
+        matches!(self, Self::Deployed | Self::DeployedDisk | Self::DeployedTls)
+    }
+
     pub(super) const fn default_keys(self) -> u64 {
         match self {
             Self::Cached | Self::PageCache | Self::LargeValues => 1_500_000,
             Self::Proxy | Self::Collections | Self::Scaling => 1_000_000,
-            Self::Replicated | Self::Shards => 100_000,
+            Self::Deployed
+            | Self::DeployedDisk
+            | Self::DeployedTls
+            | Self::Replicated
+            | Self::Shards => 100_000,
             Self::ByShards | Self::ByRouters => 20_000,
             Self::Scripts => 3_200,
         }
@@ -100,11 +126,16 @@ pub(super) struct Run<'a> {
     pub(super) rounds: NonZeroU32,
     pub(super) seconds: NonZeroU32,
     pub(super) stretch: u32,
+    pub(super) router_threads: u16,
+    pub(super) cores: usize,
 }
 
 impl Run<'_> {
     pub(super) fn part(&self, part: Part) -> anyhow::Result<Section> {
-        match part {
+        let section = match part {
+            Part::Deployed => self.deployed(),
+            Part::DeployedDisk => self.deployed_variant("The same on a disk", false),
+            Part::DeployedTls => self.deployed_variant("The same with TLS", true),
             Part::Cached => self.cached(),
             Part::Scripts => self.scripts(),
             Part::PageCache => self.page_cache(),
@@ -116,7 +147,78 @@ impl Run<'_> {
             Part::Shards => self.shards(),
             Part::ByShards => self.by_shards(),
             Part::ByRouters => self.by_routers(),
-        }
+        };
+        Ok(Section { shape: self.shape(part), ..section? })
+    }
+
+    /// Describes ringkv's processes and the size of its data, briefly enough for a caption.
+    fn shape(&self, part: Part) -> String {
+        // `ringkv local` has one thread for every two cores.
+        let place = if self.cores < 4 { "thread" } else { "process" };
+        let together = |shards: &str| format!("router and {shards} in one {place}");
+        let replicated = |routers: &str| {
+            format!("{SHARDS} shards × {REPLICAS} replicas and {routers} in separate processes")
+        };
+        let processes = match part {
+            Part::Deployed | Part::DeployedDisk | Part::DeployedTls => {
+                replicated(&format!("{ROUTERS} routers × {} threads", self.router_threads))
+            }
+            Part::Cached
+            | Part::Scripts
+            | Part::PageCache
+            | Part::Collections
+            | Part::LargeValues => together("1 shard"),
+            Part::Proxy => together("5 shards"),
+            Part::Scaling => together("3 to 4 shards"),
+            Part::Replicated => replicated("1 router"),
+            Part::ByRouters => replicated("1 to 8 routers"),
+            Part::Shards | Part::ByShards => "router and shards in separate processes".to_owned(),
+        };
+        let unit = match part {
+            Part::Collections => "elements",
+            Part::Scripts => "buckets",
+            Part::ByShards => "keys on eight shards",
+            _ => "keys",
+        };
+        format!("{processes}, {} {unit}", self.keys())
+    }
+
+    fn deployed(&self) -> anyhow::Result<Section> {
+        let rows = self.measure_deployed(false)?;
+        let method = format!(
+            "This is the shape that Kubernetes runs. It is compared with a Valkey primary and two \
+             replicas. All servers sync every write,\nbut only ringkv waits for a replica before \
+             it replies. The data is in memory files, so that the disk is not measured.\n\
+             There are {} connections in all. Values have {} B, except for those of MSET, which \
+             have one.\nThe CPU time is that of all servers, including the coordinator. The first \
+             table divides Valkey's by ringkv's, as a speed.",
+            DEPLOYED_GET.connections, DEPLOYED_GET.value_bytes
+        );
+        let ratios = rows.iter().map(Ratio::of_cpu_time).collect();
+        let goals = DEPLOYED.map(|(_, goal)| goal);
+        let section = Section::new("Replicated shards behind three routers", method, ratios);
+        Ok(section
+            .with_table(&results::cost_table(&rows, &goals))
+            .with_table(&results::details_table(&rows)))
+    }
+
+    fn deployed_variant(&self, title: &'static str, has_tls: bool) -> anyhow::Result<Section> {
+        let run = Run { rounds: self.rounds.min(MAX_SHARDS_ROUNDS), ..*self };
+        let rows = run.measure_deployed(has_tls)?;
+        let method = if has_tls {
+            "Both systems encrypt the traffic of their clients and that between their servers. \
+             The data is in memory files."
+        } else {
+            "All servers keep their data on one disk."
+        };
+        let method = format!("{method}\nThese are medians of {} rounds.", run.rounds);
+        Ok(Section::new(title, method, Vec::new()).with_table(&results::cost_table(&rows, &[])))
+    }
+
+    fn measure_deployed(&self, has_tls: bool) -> anyhow::Result<Vec<Row>> {
+        let deployment = Deployment::start(&self.setup, self.router_threads, has_tls)?;
+        self.load_values(&deployment.sides, 1, DEPLOYED_GET.value_bytes)?;
+        self.measure(&deployment.sides, &DEPLOYED.map(|(workload, _)| workload))
     }
 
     fn cached(&self) -> anyhow::Result<Section> {
@@ -327,13 +429,17 @@ impl Run<'_> {
         Sampling { rounds, window: 3 * self.duration() }
     }
 
-    /// Writes all keys, and then reads them `passes` times to warm the caches.
     fn load(&self, sides: &[Side], passes: usize) -> anyhow::Result<()> {
-        sides.iter().try_for_each(|side| side.preload(self.setup.keys, VALUE_BYTES))?;
+        self.load_values(sides, passes, VALUE_BYTES)
+    }
+
+    /// Writes all keys, and then reads them `passes` times to warm the caches.
+    fn load_values(&self, sides: &[Side], passes: usize, value_bytes: u32) -> anyhow::Result<()> {
+        sides.iter().try_for_each(|side| side.preload(self.setup.keys, value_bytes))?;
         // A compaction after the warm-up would invalidate what it has cached.
         settle(sides)?;
         std::iter::repeat_n(sides, passes).flatten().try_for_each(|side| {
-            read(&Owners::of(&[side.port]), &(0..self.setup.keys), VALUE_BYTES).context(side.name)
+            read(&Owners::of(&[side.port]), &(0..self.setup.keys), value_bytes).context(side.name)
         })
     }
 

@@ -11,6 +11,7 @@ use crate::table::{markdown, number};
 use crate::traffic::ClientStats;
 
 /// How many times as fast as a peer ringkv is.
+#[derive(Clone)]
 pub(super) struct Ratio {
     pub(super) work: String,
     pub(super) peer: &'static str,
@@ -49,6 +50,14 @@ impl Ratio {
         Self { medians, ..Self::of_times(work, peer, rounds, |it| *it) }
     }
 
+    /// Like [`Self::of_times`], for the CPU time that all servers take for a request.
+    pub(super) fn of_cpu_time(row: &Row) -> Self {
+        let work = format!("{}, CPU time", label(&row.workload));
+        let peer = row.sides().nth(1).map_or("", |(_, name)| name);
+        let medians = [0, 1].map(|side| micros_per_request(row, side, total_cpu_seconds) + " µs");
+        Self { medians, ..Self::of_times(work, peer, &row.rounds, total_cpu_seconds) }
+    }
+
     pub(super) fn median(&self) -> f64 {
         Spread::of(self.per_round.iter().copied()).median
     }
@@ -81,6 +90,8 @@ impl Ratio {
 /// The results of one part, which are displayed as a section of the page.
 pub(super) struct Section {
     pub(super) title: &'static str,
+    /// ringkv's processes, and the size of its data.
+    pub(super) shape: String,
     pub(super) method: String,
     pub(super) ratios: Vec<Ratio>,
     /// How many of the first ratios also appear in the summary and the chart.
@@ -94,7 +105,15 @@ pub(super) struct Section {
 impl Section {
     /// A section in which every ratio is a headline.
     pub(super) const fn new(title: &'static str, method: String, ratios: Vec<Ratio>) -> Self {
-        Self { title, method, headlines: ratios.len(), ratios, tables: String::new(), curves: None }
+        Self {
+            title,
+            shape: String::new(),
+            method,
+            headlines: ratios.len(),
+            ratios,
+            tables: String::new(),
+            curves: None,
+        }
     }
 
     /// Lists the ratios of `rows` by peer, with the first as the headline. `suffix` follows the
@@ -130,7 +149,7 @@ impl Section {
 
 impl fmt::Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "## {}\n\n{}", self.title, self.method)?;
+        writeln!(f, "## {}\n\nShape and size: {}.\n\n{}", self.title, self.shape, self.method)?;
         if !self.ratios.is_empty() {
             write!(f, "\n{}", ratios_table(self.ratios.iter()))?;
         }
@@ -144,7 +163,7 @@ pub(super) fn ratios_table<'a>(ratios: impl Iterator<Item = &'a Ratio>) -> Strin
 }
 
 /// Formats the latency and the CPU time of each side, and what competed with it for the cores.
-fn details_table(rows: &[Row]) -> String {
+pub(super) fn details_table(rows: &[Row]) -> String {
     let line = |row: &Row, side, name: &str| {
         let median = |figure: fn(&Sample) -> f64| number(row.rounds.median(side, figure));
         [
@@ -187,6 +206,37 @@ pub(super) fn cpu_table(rows: &[Row]) -> String {
     markdown(["Work", "Shards", "Router, µs", "All shards, µs", "Total, µs", "Requests/s"], &lines)
 }
 
+/// Formats ringkv's CPU time for each request as a multiple of Valkey's, with the range of the
+/// rounds. `goals` has the upper limit for each row, or is empty.
+pub(super) fn cost_table(rows: &[Row], goals: &[f64]) -> String {
+    let line = |(index, row): (usize, &Row)| {
+        let ratio = row.rounds.ratio(1, total_cpu_seconds);
+        let goal = goals.get(index).copied().unwrap_or(f64::NAN);
+        let rate = |side| grouped(row.rounds.median(side, |it| it.per_second));
+        [
+            label(&row.workload).to_owned(),
+            micros_per_request(row, 0, |it| it.proxy_cpu_seconds),
+            micros_per_request(row, 0, |it| it.storage_cpu_seconds),
+            micros_per_request(row, 1, total_cpu_seconds),
+            ratio.to_string(),
+            number(goal) + if ratio.median > goal { ", missed" } else { "" },
+            rate(0),
+            rate(1),
+        ]
+    };
+    let headers = [
+        "Work",
+        "Routers, µs",
+        "Shards, µs",
+        "Valkey, µs",
+        "ringkv ÷ Valkey (min, max)",
+        "Goal",
+        "ringkv, requests/s",
+        "Valkey, requests/s",
+    ];
+    markdown(headers, &rows.iter().enumerate().map(line).collect::<Vec<_>>())
+}
+
 /// Formats what the clients saw while keys were moving.
 pub(super) fn clients_table(rounds: &Rounds<Move>) -> String {
     let line = |side, name: &str| {
@@ -217,6 +267,8 @@ const fn label(workload: &Workload) -> &'static str {
     match (workload.kind, workload.pipeline) {
         (Kind::Get, 1) => "GET",
         (Kind::Get, _) => "Pipelined GET",
+        (Kind::Mget, _) => "MGET of 10 keys",
+        (Kind::Mset, _) => "MSET of 10 keys",
         (_, 1) => "SET",
         _ => "Pipelined SET",
     }

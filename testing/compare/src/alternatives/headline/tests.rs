@@ -1,9 +1,11 @@
 //! Tests the statistics, the tables and the page of the release benchmark.
 
+use std::num::NonZeroU32;
+
 use bench::plot::{self, Format};
 
 use super::page::{self, Conditions};
-use super::results::{Ratio, Section, clients_table, cpu_table, grouped, ratios_table};
+use super::results::{Ratio, Section, clients_table, cost_table, cpu_table, grouped, ratios_table};
 use crate::alternatives::cross_shard::curves::Curves;
 use crate::alternatives::rebalance::results::Move;
 use crate::alternatives::results::{Row, Sample};
@@ -34,7 +36,7 @@ fn row(workload: &str, rounds: u32) -> Row {
 
 fn section(rounds: u32) -> Section {
     let rows = [row("get,50,16,100", rounds), row("set,50,1,100", rounds)];
-    Section::of("Keys", "How.".into(), "of 1,000", &rows)
+    Section { shape: "one thread".into(), ..Section::of("Keys", "How.".into(), "of 1,000", &rows) }
 }
 
 fn conditions(is_dist: bool) -> Conditions {
@@ -97,6 +99,32 @@ fn cpu_time_is_per_request_and_grouped_by_workload() {
 }
 
 #[test]
+fn the_cost_is_that_of_all_servers_and_is_compared_with_its_goal() {
+    let mut row = row("mget,48,1,200", 1);
+    let ours = *row.rounds.of_side(0).next().unwrap();
+    let theirs =
+        Sample { side: "Valkey", proxy_cpu_seconds: 0.0, storage_cpu_seconds: 1.0, ..ours };
+    row.rounds = Rounds::measure(NonZeroU32::MIN, &[ours, theirs], |it| Ok(*it)).unwrap();
+    let rows = [row];
+    let cost = "| MGET of 10 keys | 2.00 | 6.00 | 2.00 | 4.00 (4.00, 4.00) |";
+    assert_contains(&cost_table(&rows, &[4.0]), &format!("{cost} 4.00 |"));
+    assert_contains(&cost_table(&rows, &[3.0]), &format!("{cost} 3.00, missed |"));
+    assert_contains(&cost_table(&rows, &[]), &format!("{cost} - |"));
+    let speed = ratios_table([Ratio::of_cpu_time(&rows[0])].iter());
+    assert_contains(&speed, "| Valkey | 8.00 µs | 2.00 µs | 0.25 |");
+}
+
+#[test]
+fn the_page_and_the_chart_give_the_shape_of_each_headline() {
+    let sections = [Section { shape: "apart".into(), ..section(9) }, section(9), section(9)];
+    let text = page::markdown(&conditions(true), &sections);
+    assert_contains(&text, "- (a) apart - (b) one thread ## Keys Shape and size: apart.");
+    assert_eq!(text.matches("| (b) Pipelined GET").count(), 2);
+    let csv = page::csv(&conditions(true), &sections).unwrap();
+    assert!(csv.lines().next().unwrap().ends_with("(a) apart · (b) one thread"), "{csv}");
+}
+
+#[test]
 fn the_page_repeats_the_headlines_and_states_the_conditions() {
     let text = page::markdown(&conditions(true), &[section(9)]);
     assert_eq!([text.matches("GET of").count(), text.matches("SET of").count()], [3, 2]);
@@ -111,8 +139,8 @@ fn the_page_repeats_the_headlines_and_states_the_conditions() {
 fn the_chart_shows_the_headlines_and_marks_ranges() {
     let csv = page::csv(&conditions(true), &[section(9), section(2)]).unwrap();
     let expected = [
-        "\"Pipelined GET of 1,000\",Valkey,5.00,2.00,8.00",
-        "\"Pipelined GET of 1,000 *\",Valkey,1.50,1.00,2.00",
+        "\"(a) Pipelined GET of 1,000\",Valkey,5.00,2.00,8.00",
+        "\"(a) Pipelined GET of 1,000 *\",Valkey,1.50,1.00,2.00",
     ];
     assert_eq!(csv.lines().skip(2).collect::<Vec<_>>(), expected);
     let svg = plot::draw(&csv, None, None, Format::Svg).unwrap();
