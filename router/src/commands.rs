@@ -6,6 +6,7 @@ pub(crate) mod blocking;
 pub(crate) mod catalog_cache;
 pub(crate) mod footprint;
 pub(crate) mod functions;
+pub(crate) mod marked_read;
 pub(crate) mod merge;
 pub(crate) mod queued_answers;
 pub(crate) mod request;

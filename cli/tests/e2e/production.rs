@@ -47,7 +47,7 @@ fn requests_take_the_documented_round_trips_and_commits() -> anyhow::Result<()> 
         let get = require_cost(&cluster, &format!("GET {one}"), 1, 0).await?;
         ensure!(set.request_bytes > 1_000 && get.request_bytes > 1_000, "{set:?}, {get:?}");
         ensure!(set.network_bytes > set.request_bytes + 1_000, "no follower got it: {set:?}");
-        require_cost(&cluster, &format!("MGET {one} {other}"), 2, 0).await?;
+        require_cost(&cluster, &format!("MGET {one} {other}"), 1, 0).await?;
         require_cost(&cluster, &format!("COPY {one} {other} REPLACE"), 3, 1).await?;
         require_cost(&cluster, &format!("MSET {one} 1 {other} 2"), 3, 2).await?;
         cluster.kill_all().await

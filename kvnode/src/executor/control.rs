@@ -151,6 +151,8 @@ impl Executor {
     }
 
     fn publish(&mut self, range_table: RangeTable) {
+        // A range may have had another owner meanwhile, and keys may be placed differently.
+        self.data.writer.marks().outdate();
         self.data.cluster_version = range_table.version;
         let previous = std::mem::replace(&mut self.range_table, range_table);
         self.adapt_value_limit();

@@ -9,6 +9,7 @@ mod handshake;
 mod info;
 mod internal;
 mod listing;
+mod marked;
 pub(super) mod range;
 mod reach;
 mod receipts;
@@ -213,6 +214,9 @@ impl Executor {
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<CommandOutcome, NotRun> {
+        if let Some(mark) = session.header.as_ref().and_then(Header::mark) {
+            return self.run_marked(mark, session, invocation, command, spec);
+        }
         let mut keys = std::mem::take(&mut self.keys);
         let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
         keys.clear();
@@ -221,6 +225,7 @@ impl Executor {
         outcome
     }
 
+    #[inline]
     fn run_with_key_buffer(
         &mut self,
         keys: &mut Vec<RecordKey>,

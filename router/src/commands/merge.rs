@@ -233,12 +233,17 @@ impl Gather {
 
     /// Records the reply to a part, or an error that the router generated for it.
     pub(crate) fn on_reply(&mut self, part: u32, reply: &Rope) {
+        self.on_value(part, reply.parse().ok());
+    }
+
+    /// Like [`Self::on_reply`], for a parsed reply. It is `None` if it was malformed.
+    pub(crate) fn on_value(&mut self, part: u32, reply: Option<Value>) {
         let keys = self.take_part(part);
-        match reply.parse() {
-            Ok(Value::Error(error)) => return merge_error(&mut self.error, error),
-            Ok(Value::Simple(_)) if self.spread() == Spread::Ok => {}
-            Ok(Value::Integer(n)) if self.spread() == Spread::Sum => self.sum += n,
-            Ok(Value::Array(Some(values)))
+        match reply {
+            Some(Value::Error(error)) => return merge_error(&mut self.error, error),
+            Some(Value::Simple(_)) if self.spread() == Spread::Ok => {}
+            Some(Value::Integer(n)) if self.spread() == Spread::Sum => self.sum += n,
+            Some(Value::Array(Some(values)))
                 if values.len() == keys.len() && !self.elements.is_empty() =>
             {
                 for (key, value) in keys.iter().zip(values) {

@@ -1,9 +1,11 @@
 //! Pure. The progress of a request that may use several slots. It runs on one shard if that shard
-//! owns all its keys, and otherwise as a transaction across shards.
+//! owns all its keys, and otherwise as a read with marks or as a transaction across shards.
 
 use bytes::Bytes;
-use resp::Command;
+use resp::redis::Session;
+use resp::{Command, Rope, Value};
 
+use crate::commands::marked_read::MarkedRead;
 use crate::commands::request::ClientRequest;
 use crate::commands::script_history::Fingerprint;
 
@@ -16,6 +18,8 @@ pub(crate) enum Stage {
     /// It may still be offered to a single shard.
     New,
     AtShard,
+    /// Parts of a [`MarkedRead`] are in flight.
+    Marked,
     /// A single shard will not do.
     NeedsTransaction,
     InTransaction,
@@ -31,6 +35,8 @@ pub(crate) struct Spanning {
     /// Set once the request has exceeded the limits of a transaction. Holds the encoded error, in
     /// case nothing else can run it.
     pub(crate) too_large: Option<Bytes>,
+    /// The round of a read with marks that is in flight, or has just failed.
+    pub(crate) read: Option<Box<MarkedRead>>,
 }
 
 impl Spanning {
@@ -38,11 +44,38 @@ impl Spanning {
         // Only a transaction reports that a collection is too large to change slots in one step.
         let is_rename = matches!(&request, ClientRequest::Command(it) if it.name_is("RENAME"));
         let stage = if is_rename { Stage::NeedsTransaction } else { Stage::New };
-        Self { writes: request.has_effects(), request, script, stage, too_large: None }
+        Self { writes: request.has_effects(), request, script, stage, too_large: None, read: None }
     }
 
     pub(crate) const fn is_sent(&self) -> bool {
-        matches!(self.stage, Stage::AtShard | Stage::InTransaction)
+        matches!(self.stage, Stage::AtShard | Stage::Marked | Stage::InTransaction)
+    }
+
+    /// How many of its requests are in flight.
+    pub(crate) fn in_flight(&self) -> usize {
+        match &self.read {
+            Some(read) if self.stage == Stage::Marked => read.gather().in_flight(),
+            _ => usize::from(self.is_sent()),
+        }
+    }
+
+    /// Records the reply to a part of a read with marks, or `None` if it will have none. Returns
+    /// the client's reply if the read has succeeded.
+    pub(crate) fn on_marked_reply(
+        &mut self,
+        part: u32,
+        reply: Option<&Rope>,
+        session: &mut Session,
+    ) -> Option<Value> {
+        let read = self.read.as_mut()?;
+        read.on_reply(part, reply);
+        if read.has_succeeded() {
+            return self.read.take().map(|read| read.finish(session));
+        }
+        if read.gather().in_flight() == 0 {
+            self.stage = Stage::NeedsTransaction;
+        }
+        None
     }
 
     /// The client's command, or EXEC for a transaction.

@@ -34,6 +34,7 @@ use crate::data::worker::Worker;
 mod diagnostics;
 mod documents;
 mod local;
+mod marked_read;
 mod order;
 mod plan;
 mod pubsub;

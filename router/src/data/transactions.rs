@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use transactions::Priority;
 use transactions::forwarding::Ledger;
 
+use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::{Behavior, Fingerprint};
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
@@ -79,6 +80,8 @@ pub(crate) type Deliver = fn(&Destination, Completion) -> bool;
 pub(crate) struct Transactions {
     thread: Rc<Thread>,
     deliver: Deliver,
+    /// For the reads that need no transaction.
+    pub(crate) marks: Rc<RefCell<KnownMarks>>,
     scheduler: RefCell<Scheduler<Job>>,
     may_start: Notify,
     n_batches: Cell<usize>,
@@ -103,6 +106,7 @@ impl Transactions {
     pub(crate) fn new(thread: Rc<Thread>, deliver: Deliver) -> Rc<Self> {
         Rc::new(Self {
             deliver,
+            marks: Rc::default(),
             scheduler: RefCell::new(Scheduler::new()),
             may_start: Notify::new(),
             n_batches: Cell::new(0),

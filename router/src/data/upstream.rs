@@ -202,6 +202,11 @@ impl Upstream {
         self.welcome.get().version >= Version::Compact
     }
 
+    /// Whether the shard is connected, and takes reads with marks.
+    pub(crate) fn takes_marks(&self) -> bool {
+        self.connected.get() && self.welcome.get().version >= Version::Headers
+    }
+
     /// Replaces the scripts that the shard should know with their digests. The result must be sent
     /// next, with `has_digests`. Returns `None` if the frame should be sent in full.
     #[inline]

@@ -27,7 +27,7 @@ const MIN_SAMPLES: u64 = 2;
 type Selector = fn(&TransactionCounters) -> &LocalCounter;
 
 /// The field of INFO and the help text of each counter. Its metric has the name after `ringkv_`.
-pub(super) const COUNTERS: [(&str, &str, Selector); 9] = [
+pub(super) const COUNTERS: [(&str, &str, Selector); 12] = [
     (
         "ringkv_transactions",
         "Completed transactions across shards, each a batch of requests",
@@ -57,6 +57,13 @@ pub(super) const COUNTERS: [(&str, &str, Selector); 9] = [
         "Attempts whose shards' clocks were over 100 ms apart",
         |of| &of.skews,
     ),
+    ("ringkv_marked_reads", "Reads across shards that needed no transaction", |of| &of.reads),
+    ("ringkv_marked_read_repeats", "Second rounds of reads without a transaction", |of| {
+        &of.read_repeats
+    }),
+    ("ringkv_marked_read_fallbacks", "Reads that needed a transaction after all", |of| {
+        &of.read_fallbacks
+    }),
 ];
 
 /// The transactions of one data thread. [`COUNTERS`] describes the counters.
@@ -73,6 +80,9 @@ pub(crate) struct TransactionCounters {
     pub(crate) recoveries: LocalCounter,
     pub(crate) splits: LocalCounter,
     pub(crate) skews: LocalCounter,
+    pub(crate) reads: LocalCounter,
+    pub(crate) read_repeats: LocalCounter,
+    pub(crate) read_fallbacks: LocalCounter,
     /// Locked only to add a sample, and once in each interval to take them.
     contended: Mutex<FrequentKeys>,
 }

@@ -30,8 +30,9 @@ fn increment(home: usize, other: usize) -> String {
     format!("EVAL {INCREMENT} 2 {} {}", key(home), key(other))
 }
 
+/// A plain MGET would need no transaction.
 fn read(one: usize, other: usize) -> String {
-    format!("MGET {} {}", key(one), key(other))
+    format!("EVAL_RO return(redis.call('MGET',unpack(KEYS))) 2 {} {}", key(one), key(other))
 }
 
 fn count(shard: &Proxy, step: &str) -> usize {

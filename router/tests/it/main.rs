@@ -28,6 +28,7 @@ mod kubernetes;
 mod local;
 mod long_requests;
 mod loss;
+mod marked_reads;
 mod memory;
 mod pipeline;
 mod pressure;

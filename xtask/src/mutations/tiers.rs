@@ -406,6 +406,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Bug::IntentsNotLoaded],
         &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
     ),
+    (&[Bug::MarkSurvivesWrite], &[Unit("router", "a_read_never_sees_half_of_a_write")]),
     (&[Bug::RetryUnknownCommit], &[Model("transaction-faults", "AtMostOnce")]),
     (
         &[

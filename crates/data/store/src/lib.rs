@@ -17,6 +17,7 @@ mod flushes;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzzing;
 mod group_commit;
+mod marks;
 mod meta;
 mod op;
 mod pages;
@@ -54,6 +55,7 @@ pub use clock::{HybridClock, unix_ms_of};
 pub use databases::{Pass, Reindexing};
 pub use delete::TrimProgress;
 pub use flushes::{Flushes, Scope};
+pub use marks::Marks;
 pub use meta::MetaKey;
 pub use op::{Op, Written};
 pub use pages::{GARBAGE_EXPIRY_MS, GARBAGE_LISTS, NOMINATION, OWNER_EXPIRY_MS, OWNER_PAGE};

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use engine::{Change, LogMarker};
 use receipts::Ledger;
 use ring::{DatabaseSet, RingRange};
+use shell::rng::{OsRng, Rng as _};
 
 use super::commit_queue::SealedBatch;
 use super::databases::HeaderScan;
+use super::marks::Marks;
 use super::meta::receipts_change;
 use super::record::key_range;
 use super::{
@@ -38,6 +40,7 @@ pub struct Writer {
     flushes_batch: BatchNo,
     receipts: Ledger,
     n_effects: u64,
+    marks: Marks,
 }
 
 struct Pending {
@@ -54,6 +57,7 @@ impl Writer {
         Self {
             receipts: store.load_receipts(),
             n_effects: 0,
+            marks: Marks::new(OsRng.next_u64()),
             store,
             overlay,
             open_batch_no: 1,
@@ -76,6 +80,12 @@ impl Writer {
     #[inline]
     pub const fn receipts(&mut self) -> &mut Ledger {
         &mut self.receipts
+    }
+
+    /// Returns the marks, which know of this writer's writes and flushes. The caller must
+    /// [outdate](Marks::outdate) them before it serves records that have arrived in another way.
+    pub const fn marks(&mut self) -> &mut Marks {
+        &mut self.marks
     }
 
     /// Returns a counter that increases with every write.
@@ -139,6 +149,7 @@ impl Writer {
     /// writes must have higher versions.
     pub fn add_flushes(&mut self, added: &Flushes) -> BatchNo {
         self.n_effects += 1;
+        self.marks.outdate();
         self.set_flushes(self.flushes.union(added));
         self.last_batch()
     }
@@ -178,6 +189,7 @@ impl Writer {
     #[inline]
     pub fn write(&mut self, mut op: Op) {
         self.n_effects += 1;
+        self.marks.record_write(op.key().point());
         let earlier = self.overlay.get_mut(op.key());
         if let Some(Pending { written: Written::Record(record), .. }) = earlier.as_deref() {
             op = op.with_value_of(Some(record));

@@ -278,6 +278,8 @@ bugs! {
     SettleBeforeCommit = "settle-before-commit",
     /// A client's new commands are sent while its lost ones are being settled.
     CommandsPassSettlement = "commands-pass-settlement",
+    /// A shard vouches for a key that has been written since the mark of a read.
+    MarkSurvivesWrite = "mark-survives-write",
 
     // The remaining bugs exist only in the shards of `testing/model`; see `Bug::is_model_only`.
     /// Ownership decisions are persisted before the data that they depend on.

@@ -10,6 +10,8 @@ use resp::CommandDecoder;
 use resp::redis::OwnDatabases;
 use ring::{DatabaseSet, Point};
 
+use crate::marked::Mark;
+
 /// The size of an encoded header.
 pub const HEADER_BYTES: usize = 34;
 /// The first byte of a header. No RESP frame starts with it.
@@ -23,6 +25,11 @@ const NO_TOUCH: u8 = 1 << 4;
 const CONFINED: u8 = 1 << 5;
 const PRIVATE_CHANNELS: u8 = 1 << 6;
 const NO_LOOP: u8 = 1 << 7;
+
+// The flags in the last byte.
+const DOCUMENTS: u8 = 1;
+const MARKED: u8 = 1 << 1;
+const REPEAT: u8 = 1 << 2;
 
 /// The client's user and settings at the time when the router accepted its command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +55,8 @@ pub struct Header {
     pub client: u64,
     /// Whether the client wants no invalidations for its own writes.
     pub is_no_loop: bool,
-    /// The point by which the request was routed. Only the two flags below refer to it.
+    /// The point by which the request was routed. Only the two flags below refer to it. A marked
+    /// request has its mark here instead.
     pub point: Point,
     /// Whether the point is that of the command's only key, which then need not be hashed again.
     pub is_key_point: bool,
@@ -62,6 +70,10 @@ pub struct Header {
     pub is_alone: bool,
     /// Whether the setting `json-documents` is on, as far as the router knows.
     pub has_documents: bool,
+    /// Whether the request is part of a [`marked`](crate::marked) read. It has no legacy encoding.
+    pub is_marked: bool,
+    /// Whether an earlier round of that read has counted its hits and reported its misses.
+    pub is_repeat: bool,
 }
 
 impl Header {
@@ -78,7 +90,27 @@ impl Header {
             is_independent: false,
             is_alone: false,
             has_documents: false,
+            is_marked: false,
+            is_repeat: false,
         }
+    }
+
+    /// The header for a part of a [`marked`](crate::marked) read.
+    #[must_use]
+    pub const fn with_mark(self, mark: Mark) -> Self {
+        Self {
+            point: Point(mark),
+            is_key_point: false,
+            has_digests: false,
+            is_marked: true,
+            ..self
+        }
+    }
+
+    /// The mark, if the request has one.
+    #[inline]
+    pub const fn mark(&self) -> Option<Mark> {
+        if self.is_marked { Some(self.point.0) } else { None }
     }
 
     /// The ID of the client if it wants no invalidations for its own writes, and otherwise 0.
@@ -107,7 +139,9 @@ impl Header {
         bytes[5..9].copy_from_slice(&self.caller.user.to_le_bytes());
         bytes[9..17].copy_from_slice(&self.client.to_le_bytes());
         bytes[17..33].copy_from_slice(&self.point.0.to_le_bytes());
-        bytes[33] = self.has_documents.into();
+        bytes[33] = flag(self.has_documents, DOCUMENTS)
+            | flag(self.is_marked, MARKED)
+            | flag(self.is_repeat, REPEAT);
         bytes
     }
 
@@ -115,7 +149,7 @@ impl Header {
     /// no complete header.
     #[inline]
     pub fn decode(input: &mut &[u8]) -> Option<Self> {
-        let (&[MARKER, flags, database, ref fields @ .., documents], rest) =
+        let (&[MARKER, flags, database, ref fields @ .., more_flags], rest) =
             input.split_first_chunk::<HEADER_BYTES>()?
         else {
             return None;
@@ -141,7 +175,9 @@ impl Header {
             has_digests: has(DIGESTS),
             is_independent: has(INDEPENDENT),
             is_alone: has(ALONE),
-            has_documents: documents != 0,
+            has_documents: more_flags & DOCUMENTS != 0,
+            is_marked: more_flags & MARKED != 0,
+            is_repeat: more_flags & REPEAT != 0,
         })
     }
 }
@@ -192,7 +228,10 @@ mod tests {
         let own = OwnDatabases { set: DatabaseSet::EMPTY, has_private_channels: true };
         let other = Header::new(0, Caller { databases: Some(own), ..Caller::default() });
         assert_eq!(other.encode()[1], 0x60);
-        for header in [full(), Header { has_digests: true, is_independent: true, ..other }] {
+        let marked = Header { is_repeat: true, ..other }.with_mark(9);
+        assert_eq!(marked.encode()[HEADER_BYTES - 1], 0x06);
+        for header in [full(), marked, Header { has_digests: true, is_independent: true, ..other }]
+        {
             assert_eq!(Header::decode(&mut &header.encode()[..]), Some(header));
         }
     }

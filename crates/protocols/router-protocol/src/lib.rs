@@ -23,6 +23,7 @@ mod handshake;
 mod header;
 pub mod legacy;
 pub mod listing;
+pub mod marked;
 pub mod overtaking;
 pub mod settings;
 pub mod wakeup;

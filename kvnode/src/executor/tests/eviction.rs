@@ -104,6 +104,16 @@ fn keys_that_are_read_stay_and_the_reads_write_nothing() {
 }
 
 #[test]
+fn an_eviction_outdates_the_marks_of_its_key() {
+    let mut cache = Cache::new("allkeys-lru");
+    cache.set("a");
+    let mark = cache.shard.new_mark();
+    (0..300).for_each(|number| cache.set(number));
+    assert_eq!(cache.shard.call("EXISTS a"), "0");
+    assert_eq!(cache.shard.read_marked("EXISTS a", mark).1, "(nil)");
+}
+
+#[test]
 fn a_collection_counts_with_its_pages_and_leaves_them_to_the_collector() {
     let mut cache = Cache::new("allkeys-lru");
     let elements = format!(" {}", "e".repeat(1_000)).repeat(200);

@@ -1,6 +1,7 @@
 //! Pure. Tests a shard's part in transactions across shards.
 
 mod exclusion;
+mod marked;
 mod persistence;
 mod steps;
 mod waiters;

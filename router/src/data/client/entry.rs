@@ -272,11 +272,17 @@ impl PipelineEntry {
         }
     }
 
+    /// Whether parts of a read with marks are in flight.
+    #[inline]
+    pub(super) fn is_marked_read(&self) -> bool {
+        matches!(&self.work, Work::Spanning(spanning) if spanning.stage == Stage::Marked)
+    }
+
     /// How many replies must arrive at the same time before the command can finish.
     pub(super) fn awaited_replies(&self) -> usize {
         match &self.work {
             Work::One { sent, .. } => usize::from(*sent),
-            Work::Spanning(spanning) => usize::from(spanning.is_sent()),
+            Work::Spanning(spanning) => spanning.in_flight(),
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.in_flight(),
             _ => 0,
         }
@@ -356,6 +362,10 @@ impl PipelineEntry {
             {
                 spanning.stage = Stage::NeedsTransaction;
             }
+            Work::Spanning(spanning) if spanning.stage == Stage::Marked => {
+                let value = spanning.on_marked_reply(part, Some(&reply), session)?;
+                return Some(Rope::encode(value, self.protocol));
+            }
             Work::Task(task) if task.needs_transcoding() => {
                 return Some(for_protocol(reply, self.protocol));
             }
@@ -378,6 +388,9 @@ impl PipelineEntry {
         match &mut self.work {
             Work::Done(_) | Work::Task(_) | Work::Blocking(_) => {}
             Work::One { sent, .. } => *sent = false,
+            Work::Spanning(spanning) if spanning.stage == Stage::Marked => {
+                spanning.on_marked_reply(part, None, session);
+            }
             Work::Spanning(spanning) => spanning.stage = Stage::NeedsTransaction,
             Work::Gather(gather) | Work::Lookup { gather, .. } => gather.requeue(part),
             Work::Walk(walk) => walk.requeue(part),

@@ -111,7 +111,8 @@ impl ClientState {
             self.has_untracked_reply = true;
         }
         let writes = entry.writes();
-        let is_kept = matches!(entry.work, Work::Gather(_) | Work::Walk(_))
+        let is_kept = (matches!(entry.work, Work::Gather(_) | Work::Walk(_))
+            || entry.is_marked_read())
             && reply.n_bytes() > SHORT_REPLY_BYTES;
         let kept_bytes = if is_kept {
             reply.pieces().iter().map(|piece| piece.len() + entry.tree_bytes(piece)).sum()
@@ -139,6 +140,9 @@ impl ClientState {
                     history.borrow_mut().record_escape(script);
                 }
             }
+            (Work::Spanning(spanning), Some(_)) if spanning.stage == Stage::Marked => {
+                self.thread.counters.transactions.reads.add(1);
+            }
             (Work::Blocking(blocking), Some(_)) if blocking.path == Path::Shard => {
                 if let Some(waiter) = &mut self.waiter {
                     waiter.on_served();
@@ -158,6 +162,10 @@ impl ClientState {
     #[cold]
     fn drop_reply(&mut self, position: usize, part: u32, n_bytes: usize) {
         let Some(entry) = self.pipeline.entry(position) else { return };
+        if entry.is_marked_read() {
+            // It continues as a transaction, which reserves its own memory.
+            return self.requeue(position, part, WaitReason::Memory);
+        }
         entry.record_wait(WaitReason::Memory, self.thread.now()).dropped_bytes += n_bytes;
         if let (true, Work::One { point, .. }) = (entry.is_strict, &entry.work) {
             self.in_flight.add_repeated_keys([*point].into_iter());

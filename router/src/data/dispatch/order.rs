@@ -325,6 +325,10 @@ impl ClientState {
             return Ok(result);
         }
         let is_single = run.start() == run.end();
+        // The requests of a longer run share two rounds, instead of taking one each.
+        if is_single && self.read_with_marks(*run.start(), ctx) {
+            return Ok(SendResult::Stalled);
+        }
         let overtakers = self.pipeline.overtakers();
         for position in run {
             let sequence = self.pipeline.sequence_of(position);

@@ -326,7 +326,8 @@ fn may_have_missed(reason: &WaitReason) -> bool {
     *reason != WaitReason::Locked
 }
 
-type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
+/// The connection and the keys of each shard.
+pub(super) type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
 
 /// Takes the unsent keys and groups them by shard. Keys that must wait stay in `gather`, and the
 /// first reason is returned.

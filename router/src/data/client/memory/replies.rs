@@ -183,10 +183,9 @@ impl Accounting<'_> {
     fn may_drop(&mut self, position: usize) -> bool {
         let sequence = self.pipeline.sequence_of(position);
         let is_repeatable = sequence >= self.memory.arrivals.first_droppable
-            && self
-                .pipeline
-                .entry(position)
-                .is_some_and(|entry| matches!(entry.work, Work::One { .. } | Work::Gather(_)));
+            && self.pipeline.entry(position).is_some_and(|entry| {
+                matches!(entry.work, Work::One { .. } | Work::Gather(_)) || entry.is_marked_read()
+            });
         let is_repeated =
             matches!(self.memory.repeat, Repeat::Sent { last, .. } if sequence <= last);
         is_repeatable && !is_repeated && !self.pipeline.writes_from(position)
