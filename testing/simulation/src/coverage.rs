@@ -49,6 +49,9 @@ pub(crate) enum Situation {
     /// A request for a contended key ran on another worker.
     ForwardedWithinRouter,
     ForwardedBetweenRouters,
+    /// An MGET across shards needed no transaction, or needed one after it had tried marks.
+    MarkedRead,
+    MarkedReadFellBack,
     /// A read asked for shared locks, having lost its soft ones.
     SharedRetry,
     /// A writer asked for a shared lock, or for the upgrade of one.

@@ -176,7 +176,7 @@ impl Request {
     /// Appends to all of these strings, or reads them all.
     fn for_all(shared: &Shared, keys: &[Key], is_append: bool) -> Self {
         let steps = keys.iter().map(|key| Step::new(shared, *key, is_append)).collect();
-        Self { form: if is_append { Form::Multi } else { Form::Mget }, steps, is_timed: false }
+        Self { form: Form::Multi, steps, is_timed: false }
     }
 
     fn commands(&self) -> Vec<Words> {
@@ -256,7 +256,7 @@ pub(super) async fn read_all(mut session: Session<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads strings with one command. Returns whether it has succeeded.
+/// Reads strings in one transaction, which an MGET might not need. Returns true on success.
 pub(super) async fn read_together(session: &mut Session<'_>, keys: &[Key]) -> anyhow::Result<bool> {
     let request = Request::for_all(session.shared, keys, false);
     Ok(record(session.shared, pipeline(session, &[request]).await?))

@@ -127,6 +127,14 @@ impl Load<'_> {
         if self.total(RETRIES).await? > n_retries {
             coverage.count(Situation::RetriesStopped);
         }
+        for (field, situation) in [
+            ("ringkv_marked_reads", Situation::MarkedRead),
+            ("ringkv_marked_read_fallbacks", Situation::MarkedReadFellBack),
+        ] {
+            if self.total(field).await? > 0 {
+                coverage.count(situation);
+            }
+        }
         self.keys.take();
         Ok(())
     }
