@@ -34,16 +34,16 @@ pub use local::{StreamListener, connect_stream};
 pub use reject::ClientRejector;
 pub use security::{MAX_HANDSHAKES, Refused, Tls, TlsError, read_tls_directory};
 #[cfg(feature = "simulation")]
-use simulated::try_accept;
-#[cfg(feature = "simulation")]
 pub use simulated::{StdListener, TcpListener, TcpStream, connect, listen};
+#[cfg(feature = "simulation")]
+use simulated::{reregister, try_accept};
 #[cfg(feature = "simulation")]
 pub use simulated_streams::{StreamListener, connect_stream};
 pub use stream::Stream;
 #[cfg(not(feature = "simulation"))]
-use system::try_accept;
-#[cfg(not(feature = "simulation"))]
 pub use system::{StdListener, TcpListener, TcpStream, connect, listen};
+#[cfg(not(feature = "simulation"))]
+use system::{reregister, try_accept};
 pub use tls::{Mode, Scope};
 
 /// Converts an IPv4-mapped IPv6 address, as a dual-stack listener reports it, to plain IPv4.

@@ -97,6 +97,11 @@ pub(crate) fn try_accept(listener: &TcpListener) -> io::Result<(TcpStream, Socke
     poll_once(listener.accept())
 }
 
+/// Does nothing, because a simulated host has only one runtime.
+pub(crate) fn reregister(_stream: &mut TcpStream) -> io::Result<()> {
+    Ok(())
+}
+
 fn poll_once<T>(operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match pin!(operation).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,

@@ -47,6 +47,19 @@ impl Stream {
         matches!(self, Self::Tls(stream) if stream.needs_flush())
     }
 
+    /// Makes the current runtime poll a TCP connection that has come from another one.
+    ///
+    /// # Errors
+    /// No file descriptor is free. The stream then keeps working while the other runtime runs.
+    pub fn reregister(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => crate::reregister(stream),
+            Self::Tls(stream) => crate::reregister(stream.socket_mut()),
+            #[cfg(not(feature = "simulation"))]
+            Self::Memory(..) | Self::Unix(..) => Ok(()),
+        }
+    }
+
     /// The local address of a TCP connection, or the listener's address for other transports.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -69,6 +70,13 @@ pub(crate) fn try_accept(listener: &TcpListener) -> io::Result<(TcpStream, Socke
     Ok((TcpStream::from_std(socket.into())?, address))
 }
 
+/// Replaces a connection with a duplicate that the current runtime polls.
+pub(crate) fn reregister(stream: &mut TcpStream) -> io::Result<()> {
+    let duplicate = stream.as_fd().try_clone_to_owned()?;
+    *stream = TcpStream::from_std(duplicate.into())?;
+    Ok(())
+}
+
 /// Returns `0.0.0.0` as the fallback for `[::]` if the error shows that IPv6 is unavailable.
 fn without_ipv6(address: SocketAddr, error: &io::Error) -> Option<SocketAddr> {
     let is_absent =
@@ -115,6 +123,21 @@ mod tests {
             let after = rustix::net::sockopt::tcp_keepidle(&stream).expect("an option");
             assert_eq!(after, KEEPALIVE_TIME);
         }
+    }
+
+    #[test]
+    fn a_reregistered_connection_outlives_its_first_runtime() {
+        use tokio::io::AsyncReadExt as _;
+
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let listener = StdListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let first = runtime();
+        let mut stream = first.block_on(connect(listener.local_addr().unwrap())).unwrap();
+        std::io::Write::write_all(&mut listener.accept().unwrap().0, b"x").unwrap();
+        let second = runtime();
+        second.block_on(async { reregister(&mut stream) }).unwrap();
+        drop(first);
+        assert_eq!(second.block_on(stream.read_u8()).unwrap(), b'x');
     }
 
     #[tokio::test]

@@ -31,6 +31,10 @@ impl TlsStream {
         &self.0.get_ref().0.socket
     }
 
+    pub(super) fn socket_mut(&mut self) -> &mut TcpStream {
+        &mut self.0.get_mut().0.socket
+    }
+
     pub(super) fn needs_flush(&self) -> bool {
         self.0.get_ref().1.wants_write()
     }
