@@ -178,7 +178,8 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
     let long = option.get_long().unwrap_or_default();
     match command.get_name() {
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
-        "router" if matches!(long, "announce" | "discovery" | "sentinel-names" | "threads") => true,
+        "router" if matches!(long, "announce" | "discovery" | "sentinel-names") => true,
+        "router" if matches!(long, "threads" | "thread-use") => true,
         name @ ("node" | "router") if is_server_variable(name, option) => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")
@@ -272,6 +273,7 @@ mod tests {
             ),
             ("ANNOUNCE=kv:1", "router --coordinator c", "router --announce=kv:1 --coordinator c"),
             ("THREADS=4", "router --coordinator c", "router --threads=4 --coordinator c"),
+            ("THREAD_USE=all", "router --coordinator c", "router --thread-use=all --coordinator c"),
             ("ROUTER_THREADS=4", "local", "local --router-threads=4"),
             ("TOKEN_FILE=t", "router --coordinator c", "router --token-file=t --coordinator c"),
         ] {

@@ -30,7 +30,7 @@ use crate::metrics::Metrics;
 use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
 use crate::state::RouterState;
-use crate::{Config, Source};
+use crate::{Config, Source, ThreadUse};
 
 /// Capacity of each data thread's queue of HTTP requests.
 const MAX_REQUESTS: usize = 1_024;
@@ -247,6 +247,7 @@ pub fn run(config: Config, exit_with_stdin: bool) -> anyhow::Result<()> {
 
 /// Runs a router until `stopped` resolves, serving clients on the thread pool `threads`. Shards in
 /// this process may share that pool. The size of the pool must equal [`Config::threads`].
+/// The router uses all of it, so that a shard's long request delays only some clients.
 ///
 /// # Errors
 /// Fails if the router cannot start or one of its threads fails.
@@ -256,6 +257,7 @@ pub fn run_on_pool(
     stopped: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     anyhow::ensure!(config.threads == threads.num_threads(), "the thread pool has the wrong size");
+    let config = Config { thread_use: ThreadUse::All, ..config };
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let router =
         Router::start_with(config, |number, data| Ok(start_worker_on(threads, number, data)))?;

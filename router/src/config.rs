@@ -65,6 +65,19 @@ pub enum PipelineOrder {
     Strict,
 }
 
+/// How many of its threads a router uses for its RESP clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum ThreadUse {
+    /// As many as the load needs, because fewer threads send larger batches.
+    #[default]
+    Adaptive,
+    /// All of them. A client stays with the thread that accepted it.
+    All,
+    /// A number that changes several times per second, so that tests keep clients moving.
+    #[value(hide = true)]
+    Cycle,
+}
+
 /// The configuration of one router process.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -84,6 +97,8 @@ pub struct Config {
     pub discovery: DiscoveryConfig,
     /// Number of data threads. Each has its own listener and its own connection to every shard.
     pub threads: usize,
+    /// How many of them serve RESP clients.
+    pub thread_use: ThreadUse,
     /// Maximum number of RESP clients over all threads. Excess clients get an error and are closed.
     pub clients_max: usize,
     /// Maximum number of those for each user. It has no effect before cluster version 0.5.
@@ -160,6 +175,7 @@ impl Config {
             users: None,
             client_tls: Tls::default(),
             threads: std::thread::available_parallelism().map_or(1, usize::from),
+            thread_use: ThreadUse::default(),
             clients_max: 10_000,
             user_clients_max: UserLimits::default(),
             database_bytes_max: DatabaseLimits::default(),

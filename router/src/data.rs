@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use self::admission::Admission;
 use self::client::SubmittedPipeline;
+use self::load_meter::LoadMeter;
 use self::stall_clock::TICK_INTERVAL;
 use self::thread::Thread;
 use self::worker::Worker;
@@ -29,12 +30,14 @@ mod admission;
 mod busy_poll;
 mod cancellation;
 pub(crate) mod client;
+mod client_slot;
 mod client_task;
 mod dispatch;
 mod function_store;
 #[cfg(feature = "testing")]
 pub mod hot_paths;
 mod inbox;
+mod load_meter;
 mod messaging;
 mod monitors;
 mod output;
@@ -87,7 +90,7 @@ impl DataThread {
         let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let table_task = spawn_local(follow_tables(tables.clone(), Rc::clone(&worker)));
         let inbox = worker.thread.take_inbox().context("the worker has no inbox")?;
-        let inbox_task = spawn_local(inbox::serve(inbox, Rc::clone(&worker)));
+        let inbox_task = spawn_local(inbox::serve(inbox, tables.clone(), Rc::clone(&worker)));
         let background_task = new_scripts.map(|new| {
             let scripts = script_store::store_all(new, Rc::clone(&worker));
             let transactions = Rc::clone(&worker.transactions).recover_all();
@@ -115,16 +118,13 @@ impl DataThread {
             () = drain.signaled() => {}
         }
         acceptor.into_backlog().for_each(|(stream, _)| admission.admit(stream.into()));
+        worker.thread.router.peers.end_moves(worker.thread.number).await;
         worker.drain_clients();
         let wait = worker.thread.config.drain_timeout;
         // Busy clients never go idle, so stop reading from them halfway through the timeout. That
         // leaves time for their pending commands to finish.
         let (stop_reading_at, deadline) = (Instant::now() + wait / 2, Instant::now() + wait);
-        let draining_worker = Rc::clone(&worker);
-        spawn_local(async move {
-            tokio::time::sleep_until(stop_reading_at).await;
-            draining_worker.stop_reading_clients();
-        });
+        spawn_local(stop_reading(stop_reading_at, Rc::clone(&worker)));
         let served = async {
             // The request channel closes when the HTTP server has stopped.
             let _ = requests.await;
@@ -157,12 +157,21 @@ async fn follow_tables(mut tables: watch::Receiver<Arc<Table>>, worker: Rc<Worke
     }
 }
 
+async fn stop_reading(at: Instant, worker: Rc<Worker>) {
+    tokio::time::sleep_until(at).await;
+    worker.stop_reading_clients();
+}
+
 async fn tick(worker: Rc<Worker>) {
     let period =
         TICK_INTERVAL.min(worker.thread.config.shard_timeout / 4).max(Duration::from_millis(1));
+    let thread = &worker.thread;
+    let mut meter = LoadMeter::start();
     while !worker.is_stopped() {
         sleep(period).await;
         worker.tick();
+        let sample = meter.sample(thread.busy_poll.take_polled_time());
+        thread.router.active_workers.report(thread.number, sample);
     }
 }
 

@@ -2,6 +2,7 @@
 //! to the shard that owns its key.
 
 mod accounts;
+mod active_workers;
 mod app;
 mod commands;
 mod config;

@@ -82,6 +82,8 @@ pub(crate) struct Counters {
     pub(crate) blocked_clients_disconnected: LocalCounter,
     pub(crate) clients_accepted: LocalCounter,
     pub(crate) clients_refused: LocalCounter,
+    /// Clients that have come from another thread.
+    pub(crate) clients_moved: LocalCounter,
     /// Clients disconnected for not reading their replies.
     pub(crate) clients_disconnected: LocalCounter,
     /// Subscribers disconnected because they may have missed a message.
@@ -123,7 +125,7 @@ impl Counters {
 
 type CounterSelector = fn(&Counters) -> &LocalCounter;
 
-const COUNTERS: [(&str, &str, CounterSelector); 11] = [
+const COUNTERS: [(&str, &str, CounterSelector); 12] = [
     ("commands", "Commands received from clients", |of| &of.commands),
     ("unavailable_replies", "Error replies that a fault of the cluster caused", |of| {
         &of.errors.unavailable
@@ -137,6 +139,7 @@ const COUNTERS: [(&str, &str, CounterSelector); 11] = [
     }),
     ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
     ("clients_refused", "RESP clients refused at the limit", |of| &of.clients_refused),
+    ("clients_moved", "Moves of RESP clients between threads", |of| &of.clients_moved),
     ("clients_disconnected", "RESP clients disconnected for not reading their replies", |of| {
         &of.clients_disconnected
     }),
@@ -170,6 +173,7 @@ pub(crate) struct ClientGauges {
     /// The number of clients in a blocking command.
     pub(crate) blocked: u64,
     pub(crate) memory_bytes: usize,
+    pub(crate) active_workers: usize,
 }
 
 /// Metrics shared by all threads of the router.
@@ -363,6 +367,11 @@ impl Metrics {
             ("clients", "Connected RESP clients", self.clients.load(Relaxed)),
             ("plaintext_clients", "RESP clients that use plaintext although TLS is on", plaintext),
             ("blocked_clients", "Clients in a blocking command", clients.blocked),
+            (
+                "active_workers",
+                "Threads that share the busy clients",
+                clients.active_workers as u64,
+            ),
             ("ring_epoch", "Epoch of the ring document", table.ring_epoch),
             ("servers", "Shards in the routing table", table.shards.len() as u64),
             ("table_complete", "Whether every range has an owner", table.is_complete().into()),

@@ -2,7 +2,12 @@
 //!
 //! A request goes to the mailbox of a worker of this router, or through a shard to another router
 //! ([`link`]). Requests from one worker to one client arrive in order, and at most once.
+//!
+//! A client that moves to another worker travels through that worker's mailbox, so that every
+//! request finds it exactly once ([`Peers::move_client`]).
 
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -13,7 +18,7 @@ use ring::ClusterVersion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
-use self::message::{Request, Response};
+use self::message::{ClientMessage, Request, Response};
 
 pub(crate) mod filter;
 pub(crate) mod link;
@@ -32,10 +37,15 @@ const MAX_MAILBOX_BYTES: usize = 16 << 20;
 /// Together, a router's mailboxes also hold at most its memory budget divided by this.
 const BUDGET_DIVISOR: usize = 8;
 
+/// A client on its way to another worker. Only the workers know its type.
+pub(crate) type Parcel = Box<dyn Any + Send>;
+
 /// A request in a mailbox.
 pub(crate) struct Envelope {
     pub(crate) request: Arc<Request>,
     pub(crate) respond_to: oneshot::Sender<Response>,
+    /// A client that the worker must take over before it executes the request.
+    pub(crate) parcel: Option<Parcel>,
     /// In the relay's mailbox, the ID of the router or of one of its clients.
     address: u64,
     deadline: Instant,
@@ -63,14 +73,37 @@ impl Mailbox {
 
     /// Queues a request. If the mailbox is full or closed, the returned channel is closed.
     fn post(&self, address: u64, request: &Arc<Request>, deadline: Instant) -> PendingResponse {
-        let (respond_to, response) = oneshot::channel();
         // A request that exceeds the capacity is accepted when the mailbox is empty.
         let n_bytes = u32::try_from(request.n_bytes().min(self.capacity)).unwrap_or(u32::MAX);
+        self.send(address, Arc::clone(request), None, n_bytes, deadline)
+    }
+
+    /// Queues a request that has no effect. It takes no room, because the client limit bounds the
+    /// number of parcels.
+    fn post_probe(&self, client: u64, parcel: Option<Parcel>) -> PendingResponse {
+        let probe = Request::Deliver { client, message: ClientMessage::Probe };
+        self.send(client, Arc::new(probe), parcel, 0, Instant::now())
+    }
+
+    fn send(
+        &self,
+        address: u64,
+        request: Arc<Request>,
+        parcel: Option<Parcel>,
+        n_bytes: u32,
+        deadline: Instant,
+    ) -> PendingResponse {
+        let (respond_to, response) = oneshot::channel();
         if let Ok(_room) = Arc::clone(&self.room).try_acquire_many_owned(n_bytes) {
-            let request = Arc::clone(request);
-            let _ = self.sender.send(Envelope { request, respond_to, address, deadline, _room });
+            let envelope = Envelope { request, respond_to, parcel, address, deadline, _room };
+            let _ = self.sender.send(envelope);
         }
         response
+    }
+
+    /// Whether all requests that take room have been executed.
+    fn is_empty(&self) -> bool {
+        self.room.available_permits() == self.capacity
     }
 }
 
@@ -86,6 +119,13 @@ enum OtherRouters {
     Known(Vec<u64>),
 }
 
+/// Where the clients are that have left the worker that accepted them.
+#[derive(Debug, Default)]
+struct Moves {
+    workers: BTreeMap<u64, usize>,
+    have_ended: bool,
+}
+
 /// The mailboxes of one router, which all its threads share.
 #[derive(Debug)]
 pub(crate) struct Peers {
@@ -94,6 +134,8 @@ pub(crate) struct Peers {
     id: u64,
     /// For each worker, its mailbox and the number of IDs that it has given to connections.
     workers: Vec<(Mailbox, AtomicU64)>,
+    /// Locked while a request is posted to the workers, so that no client moves meanwhile.
+    moves: Mutex<Moves>,
     relay: Mailbox,
     other_routers: watch::Sender<OtherRouters>,
 }
@@ -105,6 +147,7 @@ impl Peers {
         Self {
             id: MIN_CONNECTION_ID + random % FIRST_ID_RANGE,
             workers: (0..n_workers).map(|_| (Mailbox::new(capacity), AtomicU64::new(0))).collect(),
+            moves: Mutex::default(),
             relay: Mailbox::new(capacity),
             other_routers: watch::Sender::new(OtherRouters::Unknown),
         }
@@ -114,6 +157,61 @@ impl Peers {
     pub(crate) fn next_connection_id(&self, worker: usize) -> u64 {
         let n_issued = self.workers.get(worker).map_or(0, |(_, count)| count.fetch_add(1, Relaxed));
         self.id + n_issued * self.workers.len() as u64 + worker as u64
+    }
+
+    /// The worker that has accepted one of this router's connections.
+    pub(crate) fn home_of(&self, client: u64) -> usize {
+        (client.wrapping_sub(self.id) % self.workers.len() as u64) as usize
+    }
+
+    /// Where one of this router's connections belongs while `n_active` workers are active: at home
+    /// if possible. The connections of each other worker are dealt out evenly.
+    pub(crate) fn worker_for(&self, client: u64, n_active: usize) -> usize {
+        let home = self.home_of(client);
+        if home < n_active {
+            return home;
+        }
+        let serial = client.wrapping_sub(self.id) / self.workers.len() as u64;
+        ((serial + home as u64) % n_active.max(1) as u64) as usize
+    }
+
+    /// Sends a client from the calling worker `from` to the worker `to`. Returns false, without
+    /// calling `pack`, if requests are waiting for `from` or the router is stopping.
+    ///
+    /// Every earlier request has thus found the client at `from`, and is ahead of it in the mailbox
+    /// of `to`. Every later one is behind it.
+    pub(crate) fn move_client(
+        &self,
+        client: u64,
+        from: usize,
+        to: usize,
+        pack: impl FnOnce() -> Parcel,
+    ) -> bool {
+        let Some(((source, _), (target, _))) = self.workers.get(from).zip(self.workers.get(to))
+        else {
+            return false;
+        };
+        let mut moves = self.moves.lock();
+        if moves.have_ended || !source.is_empty() || target.sender.is_closed() {
+            return false;
+        }
+        moves.workers.insert(client, to);
+        drop(target.post_probe(client, Some(pack())));
+        true
+    }
+
+    /// Forgets where a client was, because it has disconnected.
+    pub(crate) fn forget_client(&self, client: u64) {
+        self.moves.lock().workers.remove(&client);
+    }
+
+    /// Forbids all further moves, and waits until `worker` has the clients that were on their way.
+    pub(crate) async fn end_moves(&self, worker: usize) {
+        self.moves.lock().have_ended = true;
+        if let Some((mailbox, _)) = self.workers.get(worker) {
+            // An error means that the worker has stopped already.
+            let _ = mailbox.post_probe(0, None).await;
+        }
     }
 
     /// Takes the requests for a worker. Only the first call returns them.
@@ -167,8 +265,13 @@ impl Peers {
     /// Queues a request for those of this router's workers that it concerns.
     fn post_locally(&self, request: &Arc<Request>, deadline: Instant) -> Vec<PendingResponse> {
         let post = |mailbox: &Mailbox| mailbox.post(self.id, request, deadline);
+        let moves = self.moves.lock();
         match request.client() {
-            Some(client) => self.mailbox_of(client).map(post).into_iter().collect(),
+            Some(client) => {
+                let moved_to = moves.workers.get(&client).and_then(|to| self.workers.get(*to));
+                let mailbox = moved_to.map(|(mailbox, _)| mailbox);
+                mailbox.or_else(|| self.mailbox_of(client)).map(post).into_iter().collect()
+            }
             None => self.workers.iter().map(|(mailbox, _)| post(mailbox)).collect(),
         }
     }
@@ -204,7 +307,7 @@ async fn merge(pending: Vec<PendingResponse>, deadline: Instant) -> Response {
 mod tests {
     use std::time::Duration;
 
-    use super::message::{ClientMessage, Receipt};
+    use super::message::Receipt;
     use super::*;
 
     fn receipt(peers: &Arc<Peers>, client: u64, text: String) -> impl Future<Output = Receipt> {
@@ -236,6 +339,34 @@ mod tests {
         assert_eq!(receipt(&peers, 5, String::new()).await, Receipt::NoSuchClient);
         peers.other_routers.send_replace(OtherRouters::Unsupported);
         assert_eq!(receipt(&peers, client + 1, String::new()).await, Receipt::Unknown);
+    }
+
+    #[test]
+    fn the_clients_of_inactive_workers_are_dealt_out_evenly() {
+        let peers = Peers::new(4, 7, usize::MAX);
+        let ids = [1, 1, 3, 3, 3, 3].map(|worker| peers.next_connection_id(worker));
+        let workers = |n_active| ids.map(|id| peers.worker_for(id, n_active));
+        assert_eq!(workers(1), [0; 6]);
+        assert_eq!(workers(2), [1, 1, 1, 0, 1, 0]);
+        assert_eq!(workers(4), [1, 1, 3, 3, 3, 3]);
+    }
+
+    #[tokio::test]
+    async fn a_client_moves_behind_earlier_requests_and_ahead_of_later_ones() {
+        let peers = Arc::new(Peers::new(2, 7, usize::MAX));
+        let client = peers.next_connection_id(0);
+        let mut inboxes = [0, 1].map(|worker| peers.take_inbox(worker).unwrap());
+        let try_move = |from, to| peers.move_client(client, from, to, || Box::new(()));
+        drop(receipt(&peers, client, String::new()));
+        assert!(!try_move(0, 1), "the message would miss the client");
+        drop(inboxes[0].try_recv().unwrap());
+        assert!(try_move(0, 1));
+        drop(receipt(&peers, client, String::new()));
+        assert!(inboxes[1].try_recv().unwrap().parcel.is_some());
+        assert!(inboxes[1].try_recv().unwrap().parcel.is_none());
+        assert!(inboxes[0].is_empty());
+        tokio::join!(peers.end_moves(0), async { drop(inboxes[0].recv().await) });
+        assert!(!try_move(1, 0));
     }
 
     #[tokio::test]

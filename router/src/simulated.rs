@@ -2,16 +2,16 @@
 
 use tokio::task::spawn_local;
 
-use crate::Config;
 use crate::app::{Components, assemble};
+use crate::{Config, ThreadUse};
 
 /// Runs a router until dropped, which simulates a crash. Must be called inside a `LocalSet`.
 ///
 /// # Errors
 /// Fails if the router cannot start or its control task fails.
 pub async fn run(config: Config) -> anyhow::Result<()> {
-    // A health check reads the memory usage of the real process.
-    let config = Config { health_interval: None, ..config };
+    // A health check reads the memory usage of the real process, and a worker's load is real too.
+    let config = Config { health_interval: None, thread_use: ThreadUse::Cycle, ..config };
     let Components { drain, data, control, .. } = assemble(config)?;
     for data in data {
         spawn_local(data.serve());

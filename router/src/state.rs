@@ -11,6 +11,7 @@ use shell::log_limiter::LogLimiter;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::Config;
+use crate::active_workers::ActiveWorkers;
 use crate::commands::blocked_clients::BlockedClients;
 use crate::commands::write_history::WriteHistory;
 use crate::documents::Documents;
@@ -28,6 +29,7 @@ pub(crate) struct RouterState {
     pub(crate) budget: Arc<Budget>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) mail: Mail,
+    pub(crate) active_workers: ActiveWorkers,
     pub(crate) write_history: WriteHistory,
     pub(crate) blocked_clients: BlockedClients,
     /// The connections that have logged in.
@@ -54,6 +56,7 @@ impl RouterState {
             budget: Budget::new(config.clients_bytes_max, config.slow_client_grace),
             peers: Arc::new(Peers::new(config.threads, run_id as u64, config.clients_bytes_max)),
             mail: Mail::new(config.threads, (run_id >> u64::BITS) as u64),
+            active_workers: ActiveWorkers::new(config.thread_use, config.threads),
             write_history: WriteHistory::default(),
             blocked_clients: BlockedClients::default(),
             user_clients: UserClients::default(),
@@ -75,6 +78,10 @@ impl RouterState {
     }
 
     pub(crate) fn client_gauges(&self) -> ClientGauges {
-        ClientGauges { blocked: self.blocked_clients.count(), memory_bytes: self.budget.bytes() }
+        ClientGauges {
+            blocked: self.blocked_clients.count(),
+            memory_bytes: self.budget.bytes(),
+            active_workers: self.active_workers.count(),
+        }
     }
 }

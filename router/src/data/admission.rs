@@ -58,10 +58,10 @@ impl Admission {
         let (worker, drain) = (Rc::clone(&self.worker), self.drain.clone());
         self.tasks.spawn_local(async move {
             // Boxed, so that the state of the handshake is freed when it ends.
-            if let Some(stream) = Box::pin(negotiate(stream, &worker, drain)).await {
-                client_task::serve(stream, BytesMut::new(), &worker).await;
-            }
-            worker.thread.unregister_client();
+            let Some(stream) = Box::pin(negotiate(stream, &worker, drain)).await else {
+                return worker.thread.unregister_client();
+            };
+            client_task::serve(stream, BytesMut::new(), None, &worker).await;
         });
     }
 
@@ -84,13 +84,11 @@ impl Admission {
             let Some(ReservedClient { stream, input, permit }) = admitted else {
                 return admin_reserve::record_refusal(&worker.thread);
             };
-            client_task::serve(stream, input, &worker).await;
-            worker.thread.unregister_client();
-            drop(permit);
+            client_task::serve(stream, input, Some(permit), &worker).await;
         });
     }
 
-    /// Waits until all admitted connections have closed.
+    /// Waits until all admitted connections have closed or moved.
     pub(crate) async fn finish(self) {
         self.tasks.close();
         self.tasks.wait().await;

@@ -27,6 +27,8 @@ pub(crate) struct BusyPoll {
     last: Cell<Option<(u64, Instant)>>,
     streak: Cell<u8>,
     streak_started: Notify,
+    /// How long the thread has polled since this was last taken.
+    polled: Cell<Duration>,
 }
 
 impl BusyPoll {
@@ -39,6 +41,12 @@ impl BusyPoll {
         if self.streak.get() == MIN_STREAK {
             self.streak_started.notify_one();
         }
+    }
+
+    /// The time of the streaks that were polled for since the previous call. It includes the work
+    /// for their single client, which more threads could not share.
+    pub(crate) fn take_polled_time(&self) -> Duration {
+        self.polled.take()
     }
 
     fn expects_more(&self, now: Instant) -> bool {
@@ -61,6 +69,7 @@ impl BusyPoll {
             if yielded_for < SLOW_YIELD {
                 // Makes the runtime poll its sockets without blocking.
                 tokio::task::yield_now().await;
+                self.polled.set(self.polled.get() + (now() - before));
             } else {
                 sleep((yielded_for * BACKOFF_FACTOR).min(MAX_BACKOFF)).await;
             }

@@ -38,6 +38,7 @@ mod ordering;
 mod outcome;
 mod patience;
 mod pipeline;
+pub(crate) mod relocation;
 mod reply_mode;
 mod retry;
 mod routing;
@@ -56,6 +57,7 @@ pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_RE
 pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
 pub(crate) use patience::ABANDONED;
 pub(crate) use pipeline::Pipeline;
+use relocation::Departure;
 pub(crate) use reply_mode::ReplyMode;
 use retry::Retry;
 pub(crate) use routing::Routing;
@@ -121,6 +123,7 @@ pub(crate) struct ClientState {
     /// Whether a reply has arrived that the client caches, although its keys are not tracked.
     pub(super) has_untracked_reply: bool,
     pub(super) reply_mode: ReplyMode,
+    pub(super) departure: Departure,
 }
 
 impl Client {
@@ -159,6 +162,7 @@ impl Client {
             has_untracked_reply: false,
             activity: Activity::new(thread.now()),
             reply_mode: ReplyMode::On,
+            departure: Departure::New(0),
         };
         let waker = RefCell::new(Waker::noop().clone());
         Rc::new(Self { state: RefCell::new(state), waker, is_flush_queued: Cell::new(false) })
@@ -313,7 +317,7 @@ impl Client {
         let is_large = state.connection.output.len() >= WAKE_OUTPUT_BYTES;
         state.flush(&mut Context::from_waker(&waker));
         let is_ending = !state.connection.is_open() || state.thread.is_draining.get();
-        let is_finished = is_ending && state.pipeline.is_empty();
+        let is_finished = (is_ending || state.departure.is_planned()) && state.pipeline.is_empty();
         if state.connection.is_closed() || is_large || is_finished || state.memory.is_counted() {
             waker.wake_by_ref();
         }

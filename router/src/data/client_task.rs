@@ -3,8 +3,9 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use net::{Stream, close};
@@ -15,29 +16,86 @@ use resp::{Command, Value};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::data::client::relocation::MovingClient;
 use crate::data::client::{Client, ClientState, Disconnected, Sink, SubmittedPipeline};
+use crate::data::client_slot::ClientSlot;
 use crate::data::dispatch::DispatchContext;
 use crate::data::thread::Thread;
 use crate::data::worker::{MarkerReply, Worker};
+use crate::peers::Parcel;
+use crate::user_clients::UserPermit;
 
 /// Maximum number of reads before the task yields.
 const MAX_ROUNDS: usize = 8;
+/// How long a client stays after it could not move.
+const MOVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves a RESP connection until it closes. `input` has already been read from it.
-pub(crate) async fn serve(stream: Stream, input: BytesMut, worker: &Rc<Worker>) {
-    let is_plaintext = stream.is_plaintext_tcp();
+/// Why [`poll`] has returned.
+#[derive(PartialEq, Eq)]
+enum Stop {
+    Finished,
+    /// The client appears idle during shutdown, which another poll must confirm.
+    SeemsIdle,
+    /// The client is quiet, and belongs on another worker.
+    MayMove,
+}
+
+/// The content of a [`Parcel`].
+struct Arrival(MovingClient, Arc<ClientSlot>);
+
+/// Serves a registered RESP connection until it closes or moves. `input` has already been read from
+/// it, and `reserve` is its place in the admins' reserve.
+pub(crate) async fn serve(
+    stream: Stream,
+    input: BytesMut,
+    reserve: Option<UserPermit>,
+    worker: &Rc<Worker>,
+) {
+    let slot = ClientSlot::new(&stream, reserve, &worker.thread);
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     client.state.borrow_mut().connection.start_with(input);
+    let id = register(&client, worker);
+    serve_connection(id, client, slot, Rc::clone(worker)).await;
+}
+
+/// Takes over a client from another worker. The next request in the inbox already finds it.
+pub(crate) fn adopt(parcel: Parcel, worker: &Rc<Worker>) {
+    let Ok(arrival) = parcel.downcast::<Arrival>() else { return };
+    let Arrival(moving, slot) = *arrival;
+    let client = moving.unpack(&worker.thread);
+    let id = register(&client, worker);
+    worker.thread.counters.clients_moved.add(1);
+    spawn_local(serve_connection(id, client, slot, Rc::clone(worker)));
+}
+
+async fn serve_connection(id: u64, client: Rc<Client>, slot: Arc<ClientSlot>, worker: Rc<Worker>) {
     // A separate task waits for the mode to change, so that commands pay nothing for it.
-    let ending = is_plaintext.then(|| spawn_local(end_plaintext(Rc::clone(&client))));
-    let plaintext_clients = &worker.thread.router.metrics.plaintext_clients;
-    plaintext_clients.fetch_add(is_plaintext.into(), Relaxed);
-    run(&client, worker).await;
-    plaintext_clients.fetch_sub(is_plaintext.into(), Relaxed);
-    if let Some(task) = ending {
-        task.abort();
+    let ending = slot.is_plaintext.then(|| spawn_local(end_plaintext(Rc::clone(&client))));
+    let _ending = ending.map(AbortOnDropHandle::new);
+    while drive(&client, &worker).await == Stop::MayMove {
+        if try_move(id, &client, &slot, &worker) {
+            return worker.unregister_client(id);
+        }
+        client.state.borrow_mut().postpone_move(MOVE_RETRY_DELAY);
     }
+    worker.thread.router.peers.forget_client(id);
+    finish(id, &client, &worker).await;
+}
+
+/// Sends a quiet client to the worker on which it belongs. Returns false if it has to stay.
+fn try_move(id: u64, client: &Client, slot: &Arc<ClientSlot>, worker: &Worker) -> bool {
+    let thread = &worker.thread;
+    let peers = &thread.router.peers;
+    let Some(to) = thread.destination(id) else { return false };
+    // A monitor may see the commands around a move out of order, which only overload justifies.
+    let is_deferred = worker.monitors.is_active() && to != peers.home_of(id);
+    let pack =
+        || -> Parcel { Box::new(Arrival(client.state.borrow_mut().pack(), Arc::clone(slot))) };
+    !is_deferred
+        && !thread.router.active_workers.is_stalled(to)
+        && peers.move_client(id, thread.number, to, pack)
 }
 
 /// Ends a plaintext client once TLS is required. The commands that were received in full still get
@@ -124,15 +182,35 @@ async fn run_once(
     (reply.await.ok(), exceeding_bytes)
 }
 
+/// Serves a client without a socket, which never moves.
 async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
+    let id = register(client, worker);
+    drive(client, worker).await;
+    finish(id, client, worker).await;
+}
+
+/// Returns the client's ID.
+fn register(client: &Rc<Client>, worker: &Worker) -> u64 {
     let id = client.state.borrow().session.id();
     worker.register_client(id, client);
+    id
+}
+
+/// Serves a client until it is finished or may move.
+async fn drive(client: &Rc<Client>, worker: &Rc<Worker>) -> Stop {
     let (mut timer, mut has_yielded) = (None, false);
-    while !poll_fn(|cx| poll(client, worker, &mut timer, &mut has_yielded, cx)).await {
+    loop {
+        let stop = poll_fn(|cx| poll(client, worker, &mut timer, &mut has_yielded, cx)).await;
+        if stop != Stop::SeemsIdle {
+            return stop;
+        }
         // Let the runtime poll the socket again, in case more input has arrived.
         tokio::task::yield_now().await;
         has_yielded = true;
     }
+}
+
+async fn finish(id: u64, client: &Rc<Client>, worker: &Rc<Worker>) {
     let stream = client.state.borrow_mut().connection.take_stream();
     client.state.borrow_mut().close();
     worker.transactions.cancel(id);
@@ -143,15 +221,13 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     worker.unregister_client(id);
 }
 
-/// Returns `Ready(true)` when the client is finished. Returns `Ready(false)` if it appears idle
-/// during shutdown; the caller then yields and polls again to confirm that.
 fn poll(
     client: &Rc<Client>,
     worker: &Rc<Worker>,
     timer: &mut Option<Pin<Box<Sleep>>>,
     has_yielded: &mut bool,
     cx: &mut Context<'_>,
-) -> Poll<bool> {
+) -> Poll<Stop> {
     client.waker.borrow_mut().clone_from(cx.waker());
     let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
@@ -159,7 +235,7 @@ fn poll(
         let state = &mut *client.state.borrow_mut();
         state.pump(&DispatchContext { client, worker, now });
         if std::mem::take(&mut has_read) {
-            state.activity.record_input(now);
+            state.record_input(now);
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
         let was_full = state.is_full();
@@ -168,24 +244,23 @@ fn poll(
             state.flush(cx);
         }
         if state.connection.is_closed() {
-            return Poll::Ready(true);
+            return Poll::Ready(Stop::Finished);
         }
         if (was_full && !state.is_full()) || (was_at_limit && !state.buffers().is_at_limit()) {
             // Buffered commands may have been waiting for this room.
             continue;
         }
-        if state.thread.is_draining.get()
-            && state.activity.has_just_run(Id::Exec)
-            && state.is_idle()
-        {
+        if state.thread.is_draining.get() && is_idle_after_exec(state) {
             // Another read could find the client's next WATCH, and so on until the deadline.
             state.connection.stop_reading();
         }
         if state.is_finished() {
-            return Poll::Ready(true);
+            return Poll::Ready(Stop::Finished);
         }
         let is_paused = state.is_paused();
-        if state.may_read() && (!is_paused || state.accounting().admit_read_ahead()) {
+        let pause_end = state.pause_for_move(now);
+        let may_read = pause_end.is_none() && state.may_read();
+        if may_read && (!is_paused || state.accounting().admit_read_ahead()) {
             let Thread { allowance, counters, .. } = &*state.thread;
             let allowance = allowance.get();
             if state.connection.poll_read(is_paused, allowance, counters, now, cx).is_ready() {
@@ -196,28 +271,35 @@ fn poll(
                 if *has_yielded {
                     state.connection.stop_reading();
                 }
-                return Poll::Ready(*has_yielded);
+                return Poll::Ready(if *has_yielded { Stop::Finished } else { Stop::SeemsIdle });
             }
         } else {
             state.connection.patience.stop_listening();
         }
         match state.accounting().check_memory(now, cx) {
-            Err(Disconnected) => return Poll::Ready(true),
-            Ok(until) if !poll_timer(state, until, timer, cx) => return Poll::Pending,
+            Err(Disconnected) => return Poll::Ready(Stop::Finished),
+            Ok(_) if state.departure.is_planned() && state.is_quiet() => {
+                return Poll::Ready(Stop::MayMove);
+            }
+            Ok(until) if !poll_timer(state, [until, pause_end], timer, cx) => return Poll::Pending,
             Ok(_) => {}
         }
     }
     if client.state.borrow_mut().accounting().check_memory(worker.thread.now(), cx).is_err() {
-        return Poll::Ready(true);
+        return Poll::Ready(Stop::Finished);
     }
     cx.waker().wake_by_ref();
     Poll::Pending
 }
 
-/// Returns true if a stalled client should retry now, or the deadline `until` has passed.
+fn is_idle_after_exec(state: &ClientState) -> bool {
+    state.activity.has_just_run(Id::Exec) && state.is_idle()
+}
+
+/// Returns true if a stalled client should retry now, or one of the `deadlines` has passed.
 fn poll_timer(
     state: &ClientState,
-    until: Option<Instant>,
+    deadlines: [Option<Instant>; 2],
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
 ) -> bool {
@@ -229,7 +311,7 @@ fn poll_timer(
         return true;
     }
     let retry_at = state.retry.retry_at().filter(|_| may_retry);
-    let Some(at) = retry_at.into_iter().chain(until).min() else {
+    let Some(at) = retry_at.into_iter().chain(deadlines.into_iter().flatten()).min() else {
         *timer = None;
         return false;
     };

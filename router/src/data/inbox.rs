@@ -1,25 +1,41 @@
 //! Shell. Executes the requests that a worker gets from the workers of this and other routers.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use resp::Protocol;
 use resp::commands::Role;
 use router_protocol::workload::Cancellation;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::commands::tracking::invalidation;
 use crate::data::cancellation::cancel_clients;
 use crate::data::client::Client;
+use crate::data::client_task::adopt;
 use crate::data::worker::Worker;
 use crate::peers::Inbox;
 use crate::peers::filter::ClientFilter;
 use crate::peers::message::{ClientMessage, Request, Response};
+use crate::routing::table::Table;
 
 /// Runs until the task is aborted.
-pub(super) async fn serve(mut inbox: Inbox, worker: Rc<Worker>) {
+pub(super) async fn serve(
+    mut inbox: Inbox,
+    tables: watch::Receiver<Arc<Table>>,
+    worker: Rc<Worker>,
+) {
     while let Some(envelope) = inbox.recv().await {
+        if let Some(parcel) = envelope.parcel {
+            // The client must not find an older table here than on the worker that it has left.
+            let table = Arc::clone(&tables.borrow());
+            if !std::ptr::eq(&*worker.table(), Arc::as_ptr(&table)) {
+                worker.install(table);
+            }
+            adopt(parcel, &worker);
+        }
         // The sender may have stopped waiting.
         let _ = envelope.respond_to.send(execute(&envelope.request, &worker));
     }

@@ -50,6 +50,11 @@ impl Monitors {
         Rc::new(Self { thread, is_active: Cell::new(false), leases: RefCell::default() })
     }
 
+    /// Whether any monitor watches this worker.
+    pub(crate) const fn is_active(&self) -> bool {
+        self.is_active.get()
+    }
+
     /// Shows a command that the client has just sent to the monitors, if there are any.
     #[inline]
     pub(crate) fn observe(&self, session: &Session, command: &Command) {

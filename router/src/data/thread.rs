@@ -37,7 +37,8 @@ const DRAIN_RETRY_DIVISOR: u32 = 8;
 
 /// The state of a data thread, excluding its clients and shard connections.
 pub(crate) struct Thread {
-    number: usize,
+    /// The index among the data threads.
+    pub(crate) number: usize,
     pub(crate) id: WorkerId,
     pub(crate) config: Arc<Config>,
     pub(crate) accounts: Accounts,
@@ -177,6 +178,13 @@ impl Thread {
     /// The ID for a RESP connection, which is unique across the routers of the cluster.
     pub(crate) fn next_connection_id(&self) -> u64 {
         self.router.peers.next_connection_id(self.number)
+    }
+
+    /// The worker on which a RESP connection belongs, unless that is this one.
+    #[inline]
+    pub(crate) fn destination(&self, client: u64) -> Option<usize> {
+        let worker = self.router.peers.worker_for(client, self.router.active_workers.count());
+        (worker != self.number).then_some(worker)
     }
 
     /// The ID for a client without a connection, which is unique only within the router.

@@ -30,6 +30,7 @@ mod long_requests;
 mod loss;
 mod marked_reads;
 mod memory;
+mod moves;
 mod pipeline;
 mod pressure;
 mod publishing;

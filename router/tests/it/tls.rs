@@ -9,11 +9,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use kvnode::Durability;
 use net::Tls;
-use router::Config;
+use router::{Config, ThreadUse};
 use rustls::{ClientConnection, StreamOwned};
 use testkit::{Client, until};
 use tls::{Authority, Files, Mode, Scope, Settings, Validity};
 
+use crate::moves::{N_CLIENTS, until_moved};
 use crate::proxy::Cut;
 use crate::world::World;
 
@@ -167,6 +168,27 @@ fn plaintext_clients_get_their_outstanding_replies_when_tls_becomes_required() {
     let mut plaintext = world.client();
     assert_eq!([plaintext.call("GET a"), secure.call("GET a")], ["1"; 2]);
     world.until_metrics("plaintext_clients 0");
+}
+
+#[test]
+fn clients_move_with_their_tls_sessions_and_plaintext_still_ends() {
+    let (world, certificate, tls) = start(Mode::Accept, |config| {
+        config.threads = 4;
+        config.thread_use = ThreadUse::Cycle;
+    });
+    let mut clients =
+        Vec::from_iter((0..N_CLIENTS).map(|_| (certificate.client(&world), world.client())));
+    until_moved(&world, 4 * N_CLIENTS, || {
+        for (secure, plaintext) in &mut clients {
+            assert_eq!([secure.call("GET a"), plaintext.call("GET a")], ["nil"; 2]);
+        }
+    });
+    world.until_metrics(&format!("plaintext_clients {N_CLIENTS}"));
+    tls.replace(certificate.settings(Mode::Require));
+    for (secure, plaintext) in &mut clients {
+        plaintext.expect([TLS_REQUIRED]);
+        assert_eq!(secure.call("PING"), "PONG");
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
 use ring::{ClusterVersion, Feature, Point, RingRange};
-use router::{Config, Router, Source};
+use router::{Config, Router, Source, ThreadUse};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
 use tokio::runtime::Handle;
@@ -55,6 +55,7 @@ pub(crate) fn key_in(range: RingRange) -> String {
 fn config(source: Source) -> Config {
     Config {
         threads: 2,
+        thread_use: ThreadUse::All,
         shard_timeout: TIMEOUT,
         retry_timeout: TIMEOUT,
         unread_timeout: TIMEOUT,

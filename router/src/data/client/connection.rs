@@ -102,6 +102,17 @@ impl Connection {
         self.input = input;
     }
 
+    /// Continues on the current thread, after a move from another one.
+    pub(super) fn reregister(&mut self) {
+        // Its start was measured on the other thread's clock.
+        self.patience.stop_listening();
+        if let Sink::Stream(stream) = &mut self.sink
+            && let Err(error) = stream.reregister()
+        {
+            tracing::debug!(%error, "the previous thread keeps polling a client that has moved");
+        }
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.lifecycle == Lifecycle::Open
     }

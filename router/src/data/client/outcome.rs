@@ -1,5 +1,7 @@
 //! Shell. Applies the outcome of a request to its command in the client's pipeline.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use invariant::invariant;
 use resp::{PIECE_BYTES, Rope};
@@ -16,6 +18,9 @@ use crate::routing::wait_reason::WaitReason;
 /// Once the first command has taken this long, the replies that wait for it are copied, so that
 /// they do not keep whole read buffers alive.
 const DETACH_AFTER_MICROS: u64 = 10_000;
+/// How long a client stays with its worker after a lost reply. The request may still be on its way
+/// to the shard, where another worker's connection could overtake it.
+const STAY_AFTER_LOSS: Duration = Duration::from_secs(60);
 
 impl ClientState {
     #[inline]
@@ -84,6 +89,7 @@ impl ClientState {
     /// expect a failover to close their connection. That must not hide another command's outcome.
     #[cold]
     fn apply_loss(&mut self, position: usize, part: u32, error: Bytes) {
+        self.postpone_move(STAY_AFTER_LOSS);
         if self.pipeline.blocking_command(position).is_none() {
             self.apply_reply(position, part, error.into());
         } else if self.pipeline.len() > 1 || self.connection.has_input() {

@@ -32,6 +32,11 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
+    /// An empty queue whose first command will have this sequence number.
+    pub(super) fn starting_at(first_sequence: u64) -> Self {
+        Self { first_sequence, ..Self::default() }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }

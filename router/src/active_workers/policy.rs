@@ -1,0 +1,186 @@
+//! Pure. Derives the number of active workers from their load.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::ThreadUse;
+
+/// A worker is overloaded from this load on, where 1 is a whole CPU.
+const HIGH_LOAD: f64 = 0.7;
+/// Workers are given up if the others would stay below this load. Their real load will be lower,
+/// because their batches grow.
+const TARGET_LOAD: f64 = 0.5;
+/// The share of its time that a worker may wait for a CPU before that counts as load. Such waits
+/// are common on a crowded node, where more threads would only cost more.
+const TOLERATED_WAIT: f64 = 0.2;
+/// How long an active worker is overloaded before the number doubles. This takes two reports.
+const GROWTH_DELAY: Duration = Duration::from_millis(150);
+/// How long fewer workers must have been enough before the number falls.
+const SHRINK_DELAY: Duration = Duration::from_secs(2);
+/// A worker is stalled if it has not reported for this long.
+const MAX_SILENCE: Duration = Duration::from_millis(250);
+/// How long each number lasts with [`ThreadUse::Cycle`].
+const CYCLE_STEP: Duration = Duration::from_millis(200);
+
+/// How a worker has spent an interval. Busy polling counts only for `elapsed`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sample {
+    pub(crate) elapsed: Duration,
+    /// The time in which it had work, whether it was running, throttled or preempted.
+    pub(crate) busy: Duration,
+    pub(crate) cpu: Duration,
+}
+
+impl Sample {
+    fn load(self) -> f64 {
+        let share = |time: Duration| time.div_duration_f64(self.elapsed).min(1.0);
+        share(self.cpu).max(share(self.busy) - TOLERATED_WAIT)
+    }
+}
+
+/// The latest report of a worker.
+#[derive(Clone, Copy)]
+struct Report {
+    at: Instant,
+    load: f64,
+    overloaded_for: Duration,
+}
+
+/// Decides how many workers are active.
+pub(crate) struct Policy {
+    thread_use: ThreadUse,
+    reports: Vec<Report>,
+    n_active: usize,
+    /// When the number has last changed, or was last needed in full.
+    since: Instant,
+    /// The most workers that were needed since then.
+    n_needed: usize,
+}
+
+impl Policy {
+    pub(super) fn new(thread_use: ThreadUse, n_workers: usize, now: Instant) -> Self {
+        let report = Report { at: now, load: 0.0, overloaded_for: Duration::ZERO };
+        let n_active = if thread_use == ThreadUse::All { n_workers } else { 1 };
+        Self { thread_use, reports: vec![report; n_workers], n_active, since: now, n_needed: 1 }
+    }
+
+    pub(super) const fn n_active(&self) -> usize {
+        self.n_active
+    }
+
+    pub(super) fn is_stalled(&self, worker: usize, now: Instant) -> bool {
+        self.reports.get(worker).is_none_or(|report| report.at + MAX_SILENCE < now)
+    }
+
+    pub(super) fn report(&mut self, worker: usize, sample: Sample, now: Instant) {
+        let report = self.reports.get_mut(worker);
+        let Some(report) = report.filter(|_| !sample.elapsed.is_zero()) else { return };
+        let load = sample.load();
+        let is_overloaded = load >= HIGH_LOAD && worker < self.n_active;
+        let overloaded_for =
+            if is_overloaded { report.overloaded_for + sample.elapsed } else { Duration::ZERO };
+        *report = Report { at: now, load, overloaded_for };
+        match self.thread_use {
+            ThreadUse::Adaptive if overloaded_for >= GROWTH_DELAY => {
+                // The clients need time to move, before the next step can be judged.
+                self.reports.iter_mut().for_each(|it| it.overloaded_for = Duration::ZERO);
+                self.set((2 * self.n_active).min(self.reports.len()), now);
+            }
+            ThreadUse::Adaptive => self.shrink(now),
+            ThreadUse::Cycle if self.since + CYCLE_STEP <= now => {
+                self.set(self.n_active % self.reports.len() + 1, now);
+            }
+            ThreadUse::Cycle | ThreadUse::All => {}
+        }
+    }
+
+    fn shrink(&mut self, now: Instant) {
+        let loads = self.reports.iter().take(self.n_active).map(|report| report.load);
+        let n_needed = (loads.clone().sum::<f64>() / TARGET_LOAD).ceil() as usize;
+        self.n_needed = self.n_needed.max(n_needed);
+        if self.n_needed >= self.n_active || loads.fold(0.0, f64::max) >= HIGH_LOAD {
+            self.set(self.n_active, now);
+        } else if self.since + SHRINK_DELAY <= now {
+            self.set(self.n_needed, now);
+        }
+    }
+
+    const fn set(&mut self, n_active: usize, now: Instant) {
+        self.n_active = n_active;
+        self.since = now;
+        self.n_needed = 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    struct Router(Policy, Instant);
+
+    impl Router {
+        fn new(thread_use: ThreadUse) -> Self {
+            let now = Instant::now();
+            Self(Policy::new(thread_use, 8, now), now)
+        }
+
+        /// Lets the first `n_loaded` workers report these percentages, and the others no load.
+        /// Returns the number of active workers after `n_ticks`.
+        fn run(&mut self, n_ticks: usize, n_loaded: usize, busy: u32, cpu: u32) -> usize {
+            for _ in 0..n_ticks {
+                self.1 += TICK;
+                for worker in (0..8).rev() {
+                    let time = |percent: u32| TICK * percent * u32::from(worker < n_loaded) / 100;
+                    let sample = Sample { elapsed: TICK, busy: time(busy), cpu: time(cpu) };
+                    self.0.report(worker, sample, self.1);
+                }
+            }
+            self.0.n_active()
+        }
+    }
+
+    #[test]
+    fn the_number_rises_quickly_and_falls_slowly() {
+        let mut router = Router::new(ThreadUse::Adaptive);
+        assert_eq!(router.run(50, 8, 60, 60), 1);
+        assert_eq!(router.run(1, 8, 80, 80), 1, "one report is no trend");
+        assert_eq!([1, 2, 2, 2].map(|n_ticks| router.run(n_ticks, 8, 80, 80)), [2, 4, 8, 8]);
+        assert_eq!(router.run(15, 8, 10, 10), 8);
+        assert_eq!(router.run(60, 8, 10, 10), 1);
+    }
+
+    #[test]
+    fn the_number_stays_between_the_thresholds_and_while_one_worker_is_overloaded() {
+        let mut router = Router::new(ThreadUse::Adaptive);
+        assert_eq!(router.run(2, 1, 80, 80), 2);
+        assert_eq!(router.run(100, 2, 30, 30), 2);
+        assert_eq!(router.run(6, 1, 100, 100), 8);
+        assert!((0..100).all(|_| router.run(1, 1, 100, 100) == 8));
+    }
+
+    #[test]
+    fn waiting_for_a_cpu_counts_only_if_the_worker_hardly_sleeps() {
+        let mut router = Router::new(ThreadUse::Adaptive);
+        assert_eq!(router.run(50, 1, 80, 30), 1);
+        assert_eq!(router.run(2, 1, 95, 30), 2);
+    }
+
+    #[test]
+    fn a_stalled_worker_gets_no_clients_and_then_sheds_some() {
+        let Router(mut policy, start) = Router::new(ThreadUse::Adaptive);
+        let stall = 3 * TICK;
+        assert!(!policy.is_stalled(0, start + TICK) && policy.is_stalled(0, start + stall));
+        policy.report(0, Sample { elapsed: stall, busy: stall, cpu: stall }, start + stall);
+        assert_eq!(policy.n_active(), 2);
+    }
+
+    #[test]
+    fn the_other_modes_ignore_the_load() {
+        assert_eq!(Router::new(ThreadUse::All).run(50, 0, 0, 0), 8);
+        let mut router = Router::new(ThreadUse::Cycle);
+        assert_eq!([(); 8].map(|()| router.run(2, 0, 0, 0)), [2, 3, 4, 5, 6, 7, 8, 1]);
+    }
+}

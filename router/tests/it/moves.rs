@@ -1,0 +1,124 @@
+//! Clients that move between the workers of a router.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use router::ThreadUse;
+use testkit::{Client, TIMEOUT, until};
+
+use crate::world::World;
+
+/// With this many clients, some are almost certainly accepted by a worker other than the first.
+pub(crate) const N_CLIENTS: usize = 16;
+
+fn start(thread_use: ThreadUse) -> World {
+    World::start_with(2, |config| {
+        config.threads = 4;
+        config.thread_use = thread_use;
+        config.drain_timeout = Duration::from_secs(3_600);
+    })
+}
+
+fn connect(world: &World) -> Vec<Client> {
+    (0..N_CLIENTS).map(|_| world.client()).collect()
+}
+
+/// Repeats `step` until there have been this many more moves.
+pub(crate) fn until_moved(world: &World, n_moves: usize, mut step: impl FnMut()) {
+    let count = || {
+        let metrics = world.get("/metrics").body;
+        let prefix = "ringkv_router_clients_moved_total ";
+        let count = metrics.lines().find_map(|line| line.strip_prefix(prefix));
+        count.expect("the metric").parse::<usize>().expect("a number")
+    };
+    let goal = count() + n_moves;
+    until("clients have moved", || {
+        step();
+        count() >= goal
+    });
+}
+
+fn ping(clients: &mut [Client]) {
+    clients.iter_mut().for_each(|client| assert_eq!(client.call("PING"), "PONG"));
+}
+
+#[test]
+fn a_light_load_gathers_on_one_worker_where_clients_are_still_found() {
+    let world = start(ThreadUse::Adaptive);
+    let mut clients = connect(&world);
+    let ids = Vec::from_iter(clients.iter_mut().map(|client| client.call("CLIENT ID")));
+    until_moved(&world, 1, || ping(&mut clients));
+    world.until_metrics("active_workers 1");
+    let mut admin = world.client();
+    for (client, id) in clients.iter_mut().zip(ids) {
+        client.send_all(["CLIENT ID"]);
+        client.expect([&id]);
+        assert_eq!(admin.call(&format!("CLIENT KILL ID {id}")), "1");
+        client.expect_closed();
+    }
+    world.until_metrics("clients 1");
+}
+
+#[test]
+fn a_session_survives_moves_and_is_always_listed_once() {
+    let world = start(ThreadUse::Cycle);
+    let mut clients = connect(&world);
+    for (n, client) in clients.iter_mut().enumerate() {
+        client.send_all(["SELECT 3".to_owned(), format!("CLIENT SETNAME c{n}")]);
+        client.expect(["OK", "OK"]);
+    }
+    until_moved(&world, 2 * N_CLIENTS, || {
+        clients.iter_mut().for_each(|client| client.send_all(["CLIENT GETNAME", "CLIENT LIST"]));
+        for (n, client) in clients.iter_mut().enumerate() {
+            assert_eq!(client.reply(), format!("c{n}"));
+            assert_eq!(client.reply().matches(" db=3 ").count(), N_CLIENTS);
+        }
+    });
+    world.until_metrics(&format!("clients {N_CLIENTS}"));
+    world.router.stop().expect("the router stopped cleanly");
+    clients.iter_mut().for_each(Client::expect_closed);
+}
+
+#[test]
+fn clients_that_always_have_requests_in_flight_move_and_keep_their_order() {
+    const DEPTH: usize = 8;
+    let world = start(ThreadUse::Cycle);
+    let is_over = AtomicBool::new(false);
+    let deadline = Instant::now() + TIMEOUT;
+    let count = |key: usize, mut client: Client| {
+        let command = format!("INCR k{key}");
+        client.send_all([&command; DEPTH]);
+        for value in (1_u64..).take_while(|_| !is_over.load(Relaxed) && Instant::now() < deadline) {
+            assert_eq!(client.reply(), value.to_string());
+            client.send_all([&command]);
+        }
+    };
+    thread::scope(|scope| {
+        for (key, client) in connect(&world).into_iter().enumerate() {
+            scope.spawn(move || count(key, client));
+        }
+        until_moved(&world, 2 * N_CLIENTS, || {});
+        is_over.store(true, Relaxed);
+    });
+}
+
+#[test]
+fn subscribers_miss_nothing_while_others_move() {
+    let world = start(ThreadUse::Cycle);
+    world.bypass_proxies();
+    let mut publishers = connect(&world);
+    let mut subscribers = connect(&world);
+    for subscriber in &mut subscribers {
+        assert_eq!(subscriber.call("SUBSCRIBE news"), "[subscribe news 1]");
+    }
+    until_moved(&world, 2 * N_CLIENTS, || {
+        for publisher in &mut publishers {
+            publisher.call("PUBLISH news hello");
+            for subscriber in &mut subscribers {
+                subscriber.expect(["[message news hello]"]);
+                assert_eq!(subscriber.call("PING x"), "[pong x]");
+            }
+        }
+    });
+}
