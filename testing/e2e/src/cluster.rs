@@ -146,8 +146,9 @@ impl LocalCluster {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         invariants::enable(&mut command)
-            // Earlier releases ignore the variable, but would reject the option.
+            // Earlier releases ignore the variables, but would reject the options.
             .env("RINGKV_ROUTER_THREADS", self.options.router_threads.to_string())
+            .env("RINGKV_THREAD_USE", self.options.thread_use)
             .args(["local", "--nodes", &self.options.shards.to_string(), "--data"])
             .arg(&self.data)
             .args(["--resp-port", &port(&self.resp), "--http-port", &port(&self.http)])

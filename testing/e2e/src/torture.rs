@@ -138,6 +138,7 @@ impl Campaign {
             options.extra_args.push(format!("--copies={}", self.options.copies));
         }
         options.extra_args.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
+        options.thread_use = "cycle";
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
         let gets_full = nemeses.contains(&Nemesis::FullDisk);

@@ -16,6 +16,8 @@ pub struct Options {
     pub apart: bool,
     /// The number of worker threads in each router. Releases up to 0.3.0 ignore it.
     pub router_threads: u16,
+    /// The `--thread-use` of routers that run as processes. The default keeps clients spread.
+    pub thread_use: &'static str,
     /// The deployment to imitate. Set it with [`Self::in_profile`].
     pub profile: Option<Profile>,
     /// Additional command-line arguments.
@@ -29,6 +31,7 @@ impl Default for Options {
             durability: "everysec",
             apart: false,
             router_threads: ROUTER_THREADS,
+            thread_use: "all",
             profile: None,
             extra_args: Vec::new(),
         }
