@@ -177,6 +177,7 @@ impl Executor {
                 has_written: false,
                 waiters: Waiters::default(),
                 written_points: None,
+                earliest_expiry_ms: u64::MAX,
                 cluster_version: ClusterVersion::default(),
                 random: SplitMix64::new(OsRng.next_u64()),
             },

@@ -82,6 +82,8 @@ pub(super) struct ShardData {
     pub(super) has_written: bool,
     /// The written keys whose soft locks have yet to be revoked. `None` if no key has such a lock.
     pub(super) written_points: Option<Vec<Point>>,
+    /// When the first of the keys expires that were looked up since this was set to `u64::MAX`.
+    pub(super) earliest_expiry_ms: u64,
     /// Follows the range table.
     pub(super) cluster_version: ClusterVersion,
     /// The generator behind commands such as SPOP.

@@ -25,8 +25,8 @@ pub use exec::{exec_abort_reply, run_queued};
 pub use libraries::LibrarySource;
 pub use limits::{DISK_FULL, Limits, too_many_writes};
 pub use rehearsal::{
-    Budget, Exchange, Fetch, Finished, Hints, Needs, Progress, Rehearsal, Responses, Scan, Scanned,
-    Verdict,
+    Budget, Exchange, Fetch, Finished, Hints, MAX_SKEW_MICROS, Needs, Progress, Rehearsal,
+    Responses, Scan, Scanned, Verdict,
 };
 pub use request::{Body, FullDatabase, Request};
 pub use script::Scripts;

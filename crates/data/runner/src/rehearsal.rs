@@ -45,6 +45,7 @@ use round::MAX_PART_KEYS;
 use staging::{Mark, Staging};
 use view::View;
 
+pub use clock::MAX_SKEW_MICROS;
 pub use hints::Hints;
 pub use round::{Exchange, Fetch, Needs, Responses, Scan, Scanned};
 

@@ -5,6 +5,7 @@ use resp::Command;
 use resp::commands::CommandSpec;
 use resp::redis::{EventClasses, Reply};
 use router_protocol::marked::{self, Mark};
+use runner::MAX_SKEW_MICROS;
 use store::RecordKey;
 
 use super::transact::Invocation;
@@ -14,7 +15,7 @@ const NOT_ALLOWED: &str = "ERR only MGET and EXISTS can be sent with a mark";
 
 impl Executor {
     /// Runs a read with all its usual checks, and withholds the result if one of its keys may have
-    /// changed since `mark`.
+    /// changed since `mark`, or has expired by another shard's clock.
     #[inline(never)]
     pub(super) fn run_marked(
         &mut self,
@@ -34,6 +35,7 @@ impl Executor {
         if is_repeat {
             self.data.broker.notified_classes = classes.without(EventClasses::KEY_MISS);
         }
+        self.data.earliest_expiry_ms = u64::MAX;
         let mut keys = Vec::with_capacity(command.len());
         let outcome = self.run_with_key_buffer(&mut keys, session, invocation, command, spec);
         if is_repeat {
@@ -43,9 +45,12 @@ impl Executor {
         }
         match outcome? {
             CommandOutcome::Reply(result, batch) if !matches!(result, Reply::Error(_)) => {
+                // Keys with one expiry time must vanish together, whichever shard's clock is ahead.
+                let latest_ms = self.data.clock.expiry_now() + MAX_SKEW_MICROS / 1_000;
                 // This comes after the read, whose removal of an expired key is a change too.
                 let marks = self.data.writer.marks();
-                let is_current = marks.are_unchanged(mark, keys.iter().map(RecordKey::point));
+                let is_current = self.data.earliest_expiry_ms > latest_ms
+                    && marks.are_unchanged(mark, keys.iter().map(RecordKey::point));
                 let reply = marked::reply(marks.issue(), is_current.then_some(result));
                 Ok(CommandOutcome::Reply(reply, batch))
             }

@@ -5,8 +5,8 @@ use commands::{CommandError, Entry, ExpiredFields, Keyspace as _, notify};
 use resp::redis::EventClasses;
 use ring::RingRange;
 use store::{
-    BatchNo, Kind, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope, Store,
-    StoreError, Writer, Written, key_range, next_overlaid,
+    BatchNo, FieldExpiry, Kind, ReadMode, Record, RecordHeader, RecordKey, ScannedHeader, Scope,
+    Store, StoreError, Writer, Written, key_range, next_overlaid,
 };
 
 use super::{OnCold, Transaction};
@@ -88,7 +88,9 @@ impl Transaction<'_> {
     /// clock may step back, and the clock of the range's next owner may be behind.
     #[inline]
     fn remove_if_expired(&mut self, key: &RecordKey, expiry_ms: Option<u64>) -> bool {
-        let has_expired = expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms);
+        let Some(expiry_ms) = expiry_ms else { return false };
+        self.note_expiry(expiry_ms);
+        let has_expired = expiry_ms <= self.now_ms;
         if has_expired {
             self.data.stats.lookups.expired += 1;
             let origin = std::mem::take(&mut self.origin);
@@ -97,6 +99,11 @@ impl Transaction<'_> {
             notify(self, (EventClasses::EXPIRED, "expired"), key);
         }
         has_expired
+    }
+
+    #[inline]
+    fn note_expiry(&mut self, expiry_ms: u64) {
+        self.data.earliest_expiry_ms = self.data.earliest_expiry_ms.min(expiry_ms);
     }
 
     /// Removes up to `max_fields` expired fields of a hash, or its key if all have expired. Every
@@ -108,6 +115,9 @@ impl Transaction<'_> {
         entry: &Entry,
         max_fields: usize,
     ) -> Result<ExpiredFields, StoreError> {
+        if let Some(fields) = FieldExpiry::of(key, entry.kind, &entry.value) {
+            self.note_expiry(fields.last_ms);
+        }
         let origin = std::mem::take(&mut self.origin);
         let result = commands::expire_fields(self, key, entry, max_fields);
         self.origin = origin;

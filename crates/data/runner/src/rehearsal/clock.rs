@@ -12,7 +12,7 @@ use planted::Bug;
 use transactions::Ticket;
 
 /// If two shards' clocks differ by more than this, each key is judged by the clock of its shard.
-pub(super) const MAX_SKEW_MICROS: u64 = 100_000;
+pub const MAX_SKEW_MICROS: u64 = 100_000;
 /// How far the base of new TTLs and stream IDs may lag behind the last lock. Without this
 /// tolerance, every run that has guessed right would have to be repeated.
 pub(super) const MAX_AGE_MICROS: u64 = 50_000;

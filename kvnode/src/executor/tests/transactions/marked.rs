@@ -64,9 +64,9 @@ fn every_change_to_a_key_outdates_earlier_marks() {
             drop(shard.call_as_router(&format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL))))
         },
         // The read itself finds that the key has expired.
-        |shard| shard.time.advance(10),
+        |shard| shard.time.advance(1_000),
         |shard| {
-            shard.time.advance(10);
+            shard.time.advance(1_000);
             shard.call("GET a");
         },
         |shard| shard.store_decision(1, "a"),
@@ -87,13 +87,30 @@ fn every_change_to_a_key_outdates_earlier_marks() {
     ];
     for (number, cause) in causes.into_iter().enumerate() {
         let mut shard = shard();
-        shard.call("SET a 1 PX 10");
+        shard.call("SET a 1 PX 1000");
         let mark = shard.new_mark();
         cause(&mut shard);
         let (mark, result) = shard.read_marked("MGET a b", mark);
         assert_eq!(result, OUTDATED, "{number}");
         assert_eq!(shard.read_marked("MGET a b", mark).1, shard.call("MGET a b"), "{number}");
     }
+}
+
+#[test]
+fn a_key_that_has_expired_by_a_faster_clock_gets_no_result() {
+    let mut shard = shard();
+    shard.call("SET a 1 PX 1000");
+    shard.call("HSET h early 1 late 2");
+    shard.call("HPEXPIRE h 950 FIELDS 1 early");
+    shard.call("HPEXPIRE h 1000 FIELDS 1 late");
+    let mark = shard.new_mark();
+    shard.time.advance(899);
+    assert_eq!(shard.read_marked("EXISTS a h", mark).1, "2");
+    shard.time.advance(1);
+    for line in ["MGET a", "EXISTS a", "EXISTS h"] {
+        assert_eq!(shard.read_marked(line, mark).1, OUTDATED, "{line}");
+    }
+    assert_eq!(shard.read_marked("EXISTS b", mark).1, "0");
 }
 
 #[test]
