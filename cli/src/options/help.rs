@@ -32,7 +32,7 @@ fn heading_of(long: &str) -> Option<&'static str> {
         "replace-after" | "leases" | "no-leases" | "lease-ms" | "copy" | "host" | "group" => {
             "Replication"
         }
-        "separate-processes" | "router-threads" | "threads" | "drain-delay-ms"
+        "separate-processes" | "router-threads" | "threads" | "thread-use" | "drain-delay-ms"
         | "exit-with-stdin" => "Processes",
         "max-clients" | "max-user-clients" | "max-clients-bytes" | "max-value-bytes"
         | "max-database-bytes" | "max-script-ms" | "memory-bytes" | "shard-timeout-ms" => "Limits",
