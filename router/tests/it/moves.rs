@@ -82,16 +82,28 @@ fn a_session_survives_moves_and_is_always_listed_once() {
 
 #[test]
 fn clients_that_always_have_requests_in_flight_move_and_keep_their_order() {
+    keep_counting_until_moved("PING");
+}
+
+#[test]
+fn clients_that_always_wait_for_an_exclusive_request_move_too() {
+    keep_counting_until_moved("DBSIZE");
+}
+
+/// Each client alternates between INCR and `other`, and replaces every pair that is answered.
+fn keep_counting_until_moved(other: &str) {
     const DEPTH: usize = 8;
     let world = start(ThreadUse::Cycle);
     let is_over = AtomicBool::new(false);
     let deadline = Instant::now() + TIMEOUT;
     let count = |key: usize, mut client: Client| {
         let command = format!("INCR k{key}");
-        client.send_all([&command; DEPTH]);
+        let pair = [command.as_str(), other];
+        client.send_all(pair.repeat(DEPTH));
         for value in (1_u64..).take_while(|_| !is_over.load(Relaxed) && Instant::now() < deadline) {
             assert_eq!(client.reply(), value.to_string());
-            client.send_all([&command]);
+            assert!(!client.reply().starts_with('-'));
+            client.send_all(pair);
         }
     };
     thread::scope(|scope| {

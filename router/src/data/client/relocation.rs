@@ -66,7 +66,8 @@ impl ClientState {
             && !connection.has_partial_request()
             && !self.session.is_in_multi()
             && !self.session.is_watching()
-            && !self.retry.is_stalled()
+            // A transaction or another exclusive request stalls its client while it is in flight.
+            && (!self.retry.is_stalled() || self.in_flight.count() > 0)
             && !self.memory.is_waiting()
             && self.waiter.is_none()
             && !self.listens()
