@@ -8,13 +8,16 @@ use crate::ThreadUse;
 
 /// A worker is overloaded from this load on, where 1 is a whole CPU.
 const HIGH_LOAD: f64 = 0.7;
+/// From this load on, a worker cannot show how much more its clients need, so all become active.
+/// Waiting for a CPU never reaches it.
+const FULL_LOAD: f64 = 0.9;
 /// Workers are given up if the others would stay below this load. Their real load will be lower,
 /// because their batches grow.
 const TARGET_LOAD: f64 = 0.5;
 /// The share of its time that a worker may wait for a CPU before that counts as load. Such waits
 /// are common on a crowded node, where more threads would only cost more.
 const TOLERATED_WAIT: f64 = 0.2;
-/// How long an active worker is overloaded before the number doubles. This takes two reports.
+/// How long an active worker is overloaded before the number rises. This takes two reports.
 const GROWTH_DELAY: Duration = Duration::from_millis(150);
 /// How long fewer workers must have been enough before the number falls.
 const SHRINK_DELAY: Duration = Duration::from_secs(2);
@@ -85,7 +88,8 @@ impl Policy {
             ThreadUse::Adaptive if overloaded_for >= GROWTH_DELAY => {
                 // The clients need time to move, before the next step can be judged.
                 self.reports.iter_mut().for_each(|it| it.overloaded_for = Duration::ZERO);
-                self.set((2 * self.n_active).min(self.reports.len()), now);
+                let n_wanted = if load >= FULL_LOAD { usize::MAX } else { 2 * self.n_active };
+                self.set(n_wanted.min(self.reports.len()), now);
             }
             ThreadUse::Adaptive => self.shrink(now),
             ThreadUse::Cycle if self.since + CYCLE_STEP <= now => {
@@ -153,6 +157,13 @@ mod tests {
     }
 
     #[test]
+    fn a_burst_gets_all_workers_at_once_and_keeps_those_that_it_needs() {
+        let mut router = Router::new(ThreadUse::Adaptive);
+        assert_eq!(router.run(2, 1, 100, 95), 8);
+        assert_eq!(router.run(25, 4, 45, 45), 4);
+    }
+
+    #[test]
     fn the_number_stays_between_the_thresholds_and_while_one_worker_is_overloaded() {
         let mut router = Router::new(ThreadUse::Adaptive);
         assert_eq!(router.run(2, 1, 80, 80), 2);
@@ -174,7 +185,7 @@ mod tests {
         let stall = 3 * TICK;
         assert!(!policy.is_stalled(0, start + TICK) && policy.is_stalled(0, start + stall));
         policy.report(0, Sample { elapsed: stall, busy: stall, cpu: stall }, start + stall);
-        assert_eq!(policy.n_active(), 2);
+        assert_eq!(policy.n_active(), 8);
     }
 
     #[test]
