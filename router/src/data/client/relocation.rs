@@ -64,6 +64,8 @@ impl ClientState {
         connection.is_open()
             && (connection.is_flushed() || connection.awaits_exec)
             && !connection.has_partial_request()
+            // With the index of its arguments, even a shorter command can be counted until it ends.
+            && connection.input_bytes() <= self.thread.allowance.get()
             && !self.session.is_in_multi()
             && !self.session.is_watching()
             // A transaction or another exclusive request stalls its client while it is in flight.
