@@ -5,6 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use router::ThreadUse;
+use shard_api::UsersFile;
+use tempfile::TempDir;
 use testkit::{Client, TIMEOUT, until};
 
 use crate::world::World;
@@ -113,6 +115,66 @@ fn keep_counting_until_moved(other: &str) {
         until_moved(&world, 2 * N_CLIENTS, || {});
         is_over.store(true, Relaxed);
     });
+}
+
+#[test]
+fn moving_clients_keep_their_logins_and_follow_the_users_file() {
+    let dir = TempDir::new().expect("a directory");
+    let write_users = |role: &str, name: &str| {
+        let new = dir.path().join("new");
+        std::fs::write(&new, format!("{name} {role} pw\n")).expect("written");
+        std::fs::rename(new, dir.path().join("users")).expect("renamed");
+    };
+    write_users("write", "app");
+    let world = World::start_with(1, |config| {
+        config.threads = 4;
+        config.thread_use = ThreadUse::Cycle;
+        config.users = Some(UsersFile::open(dir.path().join("users")).expect("valid users"));
+        config.user_clients_max = N_CLIENTS.to_string().parse().expect("a limit");
+    });
+    let mut clients = connect(&world);
+    for client in &mut clients {
+        assert_eq!(client.call("AUTH app pw"), "OK");
+    }
+    until_moved(&world, 2 * N_CLIENTS, || ping(&mut clients));
+    assert!(world.client().call("AUTH app pw").contains("too many connections"));
+
+    write_users("read", "app");
+    until("no client may write", || {
+        let replies = Vec::from_iter(clients.iter_mut().map(|client| client.call("SET a 1")));
+        replies.iter().all(|reply| reply.starts_with("-NOPERM"))
+    });
+    until_moved(&world, N_CLIENTS, || {
+        for client in &mut clients {
+            assert!(client.call("SET a 1").starts_with("-NOPERM"));
+        }
+    });
+
+    write_users("read", "other");
+    clients.iter_mut().for_each(Client::expect_closed);
+    world.until_metrics("clients 0");
+}
+
+#[test]
+fn a_client_that_has_moved_gets_invalidations_and_can_be_unblocked() {
+    let world = start(ThreadUse::Cycle);
+    world.bypass_proxies();
+    let mut clients = connect(&world);
+    until_moved(&world, 2 * N_CLIENTS, || ping(&mut clients));
+    for (n, client) in clients.iter_mut().enumerate() {
+        let id = client.call("CLIENT ID");
+        let mut other = world.client();
+        client.send_all(["BLPOP list 0"]);
+        until("the client is blocked", || other.call(&format!("CLIENT UNBLOCK {id} ERROR")) == "1");
+        assert!(client.reply().starts_with("-UNBLOCKED"));
+
+        client.call("SUBSCRIBE __redis__:invalidate");
+        assert_eq!(other.call(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
+        assert_eq!(other.call(&format!("GET k{n}")), "nil");
+        assert_eq!(other.call(&format!("SET k{n} 1")), "OK");
+        // A worker's first tracking client may also be told to drop its whole cache.
+        assert!(client.reply().starts_with("[message __redis__:invalidate "));
+    }
 }
 
 #[test]
