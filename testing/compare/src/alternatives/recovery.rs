@@ -37,8 +37,8 @@ pub(crate) struct RecoveryBenchmark {
     /// The number of shards
     #[arg(long, value_name = "N", default_value_t = 12)]
     shards: usize,
-    /// The number of restore points after the bases; each takes a second to write
-    #[arg(long, value_name = "N", default_value = "300")]
+    /// The number of restore points after the bases; each takes two seconds to write
+    #[arg(long, value_name = "N", default_value = "200")]
     points: NonZeroU64,
     /// The delay of each request to the storage
     #[arg(long, value_name = "N", default_value_t = 30)]
@@ -118,7 +118,7 @@ impl RecoveryBenchmark {
         let mut args = environment(garage, garage.address());
         args.push(setup.program.display().to_string());
         let location = garage.location("archive");
-        let words = format!("backup {location} --follow --interval-seconds 1 --json");
+        let words = format!("backup {location} --follow --interval-seconds 2 --json");
         let args = args.iter().map(String::as_str).chain(words.split(' '));
         let args = args.chain(["--url", &cluster.url]);
         let mut archiver = Process::start("archiver", setup.directory, "env", args)?;
