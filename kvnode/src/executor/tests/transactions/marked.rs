@@ -61,7 +61,7 @@ fn every_change_to_a_key_outdates_earlier_marks() {
         |shard| drop(shard.call("EVAL redis.call('set','b',1)redis.call('del','b') 1 b")),
         |shard| drop(shard.call("RINGKV.RENAME a c 1 TRY")),
         |shard| {
-            drop(shard.call_as_router(&format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL))))
+            drop(shard.call_as_router(&format!("RINGKV.FLUSH {} 1", range_text(RingRange::FULL))));
         },
         // The read itself finds that the key has expired.
         |shard| shard.time.advance(1_000),
