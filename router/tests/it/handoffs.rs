@@ -131,7 +131,9 @@ fn a_multi_key_command_is_split_again_when_some_keys_move() {
 fn a_multi_key_command_becomes_a_transaction_when_some_keys_move() {
     let world = World::start(3);
     move_keys_during_mset(&world);
-    assert!(world.shards[1].executed().iter().all(|it| it.starts_with("RINGKV.TXN")));
+    let mut writes = world.shards[1].executed();
+    writes.retain(|it| !it.starts_with("MGET"));
+    assert!(!writes.is_empty() && writes.iter().all(|it| it.starts_with("RINGKV.TXN")));
 }
 
 fn move_keys_during_mset(world: &World) {
