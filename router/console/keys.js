@@ -199,7 +199,8 @@ function describeOpenKey(page) {
   const pager = valuePane.pager(page, (from) => link({ from }), isSearch ? "Find more" : "Next");
   // The form is outside the pane, so that it keeps the focus while a search is loading.
   show("find", !isText);
-  render(byId("find-label"), !isText && `${SEARCHED[page.type]} that contain`);
+  const searched = page.type !== "string" && page.type !== "ReJSON-RL" && SEARCHED[page.type];
+  render(byId("find-label"), searched && `${searched} that contain`);
   const offset = isText && page.items[0]?.offset;
   return [
     describeKey(page),
