@@ -132,7 +132,7 @@ fn a_multi_key_command_becomes_a_transaction_when_some_keys_move() {
     let world = World::start(3);
     move_keys_during_mset(&world);
     let mut writes = world.shards[1].executed();
-    writes.retain(|it| !it.starts_with("MGET"));
+    writes.retain(|it| !it.contains(" MGET "));
     assert!(!writes.is_empty() && writes.iter().all(|it| it.starts_with("RINGKV.TXN")));
 }
 
