@@ -1,4 +1,4 @@
-# On a tag such as v0.4.0, publishes the output of `cargo xtask release` and the container image for
+# On a tag such as v0.5.0, publishes the output of `cargo xtask release` and the container image for
 # amd64 and arm64. Nothing is pushed until the tests have passed on the tagged commit.
 name: release
 on:

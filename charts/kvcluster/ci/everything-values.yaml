@@ -41,7 +41,7 @@ limits:
     - {user: shop, maxClients: 500}
   databases:
     - {database: 1, maxBytes: 10737418240}
-image: registry.example.com/ringkv:0.4.0
+image: registry.example.com/ringkv:0.5.0
 imagePullPolicy: IfNotPresent
 imagePullSecrets:
   - name: registry
@@ -234,5 +234,5 @@ restore:
 paused: true
 hibernated: true
 tests:
-  image: registry.example.com/ringkv:0.4.0
+  image: registry.example.com/ringkv:0.5.0
   url: http://everything.example.com:5000
