@@ -312,3 +312,20 @@ async fn a_loss_that_ends_a_lineage_is_listed_and_held_in_the_next_one() {
     let expected = Loss { shard: "kv-0".to_owned(), before, after: first.name.id };
     assert_eq!(Vec::from_iter(losses), [expected]);
 }
+
+#[test]
+fn a_point_of_release_0_5_0_names_its_lost_logs() {
+    let fixture: &[u8] = include_bytes!("../../fixtures/point-with-lost-logs.json");
+    let point = RestorePoint::decode(fixture).unwrap();
+    assert_eq!(seal(&point, None).unwrap(), fixture);
+    assert!(point.name.follows_gap);
+    let before: BackupId = "20270102T003943.431Z-c0fcb09b".parse().unwrap();
+    let predecessor = Some(("3e37e2e7c0fcb09b".to_owned(), before));
+    let expected = LostLogs { shards: BTreeSet::from(["kv-1".to_owned()]), predecessor };
+    assert_eq!(point.lost_logs, Some(expected));
+
+    // Both bases started in the gap, so only the field tells which shard has lost its log.
+    let mut previous = point.clone();
+    previous.name.id = before;
+    assert_eq!(point.restarted_shards(&previous), ["kv-1"]);
+}

@@ -130,6 +130,21 @@ mod tests {
     }
 
     #[test]
+    fn a_cut_that_release_0_5_0_recorded_is_recovered() {
+        let fixture = include_str!("../../../fixtures/waiting-cut.json");
+        let record: Record = serde_json::from_slice(fixture.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), fixture);
+        assert_eq!(key_of(record.unix_ms / 1_000), "ringkv:lineage:cut:1798850383");
+        let later = cut_of(1_798_850_400, &["a", "b"]);
+        assert_eq!(Some(record.layout), layout_of(&later));
+        let cut = record.into_cut(&later, 1).unwrap();
+        assert_eq!(cut.id.to_string(), "20270102T003943.431Z-00000001");
+        assert_eq!(cut.marker.to_string(), "d039fd307bf62e041d66d1b6cda85bfd");
+        assert_eq!(cut.committed, BTreeSet::from([7, u64::MAX]));
+        assert_eq!((cut.shards["a"].table_bytes, cut.shards["b"].table_bytes), (4_096, 90_380));
+    }
+
+    #[test]
     fn other_shards_ranges_or_settings_are_another_layout() {
         let layout = layout_of(&cut_of(3, &["a", "b"]));
         assert_eq!(layout_of(&cut_of(8, &["a", "b"])), layout);
