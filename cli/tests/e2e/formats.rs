@@ -115,6 +115,37 @@ fn compressed_tables_open_whole_and_can_move() -> anyhow::Result<()> {
     })
 }
 
+/// This fixture is `store-format-16` after 0.5.0 has saved limits and private channels, and stored
+/// a JSON document and a script of 70 KB. Its shards hold the receipts of those writes.
+#[test]
+fn the_documents_and_limits_of_0_5_0_open_whole_and_can_move() -> anyhow::Result<()> {
+    const DOCUMENT: &str =
+        r#"{"name":"café","big":18446744073709551615,"list":[7,2.5,null,true],"nested":{"a":{}}}"#;
+    scenario(async {
+        let mut cluster = open("release-0.5.0-replicated", 3).await?;
+        for shards in [3, 4] {
+            cluster.change("/scale", json!({ "servers": shards })).await?;
+            cluster.wait_settled(shards).await?;
+            require_contents_of_0_3_0(&cluster).await?;
+            let mut client = cluster.client().await?;
+            for (command, expected) in [
+                ("SELECT 9", "OK"),
+                ("JSON.GET doc", DOCUMENT),
+                ("EXPIRETIME doc", "4102444800"),
+                ("MGET a b c d", "[1 2 3 4]"),
+                ("EVALSHA 27018e34d352395ac2d673ac571f2cb98291cebf 0", "5"),
+            ] {
+                client.require(command, expected).await?;
+            }
+        }
+        let saved = fs::read_to_string(cluster.data.join("cluster.json"))?;
+        for option in [r#""private_channels": true"#, "shop=50", "9=1073741824"] {
+            ensure!(saved.contains(option), "{option} was lost: {saved}");
+        }
+        cluster.stop().await
+    })
+}
+
 async fn open(fixture: &str, shards: u16) -> anyhow::Result<LocalCluster> {
     let mut cluster = LocalCluster::prepare(Options::shards(shards))?;
     fs::create_dir(&cluster.data)?;
