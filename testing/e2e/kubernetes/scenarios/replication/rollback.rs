@@ -98,7 +98,7 @@ fn upgrade_and_roll_back(
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
     arrive(&mut fixture, &settings.image, "retried")?;
     if release.needs_finalization() {
-        finalize_after_erasure(&fixture)?;
+        finalize(&fixture, release)?;
         require_refused_rollback(&fixture)?;
         operator::upgrade(settings, "charts/ringkv", &settings.image)?;
         arrive(&mut fixture, &settings.image, "finalized")?;
@@ -172,13 +172,19 @@ fn use_the_window(fixture: &mut Fixture, release: Release, backups: &Path) -> an
     fixture.require_no_errors("the rollback window", Duration::MAX)
 }
 
-fn finalize_after_erasure(fixture: &Fixture) -> anyhow::Result<()> {
-    let resource = wait_version(fixture, "0.3", "Pinned")?;
-    let erased = condition(&resource, "SettingsErased").context("nothing is reported as erased")?;
-    let message = erased["message"].as_str().unwrap_or_default();
-    ensure!(message.contains(r#"installed: spec.clusterVersion: "0.3". Set"#), "{message}");
-    fixture.cluster.patch_spec(&json!({ "clusterVersion": "0.5" }))?;
-    let resource = wait_version(fixture, "0.5", "Finalized")?;
+/// The pin must have outlasted the rollback, even though the baseline's CRD lacks the field.
+fn finalize(fixture: &Fixture, release: Release) -> anyhow::Result<()> {
+    let resource = wait_version(fixture, release.version, "Pinned")?;
+    let erased = condition(&resource, "SettingsErased");
+    if release == Release::BASELINE {
+        let message = &erased.context("nothing is reported as erased")?["message"];
+        let message = message.as_str().unwrap_or_default();
+        ensure!(message.contains(r#"installed: spec.clusterVersion: "0.3". Set"#), "{message}");
+    } else {
+        ensure!(erased.is_none(), "{erased:?}");
+    }
+    fixture.cluster.patch_spec(&json!({ "clusterVersion": NEWEST_VERSION }))?;
+    let resource = wait_version(fixture, NEWEST_VERSION, "Finalized")?;
     ensure!(condition(&resource, "SettingsErased").is_none(), "{}", resource["status"]);
     Ok(())
 }
