@@ -1,11 +1,13 @@
 //! Shell. Provides the resource metrics API in place of the Metrics Server. A CRD serves the API,
 //! and a thread fills it with the CPU use that the kubelets measure.
 
+use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -14,8 +16,9 @@ use super::pod;
 use super::undo::Undo;
 
 const CRD_NAME: &str = "pods.metrics.k8s.io";
-/// A kubelet measures about every ten seconds.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest period over which CPU use is averaged.
+const WINDOW_SECONDS: u64 = 10;
 
 /// Publishes the metrics of a cluster's storage pods while `body` runs.
 pub(crate) fn with_metrics(
@@ -30,8 +33,9 @@ pub(crate) fn with_metrics(
     thread::scope(|scope| {
         let (_running, stopped) = mpsc::channel::<()>();
         scope.spawn(move || {
+            let mut meter = Meter::default();
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Err(error) = publish(cluster) {
+                if let Err(error) = publish(cluster, &mut meter) {
                     println!("    cannot publish the metrics: {error:#}");
                 }
             }
@@ -40,24 +44,51 @@ pub(crate) fn with_metrics(
     })
 }
 
-/// The last CPU use of a storage pod that its kubelet has measured.
-pub(crate) fn cpu(cluster: &Cluster, pod: &Value) -> anyhow::Result<Value> {
+/// Derives the CPU use of pods from their counters, as the Metrics Server does. The kubelet's own
+/// rate can cover only a few milliseconds, and then varies by a factor of thirty.
+#[derive(Default)]
+pub(crate) struct Meter {
+    /// The time and the CPU nanoseconds at which each pod's window began, by its UID.
+    windows: HashMap<String, (Timestamp, u64)>,
+}
+
+impl Meter {
+    /// Returns the end of a storage pod's window and its nanocores in it, and starts the next one.
+    /// Fails until a window is complete.
+    pub(crate) fn measure(
+        &mut self,
+        cluster: &Cluster,
+        pod: &Value,
+    ) -> anyhow::Result<(Timestamp, u64)> {
+        let (time, used) = cpu_counter(cluster, pod)?;
+        let window = self.windows.entry(pod["metadata"]["uid"].to_string()).or_insert((time, used));
+        let seconds = u64::try_from(time.duration_since(window.0).as_secs())?;
+        ensure!(seconds >= WINDOW_SECONDS, "the pod has been measured for only {seconds} s");
+        let (_, used_before) = std::mem::replace(window, (time, used));
+        Ok((time, used.saturating_sub(used_before) / seconds))
+    }
+}
+
+/// When the kubelet last measured a storage pod, and the CPU nanoseconds that it had used by then.
+fn cpu_counter(cluster: &Cluster, pod: &Value) -> anyhow::Result<(Timestamp, u64)> {
     let node = pod["spec"]["nodeName"].as_str().context("the pod has no node")?;
     let path = format!("/api/v1/nodes/{node}/proxy/stats/summary?only_cpu_and_memory=true");
     let summary: Value = serde_json::from_str(&cluster.kubectl.raw(&path)?)?;
     let mut pods = summary["pods"].as_array().into_iter().flatten();
     let found = pods.find(|it| it["podRef"]["uid"] == pod::uid(pod));
-    let cpu = found.map(|it| it["containers"][0]["cpu"].clone());
-    cpu.filter(|it| it["usageNanoCores"].as_u64() > Some(0)).context("the pod is not measured yet")
+    let cpu = &found.context("the kubelet does not know the pod")?["containers"][0]["cpu"];
+    let counter = cpu["time"].as_str().zip(cpu["usageCoreNanoSeconds"].as_u64());
+    let (time, used) = counter.context("the pod is not measured yet")?;
+    Ok((time.parse()?, used))
 }
 
-fn publish(cluster: &Cluster) -> anyhow::Result<()> {
+fn publish(cluster: &Cluster, meter: &mut Meter) -> anyhow::Result<()> {
     let pods = cluster.pods("node")?;
     let metrics = pods.iter().filter_map(|(name, pod)| {
-        let cpu = cpu(cluster, pod).ok()?;
+        let (time, nanocores) = meter.measure(cluster, pod).ok()?;
         let owner =
             json!({ "apiVersion": "v1", "kind": "Pod", "name": name, "uid": pod::uid(pod) });
-        let usage = json!({ "cpu": format!("{}n", cpu["usageNanoCores"]) });
+        let usage = json!({ "cpu": format!("{nanocores}n") });
         Some(json!({
             "apiVersion": "metrics.k8s.io/v1beta1",
             "kind": "PodMetrics",
@@ -66,12 +97,16 @@ fn publish(cluster: &Cluster) -> anyhow::Result<()> {
                 "labels": pod["metadata"]["labels"],
                 "ownerReferences": [owner],
             },
-            "timestamp": cpu["time"],
-            "window": "10s",
+            "timestamp": time.to_string(),
+            "window": format!("{WINDOW_SECONDS}s"),
             "containers": [{ "name": "node", "usage": usage }],
         }))
     });
-    let list = json!({ "apiVersion": "v1", "kind": "List", "items": metrics.collect::<Value>() });
+    let metrics: Vec<Value> = metrics.collect();
+    if metrics.is_empty() {
+        return Ok(());
+    }
+    let list = json!({ "apiVersion": "v1", "kind": "List", "items": metrics });
     let apply = ["apply", "--server-side", "--validate=false", "--filename=-"];
     cluster.kubectl.feed(&apply, Some(&list.to_string())).map(drop)
 }

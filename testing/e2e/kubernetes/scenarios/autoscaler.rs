@@ -118,14 +118,14 @@ fn a_scale_down_whose_data_does_not_fit_is_held_back() -> anyhow::Result<()> {
     })
 }
 
-/// The median CPU use of the only storage pod, in nanocores. Single samples vary widely.
+/// The median CPU use of the only storage pod, in nanocores.
 fn steady_cpu(cluster: &Cluster) -> anyhow::Result<u64> {
     let pod = cluster.pod("demo-0")?;
     let mut samples = Vec::new();
-    wait::until("the kubelet has measured seven times", SETTLE_TIMEOUT, || {
-        samples.extend(metrics_api::cpu(cluster, &pod)?["usageNanoCores"].as_u64());
-        samples.dedup();
-        ensure!(samples.len() >= 7, "{samples:?}");
+    let mut meter = metrics_api::Meter::default();
+    wait::until("the pod has been measured three times", SETTLE_TIMEOUT, || {
+        samples.push(meter.measure(cluster, &pod)?.1);
+        ensure!(samples.len() >= 3, "{samples:?}");
         Ok(())
     })?;
     println!("    nanocores under the light load: {samples:?}");
