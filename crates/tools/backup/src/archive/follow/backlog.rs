@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_cut_that_release_0_5_0_recorded_is_recovered() {
-        let fixture = include_str!("../../../fixtures/waiting-cut.json");
+        let fixture = include_str!("../../../fixtures/waiting-cut.json").trim_end();
         let record: Record = serde_json::from_slice(fixture.as_bytes()).unwrap();
         assert_eq!(serde_json::to_string(&record).unwrap(), fixture);
         assert_eq!(key_of(record.unix_ms / 1_000), "ringkv:lineage:cut:1798850383");
