@@ -70,14 +70,16 @@ fn a_session_survives_moves_and_is_always_listed_once() {
         client.send_all(["SELECT 3".to_owned(), format!("CLIENT SETNAME c{n}")]);
         client.expect(["OK", "OK"]);
     }
+    // No client leaves a worker while a listing waits there, so only one client lists the others.
+    let mut admin = world.client();
     until_moved(&world, 2 * N_CLIENTS, || {
-        clients.iter_mut().for_each(|client| client.send_all(["CLIENT GETNAME", "CLIENT LIST"]));
+        clients.iter_mut().for_each(|client| client.send_all(["CLIENT GETNAME"]));
         for (n, client) in clients.iter_mut().enumerate() {
+            assert_eq!(admin.call("CLIENT LIST").matches(" db=3 ").count(), N_CLIENTS);
             assert_eq!(client.reply(), format!("c{n}"));
-            assert_eq!(client.reply().matches(" db=3 ").count(), N_CLIENTS);
         }
     });
-    world.until_metrics(&format!("clients {N_CLIENTS}"));
+    world.until_metrics(&format!("clients {}", N_CLIENTS + 1));
     world.router.stop().expect("the router stopped cleanly");
     clients.iter_mut().for_each(Client::expect_closed);
 }
