@@ -45,7 +45,7 @@ pub(crate) fn with_metrics(
 }
 
 /// Derives the CPU use of pods from their counters, as the Metrics Server does. The kubelet's own
-/// rate can cover only a few milliseconds, and then varies by a factor of thirty.
+/// rate is too noisy for an autoscaler.
 #[derive(Default)]
 pub(crate) struct Meter {
     /// The time and the CPU nanoseconds at which each pod's window began, by its UID.
