@@ -99,7 +99,7 @@ fn upgrade_and_roll_back(
     arrive(&mut fixture, &settings.image, "retried")?;
     if release.needs_finalization() {
         finalize(&fixture, release)?;
-        require_refused_rollback(&fixture)?;
+        require_refused_rollback(&fixture, release)?;
         operator::upgrade(settings, "charts/ringkv", &settings.image)?;
         arrive(&mut fixture, &settings.image, "finalized")?;
     }
@@ -112,12 +112,14 @@ fn upgrade_and_roll_back(
 }
 
 /// After finalization, the earlier operator must leave the pods alone.
-fn require_refused_rollback(fixture: &Fixture) -> anyhow::Result<()> {
+fn require_refused_rollback(fixture: &Fixture, release: Release) -> anyhow::Result<()> {
     let cluster = &fixture.cluster;
     let settings = cluster.settings;
     operator::roll_back(settings)?;
-    cluster.wait("the previous operator refuses the ring", SETTLE_TIMEOUT, |resource| {
-        has_reason(resource, "Degraded", "ReconcileFailed")
+    // An operator that knows `spec.clusterVersion` refuses its value before it reads the ring.
+    let reason = if release == Release::BASELINE { "ReconcileFailed" } else { "InvalidSpec" };
+    cluster.wait("the previous operator refuses the cluster", SETTLE_TIMEOUT, |resource| {
+        has_reason(resource, "Degraded", reason)
     })?;
     let set = cluster.kubectl.get(&["statefulset", "demo"])?;
     ensure!(set["spec"]["template"]["spec"]["containers"][0]["image"] == settings.image);
