@@ -61,7 +61,7 @@ impl Meter {
         pod: &Value,
     ) -> anyhow::Result<(Timestamp, u64)> {
         let (time, used) = cpu_counter(cluster, pod)?;
-        let window = self.windows.entry(pod["metadata"]["uid"].to_string()).or_insert((time, used));
+        let window = self.windows.entry(pod::uid(pod).to_owned()).or_insert((time, used));
         let seconds = u64::try_from(time.duration_since(window.0).as_secs())?;
         ensure!(seconds >= WINDOW_SECONDS, "the pod has been measured for only {seconds} s");
         let (_, used_before) = std::mem::replace(window, (time, used));
