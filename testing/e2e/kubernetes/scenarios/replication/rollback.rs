@@ -25,33 +25,47 @@ use crate::scenarios::image_roll::wait_image;
 /// Leaves the machine enough CPU time for the rollouts.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(100);
 
+/// An earlier release, and what a rollback to it must report.
+#[derive(Clone, Copy)]
+struct Rollback {
+    release: Release,
+    /// The settings that its CRD lacks, as the condition `SettingsErased` lists them.
+    erased: &'static str,
+    /// The reason with which its operator refuses a finalized cluster.
+    refusal: &'static str,
+}
+
 #[test]
 fn the_previous_release_is_upgraded_and_rolled_back() -> anyhow::Result<()> {
+    let rollback = Rollback {
+        release: Release::PREVIOUS,
+        erased: "spec.router.slowlogLogSlowerThan: 5000",
+        // This operator refuses `spec.clusterVersion` before it reads the ring.
+        refusal: "InvalidSpec",
+    };
     exclusive_scenario("copies-previous", |namespace| {
-        upgrade_and_roll_back(
-            namespace,
-            Release::PREVIOUS,
-            namespace.settings.previous_release.as_ref(),
-        )
+        upgrade_and_roll_back(namespace, rollback, namespace.settings.previous_release.as_ref())
     })
 }
 
 #[test]
 fn a_pinned_cluster_returns_to_the_baseline_release() -> anyhow::Result<()> {
+    let rollback = Rollback {
+        release: Release::BASELINE,
+        erased: r#"spec.clusterVersion: "0.3", spec.router.slowlogLogSlowerThan: 5000"#,
+        refusal: "ReconcileFailed",
+    };
     exclusive_scenario("copies-baseline", |namespace| {
-        upgrade_and_roll_back(
-            namespace,
-            Release::BASELINE,
-            namespace.settings.baseline_release.as_ref(),
-        )
+        upgrade_and_roll_back(namespace, rollback, namespace.settings.baseline_release.as_ref())
     })
 }
 
 fn upgrade_and_roll_back(
     namespace: &Namespace,
-    release: Release,
+    rollback: Rollback,
     image_and_chart: Option<&(String, String)>,
 ) -> anyhow::Result<()> {
+    let release = rollback.release;
     let settings = namespace.settings;
     let Some((previous, chart)) = image_and_chart else {
         stages::skips::record(format!("RINGKV_{}_IMAGE and its chart are not set", release.name));
@@ -80,6 +94,7 @@ fn upgrade_and_roll_back(
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
     arrive(&mut fixture, &settings.image, "upgraded")?;
     ensure!(cluster.pvcs()? == pvcs, "a PVC was replaced");
+    cluster.patch_spec(&new_setting())?;
     let backups = tempfile::tempdir()?;
     use_the_window(&mut fixture, release, backups.path())?;
     if release.needs_finalization() {
@@ -98,8 +113,8 @@ fn upgrade_and_roll_back(
     operator::upgrade(settings, "charts/ringkv", &settings.image)?;
     arrive(&mut fixture, &settings.image, "retried")?;
     if release.needs_finalization() {
-        finalize(&fixture, release)?;
-        require_refused_rollback(&fixture, release)?;
+        finalize(&fixture, rollback)?;
+        require_refused_rollback(&fixture, rollback.refusal)?;
         operator::upgrade(settings, "charts/ringkv", &settings.image)?;
         arrive(&mut fixture, &settings.image, "finalized")?;
     }
@@ -111,13 +126,16 @@ fn upgrade_and_roll_back(
     fixture.finish()
 }
 
+/// A setting that neither earlier CRD has.
+fn new_setting() -> Value {
+    json!({ "router": { "slowlogLogSlowerThan": 5_000 } })
+}
+
 /// After finalization, the earlier operator must leave the pods alone.
-fn require_refused_rollback(fixture: &Fixture, release: Release) -> anyhow::Result<()> {
+fn require_refused_rollback(fixture: &Fixture, reason: &str) -> anyhow::Result<()> {
     let cluster = &fixture.cluster;
     let settings = cluster.settings;
     operator::roll_back(settings)?;
-    // An operator that knows `spec.clusterVersion` refuses its value before it reads the ring.
-    let reason = if release == Release::BASELINE { "ReconcileFailed" } else { "InvalidSpec" };
     cluster.wait("the previous operator refuses the cluster", SETTLE_TIMEOUT, |resource| {
         has_reason(resource, "Degraded", reason)
     })?;
@@ -175,16 +193,12 @@ fn use_the_window(fixture: &mut Fixture, release: Release, backups: &Path) -> an
 }
 
 /// The pin must have outlasted the rollback, even though the baseline's CRD lacks the field.
-fn finalize(fixture: &Fixture, release: Release) -> anyhow::Result<()> {
-    let resource = wait_version(fixture, release.version, "Pinned")?;
-    let erased = condition(&resource, "SettingsErased");
-    if release == Release::BASELINE {
-        let message = &erased.context("nothing is reported as erased")?["message"];
-        let message = message.as_str().unwrap_or_default();
-        ensure!(message.contains(r#"installed: spec.clusterVersion: "0.3". Set"#), "{message}");
-    } else {
-        ensure!(erased.is_none(), "{erased:?}");
-    }
+fn finalize(fixture: &Fixture, rollback: Rollback) -> anyhow::Result<()> {
+    let resource = wait_version(fixture, rollback.release.version, "Pinned")?;
+    let erased = condition(&resource, "SettingsErased").context("nothing is reported as erased")?;
+    let message = erased["message"].as_str().unwrap_or_default();
+    ensure!(message.contains(&format!("installed: {}. Set", rollback.erased)), "{message}");
+    fixture.cluster.patch_spec(&new_setting())?;
     fixture.cluster.patch_spec(&json!({ "clusterVersion": NEWEST_VERSION }))?;
     let resource = wait_version(fixture, NEWEST_VERSION, "Finalized")?;
     ensure!(condition(&resource, "SettingsErased").is_none(), "{}", resource["status"]);
