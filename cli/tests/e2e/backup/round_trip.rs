@@ -159,10 +159,14 @@ fn an_export_selects_and_renumbers_databases() -> anyhow::Result<()> {
         for _ in 0..30 {
             client.call(&[b"RPUSH", b"left-out", &element]).await?;
         }
+        client.call(&[b"SCRIPT", b"LOAD", b"return 'left-out'"]).await?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("dump.rdb");
+        let mistyped = Ringkv::new(["export", "--db=9"]).arg(&file).url(&cluster);
+        ensure!(mistyped.json().await.is_err() && !file.exists(), "database 9 has no keys");
         let export = Ringkv::new(["export", "--db=7:0,15"]).arg(&file).url(&cluster);
         let exported = export.json().await?;
+        ensure!(!String::from_utf8_lossy(&std::fs::read(&file)?).contains("left-out"));
         let selected = all.into_iter().filter_map(|((database, key), record)| match database {
             7 => Some(((0, key), record)),
             15 => Some(((15, key), record)),

@@ -120,6 +120,9 @@ pub enum Error {
     /// The source has JSON documents, which the cluster's version does not allow.
     #[error("the source has JSON documents, which are {0}")]
     DocumentsRefused(NeedsVersion),
+    /// The databases that this option selects for an export are empty.
+    #[error("{0} selects no keys, so nothing was exported; `ringkv status` lists the databases")]
+    NothingSelected(String),
     /// The exported file could not be written.
     #[error("cannot write the file: {0}; check the free space on its volume")]
     Output(io::Error),

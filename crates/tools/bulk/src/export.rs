@@ -28,8 +28,8 @@ pub struct Exported {
     pub bytes: u64,
 }
 
-/// Replaces the contents of `file` with a snapshot of the selected databases, and of all scripts
-/// and libraries. The caller must sync the file, and discard it after an error.
+/// Replaces the contents of `file` with a snapshot of the selected databases, and of all function
+/// libraries. The caller must sync the file, and discard it after an error.
 pub async fn export(
     cluster: &Cluster,
     file: &File,
@@ -82,7 +82,7 @@ async fn write_file(
     let (writer, keys) = output.into_inner();
     writer.finish().map_err(Error::Output)?;
     if keys == 0 && !databases.is_all() {
-        progress.warn(format!("{databases} selects no keys; `ringkv status` lists the databases"));
+        return Err(Error::NothingSelected(databases.to_string()));
     }
     Ok(Exported { keys, bytes: file.stream_position().map_err(Error::Output)? })
 }
@@ -117,7 +117,9 @@ fn write_page(
             u64::from(matches!(item, Item::Entry(_) | Item::Part(Part { is_last: true, .. })));
         match item {
             Item::Entry(entry) => whole.put_entry_as(&entry, dialect).map_err(Error::invalid)?,
-            Item::Script(source) => whole.put_script(&source),
+            Item::Script(source) if databases.is_all() => whole.put_script(&source),
+            // It may come from the application of another database, and can contain its data.
+            Item::Script(_) => {}
             Item::Library(source) => whole.put_library(&source),
             Item::Part(part) => {
                 let written = writer.write_fragment(&std::mem::take(&mut whole).into_bytes());
