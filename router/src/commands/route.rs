@@ -52,7 +52,7 @@ pub(crate) fn route(
     match spec.kind {
         Kind::Connection | Kind::Server | Kind::PubSub | Kind::Internal => Route::Local(spec),
         Kind::Read | Kind::Write => keyed(command, spec, hash),
-        Kind::Range => match walk_of(command, spec.id, || hash.confine(random()), max_keys_bytes) {
+        Kind::Range => match walk_of(command, spec.id, hash, random, max_keys_bytes) {
             Ok(walk) => Route::Walk(spec.id, Box::new(walk)),
             Err(error) => Route::Refuse(error),
         },
@@ -104,6 +104,7 @@ fn with_any_keys(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -
 fn walk_of(
     command: &Command,
     id: Id,
+    hash: KeyHash,
     random: impl FnOnce() -> Point,
     max_keys_bytes: usize,
 ) -> Result<Walk, String> {
@@ -118,7 +119,7 @@ fn walk_of(
             }
             _ => Err("ERR syntax error".to_owned()),
         },
-        Id::RandomKey => Ok(Walk::random_key(random())),
+        Id::RandomKey => Ok(Walk::random_key(hash.confine(random()), hash)),
         _ => Err(format!("ERR '{}' is not served by a router", command.name().escape_ascii())),
     }
 }

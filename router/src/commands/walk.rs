@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
-use ring::{Point, RangeSet, RingRange};
+use ring::{KeyHash, Point, RangeSet, RingRange};
 use router_protocol::MAX_FLUSH_RANGES;
 use router_protocol::listing::{ListReply, ListRequest, MAX_RANGES};
 use tokio::time::Instant;
@@ -56,11 +56,24 @@ pub(crate) struct Walk {
 
 #[derive(Debug)]
 enum WalkKind {
-    Scan { window: Window, options: Vec<Bytes> },
-    Keys { options: [Bytes; 2], max_bytes: usize },
+    Scan {
+        window: Window,
+        options: Vec<Bytes>,
+    },
+    Keys {
+        options: [Bytes; 2],
+        max_bytes: usize,
+    },
     Count,
-    Flush { all_databases: bool },
-    RandomKey { window: Window },
+    Flush {
+        all_databases: bool,
+    },
+    /// `first_of_tag` is set once the walk has found a hash tag, and looks only in its slot.
+    RandomKey {
+        window: Window,
+        hash: KeyHash,
+        first_of_tag: Option<Bytes>,
+    },
 }
 
 /// The shard that is asked for a range.
@@ -120,8 +133,9 @@ impl Walk {
     }
 
     /// `RANDOMKEY`: finds the first key at or after `from`, wrapping around the ring.
-    pub(crate) fn random_key(from: Point) -> Self {
-        let mut walk = Self::new(WalkKind::RandomKey { window: Window::new(1) }, from);
+    pub(crate) fn random_key(from: Point, hash: KeyHash) -> Self {
+        let kind = WalkKind::RandomKey { window: Window::new(1), hash, first_of_tag: None };
+        let mut walk = Self::new(kind, from);
         walk.add_todo(from.previous().and_then(|last| RingRange::new(Point::MIN, last)));
         walk
     }
@@ -205,7 +219,7 @@ impl Walk {
 
     fn window(&mut self) -> Option<&mut Window> {
         match &mut self.kind {
-            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window } => Some(window),
+            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window, .. } => Some(window),
             WalkKind::Keys { .. } | WalkKind::Count | WalkKind::Flush { .. } => None,
         }
     }
@@ -335,7 +349,9 @@ impl Walk {
         }
         self.count += sample.n_found;
         match &mut self.kind {
-            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window } => window.record(sample),
+            WalkKind::Scan { window, .. } | WalkKind::RandomKey { window, .. } => {
+                window.record(sample)
+            }
             WalkKind::Count | WalkKind::Flush { .. } => {
                 self.count = self.count.saturating_add(n_examined);
             }
@@ -344,6 +360,24 @@ impl Walk {
                 self.fail(format!("ERR the matching keys are {limit}; use SCAN").into());
             }
             WalkKind::Keys { .. } => {}
+        }
+        self.search_within_tag();
+    }
+
+    /// The keys of a hash tag fill one slot, so RANDOMKEY would always find the first of them. It
+    /// therefore searches again, from a random point of that slot.
+    fn search_within_tag(&mut self) {
+        if let WalkKind::RandomKey { hash, first_of_tag: None, .. } = self.kind
+            && self.chunks.is_empty()
+            && self.error.is_none()
+            && let Some(key) = self.keys.values().flatten().next()
+            && let Some(rest) = hash.rest_of_tag(key, self.origin)
+        {
+            let first_of_tag = Some(key.clone());
+            let kind = WalkKind::RandomKey { window: Window::new(1), hash, first_of_tag };
+            self.todo = [(rest.start(), rest)].into();
+            (self.kind, self.origin, self.reached, self.count) = (kind, rest.start(), 0, 0);
+            self.keys.clear();
         }
     }
 
@@ -389,7 +423,10 @@ impl Walk {
             WalkKind::Keys { .. } => Value::Array(Some(keys.collect())),
             WalkKind::Count => Value::Integer(i64::try_from(self.count).unwrap_or(i64::MAX)),
             WalkKind::Flush { .. } => Value::Simple("OK".into()),
-            WalkKind::RandomKey { .. } => keys.next().unwrap_or(Value::Null),
+            WalkKind::RandomKey { first_of_tag, .. } => keys
+                .next()
+                .or(first_of_tag.map(|key| Value::Bulk(Some(key))))
+                .unwrap_or(Value::Null),
         }
     }
 

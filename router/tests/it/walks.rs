@@ -122,3 +122,15 @@ fn a_shard_is_asked_once_for_all_its_ranges_unless_it_runs_an_older_release() {
         assert!(found.iter().eq(keys.iter().filter(|key| key.ends_with(end))), "{found:?}");
     }
 }
+
+#[test]
+fn randomkey_draws_among_the_keys_of_a_hash_tag() {
+    let world = World::start(2);
+    let mut client = world.client();
+    client.send_all((0..KEYS).map(|n| format!("SET {{t}}{n} x")));
+    client.expect(["OK"; KEYS]);
+    for command in ["RANDOMKEY", "EVAL return(redis.call('RANDOMKEY')) 0"] {
+        let drawn: BTreeSet<String> = (0..40).map(|_| client.call(command)).collect();
+        assert!(drawn.len() > 10 && drawn.iter().all(|key| key.starts_with("{t}")), "{drawn:?}");
+    }
+}

@@ -102,6 +102,14 @@ impl KeyHash {
         hash_tag(key).filter(|_| applies)
     }
 
+    /// If `key` is placed by a hash tag, returns the part of its slot that starts at the offset
+    /// which `from` has in its own slot.
+    #[must_use]
+    pub fn rest_of_tag(self, key: &[u8], from: Point) -> Option<RingRange> {
+        let start = in_slot_of(Point::of(self.tag(key)?), from);
+        RingRange::new(start, start.slot().last())
+    }
+
     /// Returns the point that `key` has if hash tags are ignored.
     fn untagged_point(self, key: &[u8]) -> Point {
         Point(Point::of(key).0 ^ u128::from(self.database) & DATABASE_MASK)

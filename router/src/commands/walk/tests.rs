@@ -199,7 +199,7 @@ proptest! {
 
     #[test]
     fn randomkey_finds_a_key_if_any_exists(mut ring in rings(), from in any::<u128>()) {
-        let result = ring.drive(Walk::random_key(Point(from >> 34)));
+        let result = ring.drive(Walk::random_key(Point(from >> 34), ring::KeyHash::default()));
         prop_assert_eq!(result.is_null(), ring.keys.is_empty());
     }
 }
@@ -217,7 +217,7 @@ fn a_small_database_takes_few_rounds_on_any_number_of_shards_and_any_network() {
         assert_eq!(ring.drive(Walk::count()), Value::Integer(1_000));
         assert_eq!((ring.n_rounds, ring.n_chunks), (1, n_shards as usize));
         ring.keys.clear();
-        assert!(ring.drive(Walk::random_key(Point(1 << 127))).is_null());
+        assert!(ring.drive(Walk::random_key(Point(1 << 127), ring::KeyHash::default())).is_null());
         assert!(ring.n_rounds <= 8, "{}", ring.n_rounds);
     }
 }

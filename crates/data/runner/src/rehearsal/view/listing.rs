@@ -11,7 +11,7 @@ use resp::redis::{
     Reply, ScanOptions, cursor_at, first_point_with_cursor_of, last_point_with_cursor_of,
     parse_cursor,
 };
-use ring::Point;
+use ring::{KeyHash, Point};
 use store::RecordKey;
 use transactions::{Extent, Filter, Write};
 
@@ -85,19 +85,31 @@ impl View<'_> {
         Ok(Reply::Integer(change.saturating_add_unsigned(n_stored).max(0)))
     }
 
-    /// Returns the first key from a random point on, and wraps around at the end of the ring.
+    /// Returns the first key from a random point on, and wraps around at the end of the ring. The
+    /// keys of a hash tag fill one slot, so one of them is then drawn in the same way.
     fn random_key(&mut self, filter: &Filter) -> Result<Reply, CommandError> {
         let start = Point(u128::from(self.random()) << u64::BITS);
-        for mut next in [Some(start), Some(Point::MIN)] {
-            while let Some(start) = next {
-                let page = self.page_of_keys(filter, start, 1)?;
-                if let Some(key) = page.keys.into_iter().next() {
-                    return Ok(key);
-                }
-                next = page.next;
+        let found = match self.first_key(filter, start)? {
+            None => self.first_key(filter, Point::MIN)?,
+            found => found,
+        };
+        let Some(found) = found else { return Ok(Reply::Null) };
+        let hash = KeyHash { database: filter.database, ..self.request.hash() };
+        let Some(rest) = hash.rest_of_tag(&found, start) else { return Ok(Reply::Bulk(found)) };
+        let later = self.first_key(filter, rest.start())?;
+        Ok(Reply::Bulk(later.filter(|key| rest.contains(hash.point(key))).unwrap_or(found)))
+    }
+
+    fn first_key(&mut self, filter: &Filter, from: Point) -> Result<Option<Bytes>, CommandError> {
+        let mut next = Some(from);
+        while let Some(start) = next {
+            let page = self.page_of_keys(filter, start, 1)?;
+            if let Some(Reply::Bulk(key)) = page.keys.into_iter().next() {
+                return Ok(Some(key));
             }
+            next = page.next;
         }
-        Ok(Reply::Null)
+        Ok(None)
     }
 
     /// Lists about `count` keys from `start` on. A page can end only where the cursor changes.
