@@ -126,6 +126,8 @@ impl ShardConnection {
             token: token.as_ref().map(Secret::reveal),
             version: Version::NEWEST,
             max_value_bytes: Some(config.value_bytes_max),
+            // The rest is for the spare bytes in the buffer of each long string.
+            max_reply_bytes: Some(config.reply_bytes_max() / 32 * 31),
         };
         let reply = connection.call(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| refusal(&reply))?;

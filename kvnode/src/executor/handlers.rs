@@ -34,6 +34,7 @@ use runner::{Call, Requester};
 use store::RecordKey;
 
 use super::eviction::check_room;
+use super::limits::check_reply;
 use super::{CommandOutcome, Executor, Hold, NotRun};
 use backend::ShardBackend;
 use reach::Reach;
@@ -248,7 +249,10 @@ impl Executor {
         let keys = keys.as_slice();
         self.check_keys(session, invocation.database, command, spec, keys)?;
         let limits = self.limits_of(session, invocation.databases, spec.id, command);
-        let effects = if spec.is_script() { Effects::Staged } else { Effects::Direct };
+        // Such a write may remove what it returns, as GETDEL does.
+        let returns_data = spec.kind == Kind::Write && !spec.has_short_reply(command);
+        let effects =
+            if spec.is_script() || returns_data { Effects::Staged } else { Effects::Direct };
         let Finished { result, depends_on } = self.transact(
             effects,
             invocation,
@@ -256,7 +260,13 @@ impl Executor {
             Some(keys),
             |transaction, guards, scripts| {
                 let call = Call { command, spec, keys };
-                ShardBackend::run_call(call, transaction, guards, invocation.reach, scripts, limits)
+                let reach = invocation.reach;
+                let result =
+                    ShardBackend::run_call(call, transaction, guards, reach, scripts, limits);
+                if returns_data && let Ok(reply) = &result {
+                    check_reply(session, reply)?;
+                }
+                result
             },
         )?;
         Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))

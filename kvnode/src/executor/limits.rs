@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use commands::CommandError;
-use resp::redis::OwnDatabases;
+use commands::{CommandError, Session};
+use resp::redis::{OwnDatabases, Reply};
 
 use crate::Config;
 
@@ -62,6 +62,7 @@ impl ExecutorLimits {
         runner::Limits {
             databases,
             has_documents: true,
+            allows_prefix: true,
             max_value_bytes: self.max_value_bytes,
             max_reply_bytes: self.max_reply_bytes,
             max_working_bytes: self.max_working_bytes,
@@ -69,6 +70,32 @@ impl ExecutorLimits {
             max_transaction_time: self.max_transaction_time,
         }
     }
+
+    /// The limits of the request that is running in `session`.
+    #[inline]
+    pub(crate) fn for_session(
+        &self,
+        session: &Session,
+        databases: Option<OwnDatabases>,
+    ) -> runner::Limits {
+        runner::Limits {
+            has_documents: session.has_documents(),
+            max_reply_bytes: self.max_reply_bytes.min(session.max_reply_bytes),
+            ..self.per_request(databases)
+        }
+    }
+}
+
+/// Checks that the peer can take the reply to a write, which must not commit otherwise.
+pub(super) fn check_reply(session: &Session, reply: &Reply) -> Result<(), CommandError> {
+    let limit = session.max_reply_bytes;
+    if reply.n_bytes() <= limit {
+        return Ok(());
+    }
+    Err(CommandError::too_large(format!(
+        "ERR reply is over the limit of {limit} bytes; nothing was applied; request less, or give \
+         the router more memory (--max-clients-bytes)"
+    )))
 }
 
 #[cfg(test)]

@@ -62,8 +62,7 @@ impl Executor {
         id: Id,
         command: &Command,
     ) -> runner::Limits {
-        let mut limits = self.limits.per_request(databases);
-        limits.has_documents = session.has_documents();
+        let mut limits = self.limits.for_session(session, databases);
         if matches!(id, Id::Set | Id::Restore | Id::RingkvLoad)
             && session.is_router
             && self.adaptive_limit.is_some()

@@ -142,6 +142,7 @@ impl Rival {
         let incarnation = shard.id.incarnation.to_string();
         let hello = Hello {
             max_value_bytes: None,
+            max_reply_bytes: None,
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: None,

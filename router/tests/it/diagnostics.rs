@@ -112,6 +112,7 @@ fn join_relay(world: &World, shard: usize, connection: &mut Client) {
     let incarnation = world.shards[shard].shard.id.incarnation.to_string();
     let hello = Hello {
         max_value_bytes: None,
+        max_reply_bytes: None,
         cluster: cluster.as_bytes(),
         incarnation: incarnation.as_bytes(),
         token: None,

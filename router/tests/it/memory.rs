@@ -65,7 +65,7 @@ fn a_reply_that_can_never_fit_fails_only_its_command() {
     for (command, start) in [
         (&*format!("MGET {near} {far} {near} {far}"), "-ERR reply is over the limit of 524288"),
         ("GET long", "-ERR reply is over the limit of 524288"),
-        ("GETDEL long", "-ERR outcome unknown: the command ran, but its reply is over the limit"),
+        ("GETDEL long", "-ERR reply is over the limit of 507904 bytes; nothing was applied"),
     ] {
         client.send_all([command, &format!("GET {near}")]);
         let reply = client.reply();

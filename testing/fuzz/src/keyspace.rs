@@ -83,6 +83,7 @@ impl Records {
             keyspace: self,
             max_value_bytes: MAX_BYTES,
             max_reply_bytes: MAX_BYTES,
+            allows_prefix: true,
             work: Work::default(),
         };
         commands::run(spec, &mut ctx)

@@ -28,6 +28,7 @@ const BUDGET: Budget = Budget { max_fetched_bytes: MAX_BYTES, max_written_bytes:
 const LIMITS: Limits = Limits {
     databases: None,
     has_documents: true,
+    allows_prefix: true,
     max_value_bytes: MAX_BYTES,
     max_reply_bytes: MAX_BYTES,
     max_working_bytes: MAX_BYTES,

@@ -25,6 +25,8 @@ pub struct Session {
     pub is_router: bool,
     /// The protocol that the router has negotiated. It is the first one for any other peer.
     pub version: Version,
+    /// The largest reply that the router can pass on, in bytes. Other peers have no such limit.
+    pub max_reply_bytes: usize,
     /// The session under which that router's writes get receipts, once it has opened one.
     pub receipts: Option<SessionId>,
     /// How many requests have been decoded.
@@ -51,6 +53,7 @@ impl Session {
             client,
             is_router: false,
             version: Version::Initial,
+            max_reply_bytes: usize::MAX,
             receipts: None,
             n_requests: 0,
             request_number: 0,
@@ -100,8 +103,9 @@ impl Session {
     }
 
     /// Marks the peer as an authenticated router of this cluster.
-    pub fn authenticate_router(&mut self, version: Version) {
+    pub fn authenticate_router(&mut self, version: Version, max_reply_bytes: usize) {
         self.client.unlock();
+        self.max_reply_bytes = max_reply_bytes;
         self.is_router = true;
         self.version = version;
         let reads_resp3 = version >= Version::Resp3;

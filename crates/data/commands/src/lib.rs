@@ -177,8 +177,18 @@ pub struct Context<'a> {
     pub max_value_bytes: usize,
     /// Maximum size of the reply, in bytes.
     pub max_reply_bytes: usize,
+    /// Whether a read of a stream may return only its first entries, if the others would exceed a
+    /// limit. That is wrong in a script or MULTI, which goes on as if it had them all.
+    pub allows_prefix: bool,
     /// The work on collections that the command has done so far.
     pub work: collection::Work,
+}
+
+#[cold]
+fn reply_too_large(limit: usize, noun: &str) -> CommandError {
+    CommandError::too_large(format!(
+        "ERR reply is over the limit of {limit} bytes; request fewer {noun}"
+    ))
 }
 
 impl<'a> Context<'a> {
@@ -229,9 +239,7 @@ impl<'a> Context<'a> {
         if n_bytes <= limit.saturating_add(self.work.large_value_bytes()) {
             return Ok(());
         }
-        Err(CommandError::too_large(format!(
-            "ERR reply is over the limit of {limit} bytes; request fewer {noun}"
-        )))
+        Err(reply_too_large(limit, noun))
     }
 
     /// Counts a lookup or a change in a collection. One that involves a long element can be slow

@@ -143,8 +143,7 @@ fn push(ctx: &mut Context<'_>, end: End, must_exist: bool) -> CommandResult {
     list.save(ctx).map(|()| reply)
 }
 
-/// Removes up to `count` elements from an end, as far as they fit into a reply, and returns them in
-/// that order.
+/// Removes up to `count` elements from an end, and returns them in that order.
 fn take(
     ctx: &mut Context<'_>,
     list: &mut Collection,
@@ -153,7 +152,7 @@ fn take(
 ) -> Result<Vec<Bytes>, CommandError> {
     let (ranks, direction) = end.span(list, count);
     let mut batch = Batch::new(ctx.max_reply_bytes);
-    let ranks = batch.fill(ctx, list, ranks, direction)?;
+    batch.take(ctx, list, ranks.clone(), direction)?;
     list.remove_range(ctx, ranks)?;
     Ok(batch.elements)
 }

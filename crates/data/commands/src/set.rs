@@ -198,7 +198,7 @@ fn random_members(ctx: &mut Context<'_>) -> CommandResult {
     })
 }
 
-/// Removes up to `count` random members, as far as they fit into a reply, and returns their keys.
+/// Removes up to `count` random members, and returns their keys.
 fn take_random(
     ctx: &mut Context<'_>,
     set: &mut Collection,
@@ -206,14 +206,14 @@ fn take_random(
 ) -> Result<Vec<Bytes>, CommandError> {
     let n_kept = set.len().saturating_sub(count);
     let mut batch = Batch::new(ctx.max_reply_bytes);
-    while set.len() > n_kept && !batch.is_full {
+    while set.len() > n_kept {
         let mut ranks = 0..set.len();
         if n_kept > 0 {
             let run = count.div_ceil(MAX_POPPED_RUNS).min(set.len() - n_kept);
             ranks.start = ctx.keyspace.random() % set.len();
             ranks.end = ranks.end.min(ranks.start.saturating_add(run));
         }
-        let ranks = batch.fill(ctx, set, ranks, Direction::Forward)?;
+        batch.take(ctx, set, ranks.clone(), Direction::Forward)?;
         set.remove_range(ctx, ranks)?;
     }
     Ok(batch.elements)

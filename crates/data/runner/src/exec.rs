@@ -57,6 +57,7 @@ pub fn run_queued<'a>(
         let remaining = Limits {
             max_reply_bytes: reply_bytes_left,
             max_working_bytes: limits.max_working_bytes.saturating_sub(reply_bytes),
+            allows_prefix: false,
             ..limits
         };
         let mut reply = match included.resolve(call) {

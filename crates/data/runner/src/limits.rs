@@ -27,6 +27,8 @@ pub struct Limits {
     pub databases: Option<OwnDatabases>,
     /// Whether the JSON commands exist.
     pub has_documents: bool,
+    /// See [`commands::Context::allows_prefix`].
+    pub allows_prefix: bool,
 }
 
 impl Limits {

@@ -144,7 +144,7 @@ impl Scripts {
         let mut run = Run {
             backend,
             declared_keys: keys,
-            limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
+            limits: Limits { max_reply_bytes, max_working_bytes, allows_prefix: false, ..limits },
             read_only,
             short_limit,
             aborted: None,

@@ -34,9 +34,11 @@ impl Version {
 }
 
 /// The handshake, in which a router authenticates and identifies the shard that it expects:
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3 [TXN [bytes [MICROS [version]]]]]]`
+/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> <token> RESP3 TXN <value bytes> MICROS <version>
+/// <reply bytes>`
 ///
-/// An empty token means no token. The words stand for the versions before [`Version::Headers`].
+/// An empty token means no token. An older router omits the last arguments, and the words stand for
+/// the versions before [`Version::Headers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster ID from the ring document.
@@ -49,21 +51,33 @@ pub struct Hello<'a> {
     pub version: Version,
     /// The largest value that suits the router, from [`Version::Compact`] on.
     pub max_value_bytes: Option<usize>,
+    /// The largest reply that the router can pass on, as [`Reply::n_bytes`] measures it. A write
+    /// with a larger one is refused before it commits.
+    pub max_reply_bytes: Option<usize>,
 }
 
 impl<'a> Hello<'a> {
     /// Builds the command.
     pub fn command(&self) -> Command {
-        let limit = self.max_value_bytes.map(|n_bytes| n_bytes.to_string()).unwrap_or_default();
+        let [value_limit, reply_limit] = [self.max_value_bytes, self.max_reply_bytes]
+            .map(|limit| limit.map(|n_bytes| n_bytes.to_string()).unwrap_or_default());
         let number = (self.version as u8).to_string();
         let token = self.token.unwrap_or_default();
-        let optional = [token, b"RESP3", b"TXN", limit.as_bytes(), b"MICROS", number.as_bytes()];
+        let optional = [
+            token,
+            b"RESP3",
+            b"TXN",
+            value_limit.as_bytes(),
+            b"MICROS",
+            number.as_bytes(),
+            reply_limit.as_bytes(),
+        ];
         let n_optional = match self.version {
             Version::Initial => usize::from(self.token.is_some()),
             Version::Resp3 => 2,
             Version::Transactions => 3,
             Version::Compact => 5,
-            Version::Headers => optional.len(),
+            Version::Headers => 6 + usize::from(self.max_reply_bytes.is_some()),
         };
         let args = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
         Command::new(&Vec::from_iter(args.into_iter().chain(optional.into_iter().take(n_optional))))
@@ -88,7 +102,17 @@ impl<'a> Hello<'a> {
             token: command.arg(5).filter(|token| !token.is_empty()),
             version,
             max_value_bytes: number(8).and_then(|n_bytes| n_bytes.try_into().ok()),
+            max_reply_bytes: number(11).and_then(|n_bytes| n_bytes.try_into().ok()),
         })
+    }
+
+    /// The largest reply that the router can pass on. One that states none accepts a value of the
+    /// largest size, and at least as much as a router with the least recommended memory.
+    pub fn reply_limit(&self) -> usize {
+        const MIN_BYTES: usize = 24 << 20;
+        const OVERHEAD_BYTES: usize = 1 << 20;
+        let one_value = self.max_value_bytes.unwrap_or(0).saturating_add(OVERHEAD_BYTES);
+        self.max_reply_bytes.unwrap_or(one_value.max(MIN_BYTES))
     }
 }
 

@@ -33,9 +33,19 @@ fn handshakes_round_trip() {
         (None, Version::Transactions, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN"),
         (None, Version::Compact, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS"),
         (None, Version::Headers, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5"),
+        (None, Version::Headers, "RINGKV.HELLO 1 ROUTER c i  RESP3 TXN 7 MICROS 5 8"),
     ] {
         let max_value_bytes = expected.contains('7').then_some(7);
-        let hello = Hello { cluster: b"c", incarnation: b"i", token, version, max_value_bytes };
+        let max_reply_bytes = expected.contains('8').then_some(8);
+        let hello = Hello {
+            cluster: b"c",
+            incarnation: b"i",
+            token,
+            version,
+            max_value_bytes,
+            max_reply_bytes,
+        };
+        assert_eq!(hello.reply_limit(), max_reply_bytes.unwrap_or(24 << 20));
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }

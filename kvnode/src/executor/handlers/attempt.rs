@@ -10,6 +10,7 @@ use shell::clock::since_boot;
 
 use super::backend::ShardBackend;
 use super::transact::{Effects, Finished, Invocation};
+use crate::executor::limits::check_reply;
 use crate::executor::{CommandOutcome, Executor, NotRun};
 
 const MALFORMED: &str = "ERR RINGKV.ATTEMPT takes a waiter, a mode and a blocking command";
@@ -40,7 +41,7 @@ impl Executor {
             self.check_keys(session, invocation.database, &command, spec, &keys)?;
         }
         let call = Call { command: &command, spec, keys: &keys };
-        let limits = self.limits.per_request(invocation.databases);
+        let limits = self.limits.for_session(session, invocation.databases);
         let Finished { result, depends_on } = self.transact(
             Effects::Staged,
             invocation,
@@ -48,7 +49,13 @@ impl Executor {
             (mode != Mode::Peek).then_some(keys.as_slice()),
             |transaction, guards, _| {
                 ShardBackend::with(transaction, guards, invocation.reach, |backend| {
-                    runner::attempt(mode, &awaited, call, backend, limits)
+                    let found = runner::attempt(mode, &awaited, call, backend, limits)?;
+                    if let Found::Result(Ok(reply)) = &found
+                        && mode != Mode::Peek
+                    {
+                        check_reply(session, reply)?;
+                    }
+                    Ok(found)
                 })
             },
         )?;

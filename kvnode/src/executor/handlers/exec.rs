@@ -96,8 +96,7 @@ impl Executor {
         watched: &[(RecordKey, i64)],
         queued: &[Queued<'_>],
     ) -> Result<CommandOutcome, NotRun> {
-        let mut limits = self.limits.per_request(invocation.databases);
-        limits.has_documents = session.has_documents();
+        let limits = self.limits.for_session(session, invocation.databases);
         let keyed = queued.iter().filter(|(_, spec, _)| spec.keys.first > 0);
         let mut has_started = false;
         let Finished { result, depends_on } = self.transact(

@@ -47,7 +47,7 @@ impl Executor {
             );
             return Err(text.into());
         }
-        session.authenticate_router(hello.version);
+        session.authenticate_router(hello.version, hello.reply_limit());
         self.add_router_limit(session.client.id(), hello.max_value_bytes);
         let welcome = Welcome {
             version: hello.version,

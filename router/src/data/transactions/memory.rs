@@ -47,6 +47,7 @@ pub(super) fn limits(config: &Config, max_value_bytes: usize) -> Limits {
         max_transaction_time: config.script_time_max,
         databases: None,
         has_documents: false,
+        allows_prefix: true,
     }
 }
 

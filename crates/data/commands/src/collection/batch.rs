@@ -1,5 +1,4 @@
-//! Pure. Reads as many entries as fit into a given size, for commands that can make do with fewer
-//! than were asked for.
+//! Pure. Reads entries up to a given size: as many as fit, or for a pop all or none.
 
 use std::ops::{ControlFlow, Range};
 
@@ -7,22 +6,17 @@ use btree::Direction;
 use bytes::Bytes;
 
 use super::Collection;
-use crate::{CommandError, Context};
+use crate::{CommandError, Context, reply_too_large};
 
 /// The memory that an element needs on its way into a reply, in addition to its content.
 const ELEMENT_OVERHEAD_BYTES: usize = 128;
-/// Maximum size of the elements in an encoded reply. A router with the least recommended memory
-/// must be able to forward it, or popped elements would be lost.
-const MAX_ENCODED_BYTES: usize = 24 << 20;
-/// The approximate size of an element's framing and score in an encoded reply.
-const ENCODING_BYTES: usize = 32;
 
 /// Elements of a limited total size. The first may have any size, or it could never be consumed.
 pub(crate) struct Batch {
     /// The keys of the entries, or the values of a list.
     pub(crate) elements: Vec<Bytes>,
     /// Whether an element did not fit.
-    pub(crate) is_full: bool,
+    is_full: bool,
     n_bytes: usize,
     max_bytes: usize,
 }
@@ -33,11 +27,20 @@ impl Batch {
     }
 
     const fn has_room_for(&self, n_bytes: usize) -> bool {
-        let n_elements = self.elements.len() + 1;
-        let n_bytes = self.n_bytes + n_bytes;
-        let fits = n_bytes + n_elements * ELEMENT_OVERHEAD_BYTES <= self.max_bytes
-            && n_bytes + n_elements * ENCODING_BYTES <= MAX_ENCODED_BYTES;
-        fits || self.elements.is_empty()
+        let overhead_bytes = (self.elements.len() + 1) * ELEMENT_OVERHEAD_BYTES;
+        self.n_bytes + n_bytes + overhead_bytes <= self.max_bytes || self.elements.is_empty()
+    }
+
+    /// Adds all elements in `ranks` to those of a reply. Fails if they do not fit.
+    pub(crate) fn take(
+        &mut self,
+        ctx: &mut Context<'_>,
+        collection: &Collection,
+        ranks: Range<u64>,
+        direction: Direction,
+    ) -> Result<(), CommandError> {
+        self.fill(ctx, collection, ranks, direction)?;
+        if self.is_full { Err(reply_too_large(self.max_bytes, "elements")) } else { Ok(()) }
     }
 
     /// Adds the elements in `ranks` for as long as they fit, and returns the ranks of those added.
@@ -67,20 +70,5 @@ impl Batch {
             Direction::Forward => ranks.start..ranks.start + n_added,
             Direction::Backward => ranks.end - n_added..ranks.end,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_first_element_may_exceed_what_a_small_router_forwards() {
-        let mut batch = Batch::new(usize::MAX);
-        assert!(batch.has_room_for(MAX_ENCODED_BYTES));
-        batch.elements.push(Bytes::new());
-        assert!(
-            batch.has_room_for(MAX_ENCODED_BYTES / 2) && !batch.has_room_for(MAX_ENCODED_BYTES)
-        );
     }
 }

@@ -99,7 +99,8 @@ impl Work {
 
     #[cold]
     fn out_of_memory(&self) -> CommandError {
-        CommandError::limit(format!(
+        // A shard may have more room for it than a router.
+        CommandError::too_large(format!(
             "ERR the command's memory is over the limit of {} bytes; nothing was changed; use \
              smaller ranges or batches, or raise the shard's memory limit",
             self.max_memory_bytes

@@ -186,6 +186,7 @@ pub fn expire_fields(
         keyspace,
         max_value_bytes: usize::MAX,
         max_reply_bytes: usize::MAX,
+        allows_prefix: false,
         work: Work::default(),
     };
     let mut hash = Collection::of(key, entry)?;

@@ -160,8 +160,7 @@ pub(super) fn remove_range(ctx: &mut Context<'_>, by: By) -> CommandResult {
     set.save(ctx).map(|()| reply)
 }
 
-/// Pops up to `count` members, as far as they fit into a reply: the lowest if `direction` is
-/// forward, and otherwise the highest.
+/// Pops up to `count` members: the lowest if `direction` is forward, and otherwise the highest.
 fn pop_from(
     ctx: &mut Context<'_>,
     key: &RecordKey,
@@ -171,7 +170,7 @@ fn pop_from(
     let mut set = Collection::open(ctx, key, Kind::SortedSet)?;
     let ranks = slice(0..n_members(&set), direction, 0, count);
     let mut batch = Batch::new(ctx.max_reply_bytes);
-    let ranks = batch.fill(ctx, &set, ranks, direction)?;
+    batch.take(ctx, &set, ranks.clone(), direction)?;
     remove_read(ctx, &mut set, ranks, &batch.elements)?;
     let mut popped = Vec::with_capacity(batch.elements.len());
     for key in batch.elements {

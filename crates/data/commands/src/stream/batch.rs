@@ -1,5 +1,6 @@
 //! Pure. Ends a read before it reaches the limits of a command. A consumer that was refused would
 //! ask for the same backlog again, but one that gets a part comes back for the rest.
+//! In a script or MULTI, a read goes on until a limit aborts the request.
 
 use btree::Corrupt;
 use bytes::Bytes;
@@ -8,8 +9,6 @@ use super::layout::decode_fields;
 use crate::collection::MAX_ELEMENTS;
 use crate::{Context, Reply};
 
-/// The largest reply that a router with the least recommended memory accepts.
-const MAX_REPLY_BYTES: usize = 32 << 20;
 /// The most work that recording a delivery takes, in elements.
 const DELIVERY_ELEMENTS: usize = 25;
 /// The size of the records of a delivery, apart from the names in them.
@@ -33,13 +32,13 @@ struct Cost {
 impl Batch {
     /// Leaves a quarter of each limit for the rest of the command.
     pub(super) fn new(ctx: &Context<'_>) -> Self {
-        let max_bytes =
-            ctx.max_reply_bytes.min(MAX_REPLY_BYTES).min(ctx.work.max_memory_bytes() / 2);
-        Self {
-            left: Cost { n_elements: MAX_ELEMENTS / 4 * 3, n_bytes: max_bytes / 4 * 3 },
-            per_entry: Cost { n_elements: 1, n_bytes: ENTRY_BYTES },
-            is_empty: true,
-        }
+        let max_bytes = ctx.max_reply_bytes.min(ctx.work.max_memory_bytes() / 2);
+        let left = if ctx.allows_prefix {
+            Cost { n_elements: MAX_ELEMENTS / 4 * 3, n_bytes: max_bytes / 4 * 3 }
+        } else {
+            Cost { n_elements: usize::MAX, n_bytes: usize::MAX }
+        };
+        Self { left, per_entry: Cost { n_elements: 1, n_bytes: ENTRY_BYTES }, is_empty: true }
     }
 
     /// Creates a batch whose entries also become pending.

@@ -23,6 +23,7 @@ const HASH: KeyHash =
 const LIMITS: Limits = Limits {
     databases: None,
     has_documents: true,
+    allows_prefix: true,
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_working_bytes: 64 << 20,
