@@ -183,11 +183,11 @@ router:
   # Memory limit per router for pending commands and unread replies, in bytes. Defaults to half of
   # the router's memory limit, up to 1 GiB.
   maxClientsBytes: null
-  # Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
-  # caches, but is not atomic. Defaults to false.
+  # Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards. That
+  # is faster and suits caches, but is not atomic. Defaults to false.
   splitMultiKey: null
-  # With strict, a connection's commands take effect in the order sent, also across shards. Defaults
-  # to per-key.
+  # With strict, the default, a connection's commands take effect in the order sent, also across
+  # shards. With per-key, which is faster, that holds only for commands on the same key.
   pipelineOrder: null
   # Who gets answers to CLUSTER and SENTINEL: auto, cluster or "off" (in quotes). Defaults to auto.
   discovery: null

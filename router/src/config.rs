@@ -59,9 +59,10 @@ impl From<crd::api::ClusterName> for Source {
 #[serde(rename_all = "kebab-case")]
 pub enum PipelineOrder {
     /// Commands on the same key keep their order. Those for different shards run in parallel.
-    #[default]
     PerKey,
-    /// All commands keep their order. Those for different slots share transactions.
+    /// All commands keep their order, and none runs behind one that was lost. Those for different
+    /// slots share transactions.
+    #[default]
     Strict,
 }
 
@@ -131,7 +132,7 @@ pub struct Config {
     /// The CPU time after which a script or transaction across shards is aborted.
     pub script_time_max: Duration,
     /// Whether commands such as MGET, MSET, DEL and EXISTS are split among the shards, which is
-    /// faster than a transaction but not atomic.
+    /// faster than a transaction but not atomic. So is a simple MULTI that is too large for one.
     pub split_multi_key: bool,
     /// The order of pipelined commands.
     pub pipeline_order: PipelineOrder,

@@ -83,6 +83,13 @@ pub(crate) fn crossslot_remedy(hash: KeyHash) -> String {
 /// How to raise the limits that follow from the memory budget.
 pub(crate) const MORE_MEMORY: &str = "give the router more memory (--max-clients-bytes)";
 
+/// Extends the encoded error for a request that is too large for a transaction, but can be split.
+pub(crate) fn with_advice_to_split(error: &[u8]) -> Bytes {
+    const ADVICE: &[u8] =
+        b"; if it need not be atomic, set --split-multi-key (router.splitMultiKey)\r\n";
+    [error.trim_ascii_end(), ADVICE].concat().into()
+}
+
 /// The error for a reply that can never fit into the budget.
 pub(crate) fn reply_too_large(limit: usize, writes: bool) -> Bytes {
     let code = if writes {

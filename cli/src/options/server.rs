@@ -39,15 +39,15 @@ pub(crate) struct SharedOptions {
 /// The options of routers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(crate) struct RouterOptions {
-    /// Split MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards, which is faster but not
-    /// atomic [default: false]
+    /// Split MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards,
+    /// which is faster but not atomic [default: false]
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     split_multi_key: Option<bool>,
     /// Which pipelined commands take effect in the order sent: strict (all) or per-key (those on
-    /// the same key, which is faster) [default: per-key]
+    /// the same key, which is faster) [default: strict]
     #[arg(long, value_name = "ORDER", value_enum, hide_possible_values = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pipeline_order: Option<PipelineOrder>,

@@ -13,7 +13,8 @@ use router_protocol::marked::{Mark, NO_MARK, parse_reply};
 
 use crate::commands::merge::{Gather, KeyIndex};
 
-/// A read of more keys runs as a transaction, because some write would usually seem to affect it.
+/// A read of more keys runs as a transaction if it fits into one, because some write would usually
+/// seem to affect it.
 pub(crate) const MAX_KEYS: usize = 1_024;
 /// While reads keep falling back to transactions, one in this many still tries marks.
 const MAX_PERIOD: u32 = 64;

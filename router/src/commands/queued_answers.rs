@@ -9,27 +9,29 @@ use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{CommandResult, Reply, is_answered_by_router};
 use resp::{Command, Protocol, Rope};
 
-/// Once the answered commands of a transaction and their replies have this size, further ones fail.
+/// Once the answered commands of a transaction and their replies have this size, a further one aborts it.
 pub(super) const MAX_ANSWERED_BYTES: usize = 1 << 20;
-const TOO_MANY: &str =
-    "ERR the transaction has too many commands without keys; send this one outside MULTI";
+const TOO_MANY: &str = "EXECABORT Transaction discarded because of: it has too many commands \
+    without keys; send them outside MULTI";
 
 /// The answers for one transaction, by the index of their command.
 #[derive(Debug, Default)]
 pub(crate) struct QueuedAnswers {
-    /// `None` stands for [`TOO_MANY`].
-    replies: BTreeMap<usize, Option<Reply>>,
+    replies: BTreeMap<usize, Reply>,
     n_bytes: usize,
 }
 
 impl QueuedAnswers {
     /// Answers the router's commands among those that `is_ready` selects.
+    ///
+    /// # Errors
+    /// Returns the reply to EXEC if they exceed their limit. The transaction must not run then.
     pub(crate) fn answer(
         &mut self,
         commands: &mut [Command],
         is_ready: impl Fn(Id) -> bool,
         mut execute: impl FnMut(&'static CommandSpec, &Command) -> CommandResult,
-    ) {
+    ) -> Result<(), Reply> {
         for (index, command) in commands.iter_mut().enumerate() {
             let Some(spec) = lookup(command.name()) else { continue };
             if !is_answered_by_router(spec, command) || !is_ready(spec.id) {
@@ -40,13 +42,15 @@ impl QueuedAnswers {
                 *command = Command::new(&["UNWATCH"]);
                 continue;
             }
-            let reply = (self.n_bytes < MAX_ANSWERED_BYTES)
-                .then(|| execute(spec, command).unwrap_or_else(Reply::Error));
-            self.n_bytes += command.raw().len() + size_of::<Reply>();
-            self.n_bytes += reply.as_ref().map_or(0, Reply::n_bytes);
+            if self.n_bytes >= MAX_ANSWERED_BYTES {
+                return Err(Reply::Error(TOO_MANY.into()));
+            }
+            let reply = execute(spec, command).unwrap_or_else(Reply::Error);
+            self.n_bytes += command.raw().len() + size_of::<Reply>() + reply.n_bytes();
             self.replies.insert(index, reply);
             *command = Command::new(&["PING"]);
         }
+        Ok(())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -62,7 +66,7 @@ impl QueuedAnswers {
     pub(crate) fn insert_into(self, reply: Rope, protocol: Protocol) -> Rope {
         let mut out = BytesMut::new();
         let encoded = self.replies.into_iter().map(|(index, answer)| {
-            answer.unwrap_or_else(|| Reply::Error(TOO_MANY.into())).encode(&mut out, protocol);
+            answer.encode(&mut out, protocol);
             (index, out.split().freeze())
         });
         reply.replace_elements(&Vec::from_iter(encoded))
@@ -75,15 +79,13 @@ mod tests {
 
     #[test]
     fn the_answers_of_a_transaction_are_bounded() {
-        let mut commands = vec![Command::new(&["INFO"]); 2];
-        let mut answers = QueuedAnswers::default();
-        answers.answer(
-            &mut commands,
-            |_| true,
-            |_, _| Ok(Reply::text("x".repeat(MAX_ANSWERED_BYTES))),
-        );
-        let reply = Rope::Whole("*2\r\n+PONG\r\n+PONG\r\n".into());
-        let reply = answers.insert_into(reply, Protocol::Resp2).pieces().concat();
-        assert!(reply.ends_with(format!("x\r\n-{TOO_MANY}\r\n").as_bytes()));
+        let answer = |n_commands| {
+            QueuedAnswers::default().answer(
+                &mut vec![Command::new(&["INFO"]); n_commands],
+                |_| true,
+                |_, _| Ok(Reply::text("x".repeat(MAX_ANSWERED_BYTES))),
+            )
+        };
+        assert_eq!([1, 2].map(answer), [Ok(()), Err(Reply::Error(TOO_MANY.into()))]);
     }
 }

@@ -74,6 +74,14 @@ impl ClientRequest {
         WRAPPER_ARGUMENTS + 2 * watched.len() + n_queued > max_args
     }
 
+    /// Whether the request must fail if its scripts cannot be looked up. A lone EVALSHA may get
+    /// NOSCRIPT instead, and its client then sends the text. Other commands would run without it.
+    pub(crate) fn needs_lookup(&self, has_pipelined: bool) -> bool {
+        let is_call = |it: &Command| it.name_is("EVALSHA") || it.name_is("EVALSHA_RO");
+        (has_pipelined || matches!(self, Self::Transaction(_)))
+            && self.commands().iter().any(is_call)
+    }
+
     /// Whether the request is or contains an FCALL.
     pub(crate) fn calls_functions(&self) -> bool {
         self.commands().iter().any(is_function_call)

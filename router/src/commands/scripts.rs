@@ -82,7 +82,7 @@ impl SharedScripts {
         let mut n_loaded_bytes = 0;
         for command in request.commands() {
             let Some(text) = script_to_load(command) else { continue };
-            // Beyond this limit, a transaction's SCRIPT LOAD gets an error.
+            // Beyond this limit, the transaction is aborted.
             if role < Role::Write || n_loaded_bytes >= MAX_ANSWERED_BYTES {
                 break;
             }
@@ -101,8 +101,7 @@ impl SharedScripts {
         requests.into_iter().filter_map(spec).collect()
     }
 
-    /// Caches the scripts that a lookup returned. If the lookup failed, the scripts remain unknown
-    /// and the client resends them.
+    /// Caches the scripts that a lookup returned. If the lookup failed, the scripts remain unknown.
     pub(crate) fn cache_fetched(&self, replies: Value) {
         let Value::Array(Some(replies)) = replies else { return };
         let mut texts = self.texts.lock();
@@ -199,11 +198,15 @@ impl SharedScripts {
         (script.n_flushes == self.n_flushes.load(Relaxed)).then_some(guard)
     }
 
-    /// Discards the queued scripts at once. The future waits for the one that is being stored.
-    pub(crate) fn flush_queue(&self) -> impl Future<Output = ()> + use<> {
+    /// Discards the cached scripts, and those that are queued to be stored.
+    pub(crate) fn flush(&self) {
         self.n_flushes.fetch_add(1, Relaxed);
-        let storing = Arc::clone(&self.storing);
-        async move { drop(storing.lock().await) }
+        self.texts.lock().clear();
+    }
+
+    /// Waits for the script that is being stored.
+    pub(crate) async fn await_storing(&self) {
+        drop(self.storing.lock().await);
     }
 
     fn queue_for_storing(&self, to_store: impl IntoIterator<Item = Bytes>) {

@@ -32,6 +32,7 @@ mod activity;
 mod buffers;
 mod connection;
 mod entry;
+mod halt;
 mod in_flight;
 mod memory;
 mod ordering;
@@ -55,7 +56,6 @@ pub(crate) use in_flight::InFlight;
 use memory::Memory;
 pub(crate) use memory::replies::{Delay, Dropped, Piece, ReplyAdmission, SHORT_REPLY_BYTES};
 pub(crate) use memory::{Accounting, CommandAdmission, Disconnected, needs_admission};
-pub(crate) use patience::ABANDONED;
 pub(crate) use pipeline::Pipeline;
 use relocation::Departure;
 pub(crate) use reply_mode::ReplyMode;
@@ -174,10 +174,15 @@ impl Client {
         connection.is_stream() && !connection.is_closed()
     }
 
-    /// Whether the client has given up on a request that is waiting for a shard or a key.
-    pub(crate) fn gives_up_on(&self, waiting_since: Instant) -> bool {
+    /// The error for a request that is waiting for a shard or a key, if it must no longer start.
+    pub(crate) fn refusal_of(&self, waiting_since: Instant) -> Option<&'static str> {
         let state = &mut *self.state.borrow_mut();
-        state.connection.gives_up_after(state.thread.now() - waiting_since)
+        state.connection.refusal_after(state.thread.now() - waiting_since)
+    }
+
+    /// Whether a command was lost, so that those behind it must not start.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.state.borrow().connection.halt.is_some()
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -311,7 +316,9 @@ impl Client {
         self.is_flush_queued.set(false);
         let mut state = self.state.borrow_mut();
         let waker = self.waker.borrow();
-        if state.in_flight.count() > 0 && !state.connection.awaits_exec {
+        if state.in_flight.count() > 0 && !state.connection.awaits_exec
+            || state.connection.halt.is_some()
+        {
             return waker.wake_by_ref();
         }
         let is_large = state.connection.output.len() >= WAKE_OUTPUT_BYTES;
@@ -361,16 +368,20 @@ impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
-        let PipelineEntry { timing: Timing { command, read_at_micros, .. }, drops_reply, .. } =
-            *entry;
+        let PipelineEntry { timing, drops_reply, if_lost, .. } = *entry;
+        let Timing { command, read_at_micros, .. } = timing;
         let counters = &self.thread.counters;
         if let Some(command) = command {
             let micros = self.thread.stall_clock.elapsed_micros().saturating_sub(read_at_micros);
             counters.latencies.record(command, micros);
         }
-        if reply.start().starts_with(b"-") && !self.is_internal() {
-            counters.errors.observe(reply.start());
-            command.into_iter().for_each(|command| counters.calls.record_failure(command));
+        if reply.start().starts_with(b"-") {
+            if !self.is_internal() {
+                counters.errors.observe(reply.start());
+                command.into_iter().for_each(|command| counters.calls.record_failure(command));
+            }
+            let halt = if_lost.and_then(|halt| halt.after(reply.start(), self.behind(position)));
+            self.connection.halt = self.connection.halt.max(halt);
         }
         if !self.answers.is_empty() {
             reply = self.add_answers(position, reply);
@@ -381,17 +392,8 @@ impl ClientState {
         self.pipeline.complete(position, reply, &mut self.connection.output);
     }
 
-    #[cold]
-    fn add_answers(&mut self, position: usize, reply: Rope) -> Rope {
-        let answers = self.answers.remove(&self.pipeline.sequence_of(position));
-        match answers.zip(self.pipeline.entry(position)) {
-            Some((answers, entry)) => answers.insert_into(reply, entry.protocol),
-            None => reply,
-        }
-    }
-
     /// Whether the commands are the cluster's own, so that no application sees their replies.
-    fn is_internal(&self) -> bool {
+    pub(super) fn is_internal(&self) -> bool {
         self.routing.bypasses_refusals() || self.session.database() >= DATABASES
     }
 
@@ -445,8 +447,7 @@ impl ClientState {
     /// must pop nothing for a client that has left.
     pub(crate) fn has_abandoned_requests(&mut self) -> bool {
         let blocking = self.pipeline.blocking_command(0).filter(|_| !self.connection.is_open());
-        self.connection.is_closed()
-            || self.connection.patience.has_given_up()
+        self.connection.refusal().is_some()
             || blocking.is_some_and(|it| it.may_be_withdrawn(self.thread.now()))
     }
 

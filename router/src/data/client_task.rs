@@ -240,7 +240,8 @@ fn poll(
         }
         let was_full = state.is_full();
         let was_at_limit = was_full && state.buffers().is_at_limit();
-        if !state.connection.awaits_exec {
+        let is_halt_ending = state.is_halt_ending();
+        if !state.connection.awaits_exec && !is_halt_ending {
             state.flush(cx);
         }
         if state.connection.is_closed() {
@@ -265,6 +266,10 @@ fn poll(
             let allowance = allowance.get();
             if state.connection.poll_read(is_paused, allowance, counters, now, cx).is_ready() {
                 (has_read, *has_yielded) = (true, false);
+                continue;
+            }
+            if is_halt_ending {
+                state.connection.end_halt();
                 continue;
             }
             if state.thread.is_draining.get() && state.is_idle() {

@@ -7,16 +7,16 @@ use planted::Bug;
 use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Rights, Spread, lookup};
 use resp::redis::{Blocking, DATABASES, Reply, Transaction, is_answered_by_router, is_json_name};
-use resp::{Command, Decoded, Protocol, encode};
+use resp::{Command, Decoded, Protocol, Value, encode};
 use ring::{KeyHash, Point};
 use router_protocol::{Caller, MARKER_DATABASE};
 use shell::rng::{OsRng, Rng as _};
 use tokio::time::Instant;
 
-use self::order::SendResult;
 use self::plan::Planner;
 use self::pubsub::check_messaging;
 use self::scripts::ScriptResolver;
+use self::send::SendResult;
 use crate::PipelineOrder;
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::KEY_BYTES;
@@ -33,6 +33,7 @@ use crate::data::worker::Worker;
 
 mod diagnostics;
 mod documents;
+mod fallback;
 mod local;
 mod marked_read;
 mod order;
@@ -241,11 +242,14 @@ impl ClientState {
         if needs_answers {
             // SCRIPT is answered once its scripts have been looked up.
             let mut answers = QueuedAnswers::default();
-            answers.answer(
+            let answered = answers.answer(
                 &mut transaction.commands,
                 |id| id != Id::Script,
                 |spec, command| self.execute_immediately(spec, command, ctx),
             );
+            if let Err(reply) = answered {
+                return self.reply_with(&reply, false);
+            }
             if !answers.is_empty() || transaction.commands.iter().any(|it| it.name_is("SCRIPT")) {
                 self.answers.insert(sequence, answers);
             }
@@ -284,10 +288,15 @@ impl ClientState {
         let lookup = self.pipeline.entry(position).and_then(PipelineEntry::take_lookup);
         let Some((gather, then)) = lookup else { return false };
         let planned = match gather {
-            Some(gather) => {
-                self.thread.scripts.cache_fetched(gather.finish(&mut self.session));
-                self.script_resolver(position).plan(then, None)
-            }
+            Some(gather) => match gather.finish(&mut self.session) {
+                Value::Error(error) if then.needs_lookup(self.connection.has_pipelined) => {
+                    Err(Reply::Error(String::from_utf8_lossy(&error).into_owned().into()))
+                }
+                replies => {
+                    self.thread.scripts.cache_fetched(replies);
+                    self.script_resolver(position).plan(then, None)
+                }
+            },
             None => self.script_resolver(position).plan_after_task(then),
         };
         match planned {
@@ -404,6 +413,8 @@ impl ClientState {
 
     /// Applies the order, the tracking and the reply mode of the connection to its newest command.
     fn apply_modes(&mut self) {
+        let is_internal = self.is_internal();
+        let is_pipelined = self.pipeline.len() > 1 || self.connection.has_more_commands();
         let Some(entry) = self.pipeline.entry(self.pipeline.len() - 1) else { return };
         // Confirmations are messages, not replies.
         entry.drops_reply = self.reply_mode.drops_next()
@@ -414,10 +425,16 @@ impl ClientState {
             && !matches!(entry.timing.command, Some(Id::Publish | Id::SPublish));
         // Imports, restores and the router's own commands need no order between keys.
         entry.is_strict = self.thread.config.pipeline_order == PipelineOrder::Strict
-            && !matches!(entry.timing.command, None | Some(Id::RingkvInsert | Id::RingkvLoad))
+            && !is_internal
+            && !matches!(entry.timing.command, Some(Id::RingkvInsert | Id::RingkvLoad))
             && !self.thread.is_restoring.get()
             && !planted::is(Bug::StrictPipelineFansOut);
-        if entry.is_strict {
+        if !entry.is_strict {
+            return;
+        }
+        entry.if_lost = entry.halt_if_lost();
+        self.connection.has_pipelined |= is_pipelined || entry.drops_reply;
+        if is_pipelined {
             self.retry.start_collecting();
         }
     }

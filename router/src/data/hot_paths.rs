@@ -23,7 +23,7 @@ use crate::data::upstream::Upstream;
 use crate::data::worker::Worker;
 use crate::routing::table::{Owner, ShardIndex, ShardInfo, Table};
 use crate::state::RouterState;
-use crate::{Config, Source};
+use crate::{Config, PipelineOrder, Source};
 
 /// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
@@ -60,7 +60,9 @@ impl Relay {
         let address = ([127, 0, 0, 1], 0).into();
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         // Transactions across shards need tasks, which never run here.
-        let config = Arc::new(Config { threads: 1, split_multi_key: true, ..config });
+        let pipeline_order = PipelineOrder::PerKey;
+        let config =
+            Arc::new(Config { threads: 1, split_multi_key: true, pipeline_order, ..config });
         let router = Arc::new(RouterState::new(&config).expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new(usize::MAX).0);
         let worker = Worker::new(

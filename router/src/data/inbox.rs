@@ -66,6 +66,10 @@ fn execute(request: &Request, worker: &Worker) -> Response {
         Request::KillScripts { user } => {
             Response::count(thread.router.supervisor.cancel(&Cancellation::Scripts { user: *user }))
         }
+        Request::FlushScripts => {
+            thread.scripts.flush();
+            Response::default()
+        }
         Request::SetSlowThreshold(micros) => {
             thread.router.slow_threshold_micros.store(*micros, Relaxed);
             Response::default()

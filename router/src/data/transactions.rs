@@ -25,6 +25,7 @@ use transactions::forwarding::Ledger;
 
 use crate::commands::marked_read::KnownMarks;
 use crate::commands::script_history::{Behavior, Fingerprint};
+use crate::data::client::Client;
 use crate::data::thread::Thread;
 use crate::data::upstream::Destination;
 use crate::routing::table::Table;
@@ -48,7 +49,7 @@ use forwarding::{Calls, Directory, MAX_RUN_BYTES, Relays};
 use job::{Job, Origin};
 use link::Link;
 use routes::{Peer, Routes};
-use scheduler::Scheduler;
+use scheduler::{Entry, Scheduler};
 
 /// Registers a key that a script has read with its client's tracking.
 pub(crate) type Track = Box<dyn Fn(&[u8])>;
@@ -226,7 +227,7 @@ impl Transactions {
         let expired = self.scheduler.borrow_mut().expire(now, |cause| self.timeout(cause));
         self.complete(expired.into_iter().map(|(entry, cause)| {
             let error = cause.error(now - entry.delayed_since.unwrap_or(now));
-            (entry.job.origin, Completion::Failed(error))
+            (entry, Completion::Failed(error))
         }));
         self.start_waiting();
     }
@@ -250,7 +251,36 @@ impl Transactions {
         }
     }
 
-    fn complete(&self, completions: impl IntoIterator<Item = (Origin, Completion)>) {
+    /// Ends requests. Those that wait behind them are handed back if their client must plan them
+    /// anew, or fail them.
+    fn complete(&self, completions: impl IntoIterator<Item = (Entry<Job>, Completion)>) {
+        let mut served = Vec::new();
+        self.pass_on(completions.into_iter().map(|(entry, completion)| {
+            let client = match &entry.job.origin {
+                Origin::Client(to) => Some(Rc::clone(&to.client)),
+                Origin::Worker(_) => None,
+            };
+            let replans = match completion {
+                Completion::Ran(_) => false,
+                // Only the origin of a forwarded request knows whether later ones may still run.
+                Completion::Failed(_) => client.is_none(),
+                Completion::TooLarge(_) | Completion::Returned => true,
+            };
+            served.push((entry.client, client, replans));
+            (entry.job.origin, completion)
+        }));
+        for (id, client, replans) in served {
+            let must_stop = |client: Rc<Client>| {
+                client.is_halted() || client.state.borrow().buffers().has_unread_backlog()
+            };
+            if replans || client.is_some_and(must_stop) {
+                let later = self.scheduler.borrow_mut().cancel(id);
+                self.pass_on(later.into_iter().map(|it| (it.job.origin, Completion::Returned)));
+            }
+        }
+    }
+
+    fn pass_on(&self, completions: impl IntoIterator<Item = (Origin, Completion)>) {
         let mut to_flush = Vec::new();
         for (origin, completion) in completions {
             if let Completion::Failed(_) = completion {

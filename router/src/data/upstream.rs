@@ -18,11 +18,11 @@ use router_protocol::{Header, Version, Welcome, digests};
 use shell::backoff::Backoff;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::data::client::{ABANDONED, Client, RequestOutcome, full_frame};
+use crate::data::client::{Client, RequestOutcome, full_frame};
 use crate::data::output::Output;
 use crate::data::receipts::dial;
 use crate::data::thread::Thread;
-use crate::error_replies::{error_reply, unreachable};
+use crate::error_replies::unreachable;
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
 use crate::shard_connection::{Dialer, ShardConnection, is_tls_failure};
@@ -38,7 +38,7 @@ use incoming::Incoming;
 use lock_waiters::LockWaiters;
 use lost::LostConnection;
 pub(crate) use queue::Destination;
-use queue::{PendingRequest, Queue};
+use queue::Queue;
 use sent_scripts::SentScripts;
 
 /// The delay between connection attempts.
@@ -304,11 +304,11 @@ impl Upstream {
         }
     }
 
-    /// Fails the requests that wait for the connection although their clients have given up.
+    /// Fails the requests that wait for the connection although they must no longer start.
     fn drop_abandoned_requests(&self) {
-        let abandoned = self.queue.borrow_mut().remove(PendingRequest::is_abandoned);
-        for request in abandoned {
-            self.finish(request, RequestOutcome::Reply(error_reply(ABANDONED).into()));
+        let abandoned = self.queue.borrow_mut().remove(|it| it.refusal().is_some());
+        for (outcome, request) in abandoned.into_iter().filter_map(|it| Some((it.refusal()?, it))) {
+            self.finish(request, outcome);
         }
         self.flush_clients();
     }

@@ -87,22 +87,26 @@ pub(super) async fn post(
     let replies = replies.await;
     // This is how a backup, a restore or an import records its state.
     api.0.memory.invalidate_records();
-    let (status, title, cause) = match replies {
+    let (status, cause) = match replies {
         Ok(Ok((replies, account))) => return Ok(body::respond(replies, account)),
         Ok(Err(RepliesTooLarge)) => {
-            let cause = format!("the replies are over the limit of {max_bytes} bytes; read less");
-            (StatusCode::UNPROCESSABLE_ENTITY, "replies too large", cause)
+            let detail = format!(
+                "the replies are over the limit of {max_bytes} bytes; nothing was applied; read less"
+            );
+            let status = StatusCode::UNPROCESSABLE_ENTITY;
+            return Err(HttpError::new(status, "replies too large", detail));
         }
         Err(_) if Instant::now() >= deadline => {
             let cause = "the pipeline did not complete before its deadline".to_owned();
-            (StatusCode::GATEWAY_TIMEOUT, "outcome unknown", cause)
+            (StatusCode::GATEWAY_TIMEOUT, cause)
         }
         Err(_) => {
             let cause = "the router is stopping or short of memory; see its log".to_owned();
-            (StatusCode::BAD_GATEWAY, "outcome unknown", cause)
+            (StatusCode::BAD_GATEWAY, cause)
         }
     };
-    Err(HttpError::new(status, title, format!("{cause}; some commands may have been applied")))
+    let detail = format!("{cause}; some commands may have been applied");
+    Err(HttpError::new(status, "outcome unknown", detail))
 }
 
 /// The memory for a body of `n_bytes`: the body, and either copies of long commands or the decoded

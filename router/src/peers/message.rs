@@ -27,6 +27,8 @@ pub(crate) enum Request {
     Monitor { client: u64 },
     /// Aborts and counts the long scripts of transactions, or only those of one user.
     KillScripts { user: Option<u32> },
+    /// Empties the script cache.
+    FlushScripts,
     /// Sets `slowlog-log-slower-than`, in microseconds.
     SetSlowThreshold(i64),
     /// Asks for the load of each user.

@@ -8,7 +8,7 @@ use router::{Config, Router};
 use testkit::{Client, TIMEOUT, until};
 
 use crate::proxy::{Cut, Proxy};
-use crate::world::{World, key_in, keys_in, part};
+use crate::world::{World, key_in, keys_in, part, per_key};
 
 /// Increments two keys. The first also gets padding, which makes its shard the home.
 const INCREMENT: &str = "redis.call('SET','{'..KEYS[1]..'}padding','x');\
@@ -121,7 +121,10 @@ fn a_connection_that_ends_at_any_step_leaves_the_transaction_applied_once() {
 
 #[test]
 fn a_commit_without_a_decision_or_a_receipt_fails_only_the_writes_of_its_batch() {
-    let world = World::start_without_receipts(3, |config| config.threads = 1);
+    let world = World::start_without_receipts(3, |config| {
+        per_key(config);
+        config.threads = 1;
+    });
     let mut client = world.client();
     world.shards[0].cut_at("RINGKV.TXN COMMIT", Cut::Executed);
     let write = format!("EVAL return(redis.call('INCR',KEYS[1])) 2 {} {}", key(0), key(1));
@@ -167,7 +170,10 @@ fn a_request_that_waits_for_a_silent_shard_frees_its_other_keys() {
 
 #[test]
 fn only_the_requests_that_need_an_unavailable_shard_fail_and_they_name_the_cause() {
-    let world = start(|config| config.retry_timeout = Duration::from_secs(1));
+    let world = start(|config| {
+        per_key(config);
+        config.retry_timeout = Duration::from_secs(1);
+    });
     world.shards[2].change(|state| state.is_loading = true);
     let mut client = world.client();
     client.send_all([&increment(0, 1), &increment(0, 2), &increment(0, 1)]);

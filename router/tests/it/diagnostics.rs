@@ -270,3 +270,15 @@ fn info_counts_commands_since_the_last_reset_and_metrics_since_the_start() {
     assert!(info.contains("total_commands_processed:1\r\n"), "{info}");
     world.until_metrics("commands_total 12");
 }
+
+#[test]
+fn script_flush_empties_the_cache_of_every_router() {
+    let world = start(1);
+    let routers = two_routers(&world);
+    let [mut near, mut far] = routers.each_ref().map(connect);
+    let sha = far.call("SCRIPT LOAD return(1)");
+    assert_eq!(near.call("SCRIPT FLUSH"), "OK");
+    assert_eq!(far.call(&format!("SCRIPT EXISTS {sha}")), "[0]");
+    let without_relay = world.client().call("SCRIPT FLUSH");
+    assert!(without_relay.starts_with("-TRYAGAIN flushed the scripts of some"), "{without_relay}");
+}

@@ -46,7 +46,7 @@ fn a_connection_is_closed_once_it_is_idle() {
     let (shard, address) = (world.shards[0].clone(), world.router.resp_address);
     world.until_metrics("clients 2");
     shard.hold(true);
-    client.send_all((0..WAITING).map(|n| format!("SET k{n} {}", "x".repeat(1_000))));
+    client.send_all((0..WAITING).map(|n| format!("SET {{t}}{n} {}", "x".repeat(1_000))));
     world.until_metrics("commands_total 10");
     let stopping = stop(world.router);
     idle.expect_closed();

@@ -33,7 +33,8 @@ fn second_router(world: &World) -> Router {
 
 #[test]
 fn libraries_are_listed_dumped_and_deleted() {
-    let world = World::start(2);
+    let world = World::start_with(2, |config| config.joins_relay = true);
+    world.bypass_proxies();
     let mut client = world.client();
     let source = "#!lua name=Lib\nredis.register_function{function_name='F', description='d', \
                   callback=function() return redis.call('incr', 'k') end, flags={'no-writes'}}";
@@ -243,7 +244,10 @@ fn a_transaction_answers_a_limited_number_of_infos() {
     let mut client = world.client();
     client.send_all(["MULTI"].into_iter().chain(vec!["INFO all"; 1_000]).chain(["INCR k", "EXEC"]));
     client.expect(["OK"].into_iter().chain(vec!["QUEUED"; 1_001]));
+    let reply = client.reply();
+    assert!(reply.starts_with("-EXECABORT") && reply.ends_with("outside MULTI"), "{reply:.200}");
+    client.send_all(["MULTI"].into_iter().chain(vec!["INFO all"; 16]).chain(["INCR k", "EXEC"]));
+    client.expect(["OK"].into_iter().chain(vec!["QUEUED"; 17]));
     let replies = client.reply();
-    assert!((16..1_000).contains(&replies.matches("redis_version:").count()));
-    assert!(replies.ends_with("send this one outside MULTI 1]"));
+    assert!(replies.matches("redis_version:").count() == 16 && replies.ends_with(" 1]"));
 }

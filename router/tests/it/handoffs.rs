@@ -6,7 +6,7 @@ use std::time::Duration;
 use ring::{Point, RingRange};
 use testkit::until;
 
-use crate::world::{World, key_in, keys_in, part};
+use crate::world::{World, key_in, keys_in, part, per_key};
 
 /// The number of handoffs, and of the clients that write during them.
 const HANDOFFS: u64 = 10;
@@ -44,7 +44,7 @@ fn move_back_and_forth(world: &World, pipelines: &AtomicUsize) {
 
 #[test]
 fn commands_apply_once_and_in_order_while_a_range_moves_back_and_forth() {
-    let world = World::start(2);
+    let world = World::start_with(2, per_key);
     let pipelines = AtomicUsize::new(0);
     let write = |number: usize, is_done: &dyn Fn() -> bool| {
         let own = |index| keys_in(part(index, 2)).skip(4 * number).take(4);
@@ -190,7 +190,7 @@ fn the_router_follows_a_moved_shard_and_times_out_its_old_address() {
 
 #[test]
 fn a_single_key_command_does_not_overtake_a_refused_multi_key_command() {
-    let world = World::start(2);
+    let world = World::start_with(2, per_key);
     let [half, rest] = halves(2);
     let (held, free) = (key_in(half), key_in(rest));
     let mover = world.shards.clone();

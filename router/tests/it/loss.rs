@@ -7,7 +7,7 @@ use ring::RangeMap;
 use testkit::until;
 
 use crate::proxy::Cut;
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, part, per_key};
 
 /// A timeout that a test waits for. On a busy machine a healthy shard may exceed it too, so such a
 /// test repeats the commands that should succeed.
@@ -16,7 +16,7 @@ const SHORT: Duration = Duration::from_millis(200);
 #[test]
 fn without_receipts_a_write_that_may_have_been_applied_is_never_sent_again() {
     for (cut, value) in [(Cut::Executed, "x1"), (Cut::Unexecuted, "x")] {
-        let world = World::start_without_receipts(1, |_| {});
+        let world = World::start_without_receipts(1, per_key);
         let mut client = world.client();
         assert_eq!(client.call("SET a x"), "OK");
         world.shards[0].cut_at("APPEND a 1", cut);
@@ -58,7 +58,7 @@ fn commands_pending_at_bye_are_resent() {
 
 #[test]
 fn a_read_is_not_retried_if_it_could_observe_a_later_write_of_its_client() {
-    let world = World::start_without_receipts(1, |_| {});
+    let world = World::start_without_receipts(1, per_key);
     let mut client = world.client();
     assert_eq!(client.call("SET a x"), "OK");
     world.shards[0].cut_at("GET a", Cut::Unexecuted);
@@ -85,6 +85,7 @@ fn a_reply_does_not_wait_for_a_later_command_on_an_unresponsive_shard() {
 #[test]
 fn an_unresponsive_shard_times_out() {
     let world = World::start_with(2, |config| {
+        per_key(config);
         config.shard_timeout = SHORT;
         config.retry_timeout = 5 * SHORT;
     });

@@ -6,13 +6,17 @@ use std::time::Duration;
 use resp::Value;
 use testkit::{Client, until};
 
-use crate::world::{World, key_in, keys_in, part};
+use crate::world::{World, key_in, keys_in, part, per_key};
 
 const BUDGET: usize = 1 << 20;
 const VALUE_BYTES: usize = 150_000;
 
 fn start(n_shards: usize) -> World {
-    World::start_with(n_shards, |config| config.clients_bytes_max = BUDGET)
+    World::start_with(n_shards, |config| {
+        config.clients_bytes_max = BUDGET;
+        // Two values are too large for a transaction.
+        config.split_multi_key = true;
+    })
 }
 
 fn value(letter: &str) -> String {
@@ -72,6 +76,7 @@ fn a_reply_that_can_never_fit_fails_only_its_command() {
         assert!(reply.starts_with(start), "{command}: {reply:.200}");
         assert!(client.value() == bulk("a"));
     }
+    assert_eq!(client.call("EXISTS long"), "1");
     expect_nothing_left(&world);
 }
 
@@ -99,6 +104,7 @@ fn a_request_that_can_never_fit_is_refused() {
 #[test]
 fn reads_without_memory_are_repeated_in_order_and_do_not_block_their_connection() {
     let world = World::start_with(2, |config| {
+        per_key(config);
         config.clients_bytes_max = BUDGET;
         config.threads = 1;
     });
@@ -122,6 +128,7 @@ fn reads_without_memory_are_repeated_in_order_and_do_not_block_their_connection(
 #[test]
 fn a_read_that_a_write_follows_is_never_repeated() {
     let world = World::start_with(2, |config| {
+        per_key(config);
         config.clients_bytes_max = BUDGET;
         config.slow_client_grace = Duration::from_millis(200);
         config.threads = 1;

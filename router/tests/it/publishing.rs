@@ -4,7 +4,7 @@ use router::PipelineOrder;
 use testkit::until;
 
 use crate::proxy::Proxy;
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, part, per_key};
 
 /// A key on each of three shards. The first shard also executes every PUBLISH.
 fn three_keys() -> [String; 3] {
@@ -13,7 +13,7 @@ fn three_keys() -> [String; 3] {
 
 #[test]
 fn later_writes_pass_messages_that_wait_for_an_earlier_write() {
-    let world = World::start(3);
+    let world = World::start_with(3, per_key);
     let [near, slow, _] = three_keys().map(|key| format!("INCR {key}"));
     let mut client = world.client();
     world.shards[1].hold(true);
@@ -55,7 +55,7 @@ fn a_message_waits_for_a_write_that_follows_a_handoff() {
 #[test]
 fn transactions_between_messages_share_their_commits() {
     const ROUNDS: usize = 100;
-    let world = World::start(3);
+    let world = World::start_with(3, per_key);
     let [_, one, other] = three_keys();
     let mut client = world.client();
     let write = format!("MSET {one} 1 {other} 1");

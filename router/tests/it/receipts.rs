@@ -98,14 +98,17 @@ fn a_lost_pop_returns_its_element() {
 }
 
 #[test]
-fn a_lost_pop_without_a_receipt_closes_its_connection_unless_other_commands_wait() {
+fn a_lost_pop_without_a_receipt_closes_its_connection_and_replies_only_if_other_commands_wait() {
     let world = World::start_without_receipts(1, |config| config.threads = 1);
     let mut client = world.client();
     assert_eq!(client.call("RPUSH jobs a b"), "2");
     world.shards[0].cut_at("RINGKV.ATTEMPT", Cut::Executed);
     client.send_all(["BLPOP jobs 0", "LLEN jobs"]);
     assert!(client.reply().starts_with("-ERR outcome unknown"));
-    client.expect(["1"]);
+    assert!(client.reply().starts_with("-TRYAGAIN an earlier command"));
+    client.expect_closed();
+    let mut client = world.client();
+    assert_eq!(client.call("LLEN jobs"), "1");
     world.shards[0].cut_at("RINGKV.ATTEMPT", Cut::Executed);
     client.send_all(["BLPOP jobs 0"]);
     client.expect_closed();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use testkit::Client;
 
 use crate::proxy::Cut;
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, part, per_key};
 
 fn eval(client: &mut Client, text: &str) -> String {
     client.call_with(&["EVAL", &format!("local call = redis.call {text}"), "0"])
@@ -122,7 +122,7 @@ fn a_connection_carries_the_text_of_a_script_once() {
 
 #[test]
 fn a_script_that_its_shard_has_evicted_runs_once_and_in_order() {
-    let world = World::start(1);
+    let world = World::start_with(1, per_key);
     let mut client = world.client();
     let sha = client.call_with(&["SCRIPT", "LOAD", &long_script(0)]);
     let call = format!("EVALSHA {sha} 1 n");

@@ -6,7 +6,7 @@ use resp::commands::Id;
 use testkit::{Client, until};
 
 use crate::proxy::{Cut, Proxy};
-use crate::world::{World, key_in, keys_in, part};
+use crate::world::{World, key_in, keys_in, part, per_key};
 
 /// Appends to its key, and to the undeclared key in its argument if it has one.
 const APPEND: &str =
@@ -86,7 +86,7 @@ fn a_pipeline_keeps_its_order_and_shares_commits() {
 
 #[test]
 fn keys_with_one_owner_need_no_transaction() {
-    let world = World::start(1);
+    let world = World::start_with(1, per_key);
     let mut client = world.client();
     client.send_all(["MSET a 1 b 2", "MGET a b", "DEL a b", "MSETNX a 1 b 2"]);
     client.expect(["OK", "[1 2]", "2", "1"]);
@@ -97,7 +97,7 @@ fn keys_with_one_owner_need_no_transaction() {
 
 #[test]
 fn a_read_behind_a_refused_mget_does_not_return_an_older_value() {
-    let world = World::start(1);
+    let world = World::start_with(1, per_key);
     let [held, free] = two_keys();
     let shard = world.shards[0].clone();
     world.shards[0].hook("MGET", move || shard.freeze(part(0, 2), true));
@@ -111,7 +111,7 @@ fn a_read_behind_a_refused_mget_does_not_return_an_older_value() {
 
 #[test]
 fn a_script_that_leaves_its_slot_is_remembered_except_within_a_hash_tag() {
-    let world = World::start(2);
+    let world = World::start_with(2, per_key);
     let [near, far] = two_keys();
     let mut client = world.client();
     for length in ["1", "2"] {
@@ -125,7 +125,7 @@ fn a_script_that_leaves_its_slot_is_remembered_except_within_a_hash_tag() {
 
 #[test]
 fn a_pipelined_script_that_escapes_fails_only_if_a_later_command_has_used_its_key() {
-    let world = World::start(2);
+    let world = World::start_with(2, per_key);
     let [near, far] = two_keys();
     let other = keys_in(part(1, 2)).nth(1).unwrap();
     let mut client = world.client();
@@ -210,8 +210,11 @@ fn clients_block_on_keys_of_several_shards() {
 }
 
 #[test]
-fn a_request_that_is_too_large_for_a_transaction_is_split_if_it_can_be() {
-    let world = World::start_with(2, |config| config.clients_bytes_max = 1 << 20);
+fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
+    let world = World::start_with(2, |config| {
+        config.clients_bytes_max = 1 << 20;
+        config.split_multi_key = true;
+    });
     let [near, far] = two_keys();
     let mut client = world.client();
     assert_eq!(client.call(&format!("SETRANGE {near} 2000000 x")), "2000001");

@@ -1,14 +1,9 @@
 //! Pipelines whose commands take effect in the order sent.
 
-use router::{Config, PipelineOrder};
 use testkit::until;
 
 use crate::proxy::Proxy;
 use crate::world::{World, key_in, part};
-
-fn strict(config: &mut Config) {
-    config.pipeline_order = PipelineOrder::Strict;
-}
 
 fn two_keys() -> [String; 2] {
     [0, 1].map(|shard| key_in(part(shard, 2)))
@@ -21,7 +16,7 @@ fn n_steps(world: &World) -> usize {
 #[test]
 fn a_command_waits_for_an_earlier_one_on_another_shard() {
     let [near, far] = two_keys();
-    for world in [World::start_with(2, strict), World::start_without_transactions(2, strict)] {
+    for world in [World::start(2), World::start_without_transactions(2, |_| {})] {
         let mut client = world.client();
         world.shards[0].hold(true);
         client.send_all([format!("SET {near} 1"), format!("INCR {far}")]);
@@ -35,7 +30,7 @@ fn a_command_waits_for_an_earlier_one_on_another_shard() {
 #[test]
 fn commands_share_commits_and_fail_individually() {
     const ROUNDS: usize = 100;
-    let world = World::start_with(2, strict);
+    let world = World::start(2);
     let [near, far] = two_keys();
     let mut client = world.client();
     let round = [format!("INCR {near}"), format!("LPOP {near}"), format!("DECR {far}")];
@@ -50,7 +45,7 @@ fn commands_share_commits_and_fail_individually() {
 
 #[test]
 fn a_pipeline_within_one_hash_tag_needs_no_transaction() {
-    let world = World::start_with(2, strict);
+    let world = World::start(2);
     let mut client = world.client();
     client.send_all(["SET {t}a 1", "PING", "INCR {t}b", "GET {t}a"]);
     client.expect(["OK", "PONG", "1", "1"]);
@@ -59,7 +54,7 @@ fn a_pipeline_within_one_hash_tag_needs_no_transaction() {
 
 #[test]
 fn a_script_may_use_an_undeclared_key_of_a_later_command() {
-    let world = World::start_with(2, strict);
+    let world = World::start(2);
     let [near, far] = two_keys();
     let mut client = world.client();
     let script = format!("EVAL return(redis.call('INCR',ARGV[1])) 1 {near}");
@@ -70,10 +65,7 @@ fn a_script_may_use_an_undeclared_key_of_a_later_command() {
 
 #[test]
 fn a_client_that_reads_late_gets_more_replies_than_fit_into_memory() {
-    let world = World::start_with(1, |config| {
-        strict(config);
-        config.clients_bytes_max = 8 << 20;
-    });
+    let world = World::start_with(1, |config| config.clients_bytes_max = 8 << 20);
     let [mut late, mut other] = [(); 2].map(|()| world.client());
     late.call("SETRANGE {t}large 199999 x");
     late.send_all(["GET {t}large", "STRLEN {t}large"].repeat(150));
@@ -89,7 +81,7 @@ fn a_client_that_reads_late_gets_more_replies_than_fit_into_memory() {
 
 #[test]
 fn time_is_read_after_the_earlier_commands() {
-    let world = World::start_with(1, strict);
+    let world = World::start(1);
     let mut client = world.client();
     client.send_all(["EVAL return(redis.call('TIME')) 1 key", "TIME"]);
     let [earlier, later] = [(); 2].map(|()| {

@@ -52,8 +52,10 @@ fn the_undeclared_keys_of_a_cached_script_are_tracked() {
     let [mut reader, mut writer] = [(); 2].map(|()| world.client());
     reader.call("HELLO 3");
     assert_eq!(reader.call("CLIENT TRACKING ON"), "OK");
-    for key in ["{t}near", "far"] {
-        let script = format!("EVAL_RO return(redis.call('EXISTS',ARGV[1])) 1 {{t}} {key}");
+    for (name, declared, key) in
+        [("EVAL_RO", "1 {t}", "{t}near"), ("EVAL_RO", "1 {t}", "far"), ("EVAL", "0", "other")]
+    {
+        let script = format!("{name} return(redis.call('EXISTS',ARGV[1])) {declared} {key}");
         assert_eq!(reader.call(&script), "0");
         writer.call(&format!("SET {key} 1"));
         let keys = Value::Array(Some(vec![Value::Bulk(Some(key.into()))]));

@@ -1,7 +1,7 @@
 use ring::{Point, RingRange};
 use testkit::until;
 
-use crate::world::{World, key_in, part};
+use crate::world::{World, key_in, part, per_key};
 
 #[test]
 fn a_single_key_transaction_is_sent_as_one_command() {
@@ -45,7 +45,7 @@ fn a_watched_key_is_still_checked_after_a_handoff() {
 
 #[test]
 fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
-    let world = World::start(1);
+    let world = World::start_with(1, per_key);
     let frozen = RingRange::new(Point::of(b"b"), Point::of(b"b")).expect("a point");
     let shard = world.shards[0].clone();
     world.shards[0].hook("MSET", move || shard.freeze(frozen, true));

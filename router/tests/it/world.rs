@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use kvnode::Durability;
 use net::Tls;
 use ring::{ClusterVersion, Feature, Point, RingRange};
-use router::{Config, Router, Source, ThreadUse};
+use router::{Config, PipelineOrder, Router, Source, ThreadUse};
 use shard_api::{Access, RingMembership, ShardAddresses};
 use testkit::{Client, TIMEOUT, until};
 use tokio::runtime::Handle;
@@ -66,6 +66,11 @@ fn config(source: Source) -> Config {
         joins_relay: false,
         ..Config::new(any_port(), any_port(), source)
     }
+}
+
+/// Lets pipelined commands for different shards run in parallel, and fail independently.
+pub(crate) const fn per_key(config: &mut Config) {
+    config.pipeline_order = PipelineOrder::PerKey;
 }
 
 impl World {

@@ -89,7 +89,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
         ("router.splitMultiKey", json!(true), null()),
         ("router.threads", json!(2), null()),
         ("router.autoscaled", json!(true), null()),
-        ("router.pipelineOrder", json!("strict"), null()),
+        ("router.pipelineOrder", json!("per-key"), null()),
         ("router.discovery", json!("off"), null()),
         ("router.privateChannels", json!(true), null()),
         ("router.slowlogLogSlowerThan", json!(0), null()),

@@ -29,9 +29,9 @@ pub enum Access {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// Those that conflict.
-    #[default]
     PerKey,
     /// All.
+    #[default]
     Strict,
 }
 
@@ -40,8 +40,10 @@ pub enum Order {
 pub enum Outcome {
     /// It took effect before its reply.
     Committed,
-    /// It must have no effect.
+    /// It must have no effect, for a reason that Redis may have too.
     Refused,
+    /// It must have no effect, because it got TRYAGAIN.
+    Lost,
     /// It may take effect at any time after its call, or never.
     Unknown,
 }
@@ -118,6 +120,34 @@ pub fn check(history: &[Transaction], snapshots: &[Snapshot], order: Order) -> R
     snapshots.iter().try_for_each(|snapshot| check_snapshot(history, snapshot))
 }
 
+/// Checks that no write has taken effect behind a lost one of its pipeline. The history must end
+/// with a read of every key. `has_refusals` says that a write with an unknown outcome may have been
+/// refused instead of lost, as by a full disk.
+///
+/// # Errors
+/// Describes the first violation.
+pub fn check_prefix(history: &[Transaction], has_refusals: bool) -> Result<(), String> {
+    let reads = longest_reads(history, &[])?;
+    let is_seen = |(key, token)| reads.get(&key).is_some_and(|tokens| tokens.contains(&token));
+    let is_applied = |it: &Transaction| {
+        it.action.outcome == Outcome::Committed || it.action.appends().any(is_seen)
+    };
+    let is_lost = |it: &Transaction| match it.action.outcome {
+        Outcome::Lost => true,
+        Outcome::Unknown => !has_refusals && !is_applied(it),
+        Outcome::Committed | Outcome::Refused => false,
+    };
+    for pipeline in history.chunk_by(|one, next| one.called == next.called) {
+        let mut writes = pipeline.iter().filter(|it| it.action.appends().next().is_some());
+        if let Some(lost) = writes.find(|it| is_lost(it))
+            && let Some(later) = writes.find(|it| is_applied(it))
+        {
+            return Err(format!("{later:?} has taken effect behind {lost:?}"));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the longest read of each key. All others must be prefixes of it.
 fn longest_reads<'a>(
     history: &'a [Transaction],
@@ -167,7 +197,7 @@ fn writers(
             let Some(index) = appends.remove(&(key, token)) else {
                 return Err(format!("key {key} has {token} more often than it was appended"));
             };
-            if history[index].action.outcome == Outcome::Refused {
+            if matches!(history[index].action.outcome, Outcome::Refused | Outcome::Lost) {
                 return Err(format!("a refused transaction took effect: {:?}", history[index]));
             }
             writers.entry(key).or_default().seen.push(index);

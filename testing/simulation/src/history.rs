@@ -26,6 +26,8 @@ pub(crate) struct History {
     pub(crate) groups: KeyGroups,
     pub(crate) transactions: Vec<Transaction>,
     pub(crate) order: Order,
+    /// Whether a disk has been full, so that a write may have been refused without a fault.
+    pub(crate) has_full_disk: bool,
     pub(crate) snapshots: Vec<Snapshot>,
     pub(crate) n_operations: u64,
     pub(crate) n_errors: u64,
@@ -164,6 +166,10 @@ impl History {
         for operations in self.libraries.values() {
             register::check(operations)
                 .map_err(|detail| Invariant::NoStaleFunction.violated(detail))?;
+        }
+        if self.order == Order::Strict {
+            serializable::check_prefix(&self.transactions, self.has_full_disk)
+                .map_err(|detail| Invariant::Prefix.violated(detail))?;
         }
         serializable::check(&self.transactions, &self.snapshots, self.order)
             .map_err(|detail| Invariant::StrictlySerializable.violated(detail))?;

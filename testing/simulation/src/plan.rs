@@ -68,8 +68,8 @@ pub(crate) struct Plan {
     pub(crate) has_outdated_router: bool,
     /// Whether the queue workload also uses keyspace notifications and client tracking.
     pub(crate) has_observers: bool,
-    /// Whether the routers keep the full order of pipelines.
-    pub(crate) has_strict_pipelines: bool,
+    /// Whether the routers keep the order of pipelines only for each key, instead of the default.
+    pub(crate) orders_per_key: bool,
     /// Whether the transaction workload's clocks differ only as much as its guarantees tolerate.
     pub(crate) has_close_clocks: bool,
     /// Whether an archiver's restore points take the place of snapshots.
@@ -192,7 +192,7 @@ impl Plan {
             has_hot_log: matches!(seed % 10, 1 | 4 | 7),
             freezes_routers: seed % 4 < 2,
             has_outdated_router: seed.is_multiple_of(3) && routers > 1,
-            has_strict_pipelines: seed % 7 < 2,
+            orders_per_key: seed % 7 == 6,
             has_close_clocks: false,
             has_observers: !seed.is_multiple_of(5),
             // No workload or schedule has this period, so the archiver meets them all.

@@ -127,14 +127,20 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Relaxes the checks that hold only while every disk has room.
+    pub(crate) fn on_full_disk(&self) {
+        self.true_replies.suspend();
+        self.history.borrow_mut().has_full_disk = true;
+    }
+
     pub(crate) fn new(plan: Plan, workload: Workload, trace: Trace, root: &Path) -> Rc<Self> {
         let initial = (0..plan.shards).map(|number| format!("kv-{number}")).collect();
         let mut history = History::default();
         if workload == Workload::Transactions {
             history.groups = KeyGroups::with_transactions();
         }
-        if plan.has_strict_pipelines {
-            history.order = Order::Strict;
+        if plan.orders_per_key {
+            history.order = Order::PerKey;
         }
         Rc::new(Self {
             plan,

@@ -41,6 +41,7 @@ pub(crate) enum Invariant {
     // Transactions.
     AtomicGroups,
     StrictlySerializable,
+    Prefix,
     Exclusion,
     NoStarvation,
     PromptRecovery,

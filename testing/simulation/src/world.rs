@@ -201,7 +201,7 @@ impl World<'_> {
             }
             Event::SlowDisk(us) => simulation::set_max_disk_delay(Duration::from_micros(us)),
             Event::FullDisk(shard, is_full) => {
-                self.shared.true_replies.suspend();
+                self.shared.on_full_disk();
                 if let Some(disk) = self.shared.disks.borrow().get(&Host::Shard(shard).name()) {
                     disk.engine.faults().free_bytes = is_full.then_some(0);
                 }

@@ -407,6 +407,7 @@ const CHECKS: &[(&[Bug], &[Check])] = &[
         &[Model("transaction-faults", "EventuallyDone"), Simulation("transactions", "NoGarbage")],
     ),
     (&[Bug::MarkSurvivesWrite], &[Unit("router", "a_read_never_sees_half_of_a_write")]),
+    (&[Bug::CommandsPassLostWrite], &[Simulation("transactions", "Prefix")]),
     (&[Bug::RetryUnknownCommit], &[Model("transaction-faults", "AtMostOnce")]),
     (
         &[

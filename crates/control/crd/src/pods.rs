@@ -72,12 +72,12 @@ pub struct RouterSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
     pub max_clients_bytes: Option<i64>,
-    /// Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
-    /// caches, but is not atomic. Defaults to false.
+    /// Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards.
+    /// That is faster and suits caches, but is not atomic. Defaults to false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_multi_key: Option<bool>,
-    /// With strict, a connection's commands take effect in the order sent, also across shards. With
-    /// per-key, the default, that holds only for commands on the same key.
+    /// With strict, the default, a connection's commands take effect in the order sent, also across
+    /// shards. With per-key, which is faster, that holds only for commands on the same key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::without_descriptions::<PipelineOrder>")]
     pub pipeline_order: Option<PipelineOrder>,

@@ -252,6 +252,8 @@ bugs! {
     PipelinePassesTransaction = "pipeline-passes-transaction",
     /// In a strictly ordered pipeline, commands for different shards run in parallel.
     StrictPipelineFansOut = "strict-pipeline-fans-out",
+    /// The commands behind a write that has ended in TRYAGAIN or an unknown outcome still run.
+    CommandsPassLostWrite = "commands-pass-lost-write",
     /// A transaction frees its keys while a shard's clock is still behind the transaction's time.
     NoCommitWait = "no-commit-wait",
     /// A transaction judges each key by the time at which it was locked.

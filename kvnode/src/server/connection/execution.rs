@@ -246,6 +246,13 @@ impl Connection {
     pub(super) async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };
         if Instant::now() >= deadline {
+            // The commands that its client has pipelined behind it must not run. The first of them
+            // gets a refusal, after which the router resumes the slot.
+            if let Some(header) = self.session.header.filter(|header| !header.is_alone)
+                && self.session.is_router
+            {
+                self.session.block(header.point.slot());
+            }
             return self.push_reply(Reply::Error(hold.timeout_error()), 0);
         }
         let outcome = self.execute(&command, prefetch);

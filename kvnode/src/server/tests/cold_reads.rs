@@ -7,6 +7,7 @@ use engine::{Change, ColumnFamily, Engine as _};
 use resp::Value;
 use ring::{HashTags, Point};
 use router_protocol::legacy::INDEPENDENT;
+use router_protocol::{Caller, Header};
 use store::{Kind, Record, RecordKey};
 use tokio::io::AsyncWriteExt as _;
 
@@ -268,5 +269,20 @@ fn a_command_fails_without_effect_if_the_disk_hangs() {
         server.engine.faults().cached_keys = None;
         server.engine.resume();
         client.check(&[("GET k0", "$0")]).await;
+    });
+}
+
+#[test]
+fn a_router_is_refused_behind_a_command_that_has_timed_out() {
+    with_server(Config { hold_wait: Duration::from_millis(20), ..config() }, async |server| {
+        let mut router = fill(server, 1).await;
+        router.call(&format!("{}  RESP3 TXN 1000 MICROS 5", server.hello)).await;
+        evict_and_stall(server);
+        let header = Header { point: Point::of(b"k0"), ..Header::new(0, Caller::default()) };
+        router.write(&header.encode()).await;
+        router.check(&[("INCR k0", "-TRYAGAIN the disk is slow")]).await;
+        server.engine.faults().cached_keys = None;
+        server.engine.resume();
+        router.check(&[("DEL {k0}order", "-FROZEN")]).await;
     });
 }

@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::patience::Patience;
+use super::halt::Halt;
+use super::patience::{ABANDONED, Patience};
 use super::submitted::SubmittedPipeline;
 use crate::data::output::Output;
 use crate::metrics::Counters;
@@ -75,6 +76,10 @@ pub(crate) struct Connection {
     /// Whether the QUEUED replies are held back, to share one socket write with the reply to EXEC.
     pub(crate) awaits_exec: bool,
     pub(crate) patience: Patience,
+    /// Set while no further command may start.
+    pub(crate) halt: Option<Halt>,
+    /// Whether the client has ever sent a command without waiting for the previous reply.
+    pub(crate) has_pipelined: bool,
 }
 
 impl Connection {
@@ -94,6 +99,8 @@ impl Connection {
             final_bytes: b"",
             awaits_exec: false,
             patience: Patience::default(),
+            halt: None,
+            has_pipelined: false,
         }
     }
 
@@ -149,13 +156,29 @@ impl Connection {
         }
     }
 
-    /// Whether the client has given up on a request that has waited this long for an
-    /// unavailable shard or key. If so, none of its commands starts any more.
-    pub(crate) fn gives_up_after(&mut self, waited: Duration) -> bool {
+    /// The error for all commands that have not started, if none of them may start any more.
+    #[inline]
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        if self.is_closed() || self.patience.has_given_up() {
+            return Some(ABANDONED);
+        }
+        self.halt.map(Halt::error)
+    }
+
+    /// Like [`Self::refusal`], once a request has waited this long for an unavailable shard or key.
+    /// The client may have given up on it.
+    pub(crate) fn refusal_after(&mut self, waited: Duration) -> Option<&'static str> {
         if self.patience.gives_up_after(waited) {
             self.discard_input();
         }
-        self.is_closed() || self.patience.has_given_up()
+        self.refusal()
+    }
+
+    /// Resumes or closes a halted connection, which has no commands left.
+    pub(crate) fn end_halt(&mut self) {
+        if self.halt.take() != Some(Halt::LostRead) {
+            self.stop_reading();
+        }
     }
 
     pub(super) fn close(&mut self) {
@@ -281,6 +304,12 @@ impl Connection {
             || !self.decoder.is_between_commands(&self.input)
     }
 
+    /// Like [`Self::has_input`], but also counts the rest of a pipeline that has come over HTTP.
+    #[inline]
+    pub(crate) fn has_more_commands(&self) -> bool {
+        self.has_input() || matches!(&self.sink, Sink::Pipeline(it) if it.has_commands())
+    }
+
     /// Whether so little input is buffered that another read needs no extra memory.
     pub(super) fn has_input_room(&self) -> bool {
         self.input.len() < MIN_MAX_READ_BYTES.0 / 2
@@ -393,6 +422,9 @@ impl Connection {
             // Closing drops pending commands, which must not look like their completion.
             Sink::Pipeline(pipeline) if self.lifecycle != Lifecycle::Closed => {
                 pipeline.collect(&mut self.output, is_complete);
+                if pipeline.is_over_limit() {
+                    self.halt = Some(Halt::RepliesTooLarge);
+                }
             }
             Sink::Once(_) | Sink::Pipeline(_) => {}
         }

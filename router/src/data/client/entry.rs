@@ -12,6 +12,7 @@ use ring::{KeyHash, Point};
 use router_protocol::{Caller, Header, alone, digests, routing_key};
 use tokio::time::Instant;
 
+use super::halt::Halt;
 use super::task::{Action, Task};
 use crate::commands::blocking::BlockingCommand;
 use crate::commands::merge::Gather;
@@ -22,8 +23,7 @@ use crate::commands::walk::Walk;
 use crate::error_replies::{UNEXPECTED_REPLY, error_reply};
 use crate::routing::wait_reason::WaitReason;
 
-/// Timeout for a script lookup. It can be short, because the client resends a script that is not
-/// found.
+/// Timeout for a script lookup that its request can do without.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
@@ -41,6 +41,8 @@ pub(crate) struct PipelineEntry {
     pub(crate) drops_reply: bool,
     /// Whether it must take effect after all earlier commands, whatever their keys.
     pub(crate) is_strict: bool,
+    /// What becomes of the commands behind it if it is lost. It is set in a strict pipeline.
+    pub(crate) if_lost: Option<Halt>,
     /// Whether the client tracks the keys that it reads.
     pub(crate) is_tracked: bool,
     /// Whether the client wants no invalidations for its own writes.
@@ -255,8 +257,13 @@ impl PipelineEntry {
     }
 
     /// How long the command may wait to be sent, given the default timeout `wait`.
-    pub(crate) fn timeout(&self, wait: Duration) -> Duration {
-        if let Work::Lookup { .. } = self.work { wait.min(LOOKUP_TIMEOUT) } else { wait }
+    pub(crate) fn timeout(&self, wait: Duration, has_pipelined: bool) -> Duration {
+        match &self.work {
+            Work::Lookup { then, .. } if !then.needs_lookup(has_pipelined) => {
+                wait.min(LOOKUP_TIMEOUT)
+            }
+            _ => wait,
+        }
     }
 
     /// Whether any part of the command is ready to be sent.

@@ -2,11 +2,13 @@
 
 use std::ops::RangeInclusive;
 
+use planted::Bug;
 use resp::Command;
 use resp::commands::{COMMANDS, Id, Kind, lookup};
 use ring::{Point, RingRange};
 
 use super::entry::{PipelineEntry, Scope, Work};
+use super::halt::Halt;
 use super::in_flight::InFlight;
 use super::pipeline::Pipeline;
 use super::routing::Routing;
@@ -162,20 +164,33 @@ impl PipelineEntry {
         }
     }
 
+    /// What becomes of the later commands of a strict pipeline if this one is lost.
+    pub(crate) fn halt_if_lost(&self) -> Option<Halt> {
+        match &self.work {
+            _ if planted::is(Bug::CommandsPassLostWrite) => None,
+            // The request that waits for the lookup may write.
+            Work::Lookup { .. } => Some(Halt::LostWrite),
+            _ if self.writes() => Some(Halt::LostWrite),
+            // A command such as CLIENT LIST reads no data.
+            Work::Task(_) => None,
+            _ => Some(Halt::LostRead),
+        }
+    }
+
     /// The slot of a request for one shard. The shard keeps the order of the requests for a slot,
     /// also when it refuses one.
     pub(crate) fn slot(&self) -> Option<RingRange> {
         if let Work::One { point, .. } = self.work { Some(point.slot()) } else { None }
     }
 
-    /// Whether this is a read-only script whose client caches the result. Only a transaction tells
-    /// the router which keys it reads.
+    /// Whether this is a script whose client caches the result. Only a transaction tells the router
+    /// which keys it reads.
     #[inline]
     pub(crate) fn is_cached_script(&self) -> bool {
         self.is_tracked
             && match &self.work {
-                Work::One { scope: Scope::Script(_) | Scope::Trial(_), writes, .. } => !writes,
-                Work::Spanning(spanning) => spanning.script.is_some() && !spanning.writes,
+                Work::One { scope: Scope::Script(_) | Scope::Trial(_), .. } => true,
+                Work::Spanning(spanning) => spanning.script.is_some(),
                 _ => false,
             }
     }

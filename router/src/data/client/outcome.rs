@@ -8,6 +8,7 @@ use resp::{PIECE_BYTES, Rope};
 use ring::Feature;
 
 use super::entry::{Scope, Work};
+use super::halt::Behind;
 use super::memory::replies::SHORT_REPLY_BYTES;
 use super::{ClientState, RequestOutcome};
 use crate::commands::blocking::Path;
@@ -82,6 +83,36 @@ impl ClientState {
                     self.apply_loss(position, part, error);
                 }
             }
+        }
+    }
+
+    /// What follows the command at this position.
+    pub(super) fn behind(&self, position: usize) -> Behind {
+        if position + 1 < self.pipeline.len() || self.connection.has_more_commands() {
+            Behind::Commands
+        } else if self.connection.has_pipelined {
+            Behind::Unknown
+        } else {
+            Behind::Nothing
+        }
+    }
+
+    /// Whether every command that has arrived behind a lost one has failed. The replies then wait
+    /// until the socket has been read again, so that no command is taken for a reaction to them.
+    pub(crate) fn is_halt_ending(&self) -> bool {
+        self.connection.halt.is_some()
+            && self.connection.is_open()
+            && self.pipeline.is_empty()
+            && !self.connection.has_input()
+            && !self.is_paused()
+    }
+
+    #[cold]
+    pub(super) fn add_answers(&mut self, position: usize, reply: Rope) -> Rope {
+        let answers = self.answers.remove(&self.pipeline.sequence_of(position));
+        match answers.zip(self.pipeline.entry(position)) {
+            Some((answers, entry)) => answers.insert_into(reply, entry.protocol),
+            None => reply,
         }
     }
 

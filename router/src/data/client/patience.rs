@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const MIN_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// The error for a command that is dropped because its client has timed out.
-pub(crate) const ABANDONED: &str = "TRYAGAIN the connection was closed while a command was \
+pub(super) const ABANDONED: &str = "TRYAGAIN the connection was closed while a command was \
     waiting for its shard; the command was not applied";
 
 /// How a client's input has ended.

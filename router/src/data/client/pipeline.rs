@@ -230,6 +230,7 @@ impl Pipeline {
             timing,
             drops_reply: false,
             is_strict: false,
+            if_lost: None,
             is_tracked: false,
             is_no_loop: false,
             ran_at: None,

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use resp::Decoded;
+use resp::commands::{CommandSpec, lookup};
 use tokio::sync::oneshot;
 
 use crate::data::output::Output;
 use crate::memory::{Account, Usage};
 
-/// The replies to a pipeline exceed their limit.
+/// The replies to a pipeline exceed their limit. It has changed nothing.
 #[derive(Debug)]
 pub(crate) struct RepliesTooLarge;
 
@@ -21,6 +22,8 @@ pub(crate) struct SubmittedPipeline {
     commands: std::vec::IntoIter<Decoded>,
     replies: Output,
     max_reply_bytes: usize,
+    /// Whether a command that may write has been taken. Its reply must then be delivered.
+    has_effects: bool,
     submitter: Option<(oneshot::Sender<Result<Replies, RepliesTooLarge>>, Account)>,
 }
 
@@ -37,12 +40,26 @@ impl SubmittedPipeline {
             commands: commands.into_iter(),
             replies: Output::default(),
             max_reply_bytes,
+            has_effects: false,
             submitter,
         }
     }
 
     pub(super) fn next_command(&mut self) -> Option<Decoded> {
-        self.commands.next()
+        let next = self.commands.next();
+        if let Some(Decoded::Command(command)) = &next {
+            self.has_effects |= lookup(command.name()).is_some_and(CommandSpec::has_effects);
+        }
+        next
+    }
+
+    pub(super) fn has_commands(&self) -> bool {
+        !self.commands.as_slice().is_empty()
+    }
+
+    /// Whether the replies so far exceed their limit, so that no further command should start.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.replies.len() > self.max_reply_bytes
     }
 
     pub(super) fn discard_commands(&mut self) {
@@ -58,12 +75,12 @@ impl SubmittedPipeline {
     /// its reply. After the last one, hands all replies to the submitter, who may have gone away.
     pub(super) fn collect(&mut self, output: &mut Output, is_complete: bool) {
         let Some((sender, mut account)) = self.submitter.take() else { return output.clear() };
-        if self.replies.len() + output.len() > self.max_reply_bytes {
+        if !self.has_effects && self.replies.len() + output.len() > self.max_reply_bytes {
             self.discard_commands();
             let _ = sender.send(Err(RepliesTooLarge));
         } else {
             output.take_chunks().iter().for_each(|chunk| self.replies.push(chunk));
-            if is_complete && self.commands.as_slice().is_empty() {
+            if is_complete && !self.has_commands() {
                 account.set(Usage { replies: self.replies.len(), ..Usage::default() });
                 let _ = sender.send(Ok((self.replies.take_chunks(), account)));
             } else {

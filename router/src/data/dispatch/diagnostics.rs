@@ -1,5 +1,5 @@
 //! Shell. The commands that concern the clients of all routers: CLIENT LIST, KILL and UNBLOCK,
-//! SCRIPT KILL, MONITOR, and setting the threshold of the slow log.
+//! SCRIPT KILL and FLUSH, MONITOR, and setting the threshold of the slow log.
 
 use std::borrow::Cow;
 use std::rc::{Rc, Weak};
@@ -7,7 +7,7 @@ use std::rc::{Rc, Weak};
 use resp::Command;
 use resp::commands::{Role, arity_error};
 use resp::redis::{NOT_AN_INTEGER, Reply, SLOW_THRESHOLD_SETTING, Session, parse_integer};
-use ring::Feature;
+use ring::{ClusterVersion, Feature};
 use router_protocol::workload::Cancellation;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
@@ -96,6 +96,21 @@ pub(super) fn set_slow_threshold(command: &Command, thread: &Rc<Thread>) -> Plan
         ask_routers(Request::SetSlowThreshold(micros), &thread).await;
         Ok(Reply::Ok)
     }))
+}
+
+/// Empties the script cache of every router. The stored scripts may be deleted afterwards.
+pub(super) fn flush_scripts(thread: &Rc<Thread>) -> DeferredReply {
+    let thread = Rc::clone(thread);
+    Box::pin(async move {
+        let is_partial = ask_routers(Request::FlushScripts, &thread).await.is_partial;
+        // A write that is in flight could otherwise bring its script back after the flush.
+        thread.scripts.await_storing().await;
+        // In an older cluster, only this router is asked.
+        if is_partial && thread.version.get() >= ClusterVersion::V0_5 {
+            return Err(incomplete(&thread, "flushed the scripts of some routers"));
+        }
+        Ok(Reply::Ok)
+    })
 }
 
 async fn ask_routers(request: Request, thread: &Thread) -> Response {

@@ -51,7 +51,10 @@ impl ClientState {
         let hash = self.routing.key_hash(entry.database);
         let Work::Spanning(spanning) = &mut entry.work else { return false };
         let marks = &ctx.worker.transactions.marks;
-        let is_due = || is_repeat || marks.borrow_mut().take_turn();
+        let is_due = |n_keys| {
+            spanning.too_large.is_some()
+                || n_keys <= MAX_KEYS && (is_repeat || marks.borrow_mut().take_turn())
+        };
         let Some(mut gather) = gather_of(&spanning.request, hash, is_due) else { return false };
         let for_reads = self.in_flight.choose_read_connections(false);
         let Some(groups) = group_by_shard(&mut gather, for_reads, ctx) else { return false };
@@ -70,15 +73,16 @@ impl ClientState {
     }
 }
 
-/// Prepares to split a request, if it can be read with marks and `is_due` agrees.
+/// Prepares to split a request, if it can be read with marks and `is_due` agrees to its number of
+/// keys.
 fn gather_of(
     request: &ClientRequest,
     hash: KeyHash,
-    is_due: impl FnOnce() -> bool,
+    is_due: impl FnOnce(usize) -> bool,
 ) -> Option<Gather> {
     let ClientRequest::Command(command) = request else { return None };
     let spec = lookup(command.name()).filter(|spec| marked::is_allowed(spec.id))?;
-    (command.len() - 1 <= MAX_KEYS && is_due()).then(|| Gather::new(spec, command.clone(), hash))
+    is_due(command.len() - 1).then(|| Gather::new(spec, command.clone(), hash))
 }
 
 /// Takes all keys, and groups them by shard. Returns `None` if one would have to wait, or if they

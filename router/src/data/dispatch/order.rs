@@ -13,9 +13,8 @@ use tokio::task::spawn_local;
 use super::DispatchContext;
 use super::pubsub::check_messaging;
 use super::refusal::refusal;
-use super::send::{Sender, complete_later};
+use super::send::{SendResult, Sender, complete_later};
 use super::spanning::request_of;
-use super::transaction::split;
 use crate::commands::blocking::Step;
 use crate::data::client::{Action, ClientState, PipelineEntry, Scope, Waiter, Work};
 use crate::data::worker::Worker;
@@ -25,16 +24,6 @@ use crate::routing::wait_reason::WaitReason;
 
 /// The positions of the commands that are submitted to the transaction service together.
 type Run = RangeInclusive<usize>;
-
-/// The result of trying to send one command of a pipeline.
-pub(super) enum SendResult {
-    /// The command has nothing left to send, or is a message that later commands may pass.
-    Sent,
-    /// The command failed or finished its script lookup, so the pipeline has changed.
-    Advanced,
-    /// The command, or the commands behind it, cannot be sent yet.
-    Stalled,
-}
 
 impl ClientState {
     /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
@@ -151,8 +140,10 @@ impl ClientState {
     /// which would otherwise have to wait for it. One that has waited may have come back from a
     /// transaction, so it goes to its shard.
     fn strict_run(&mut self, position: usize, ctx: &DispatchContext) -> Option<Run> {
+        let has_later = position + 1 < self.pipeline.len();
         let entry = self.pipeline.entry(position)?;
-        let may_start = self.in_flight.count() == 0
+        let may_start = has_later
+            && self.in_flight.count() == 0
             && self.thread.allows(Feature::Transactions)
             && entry.wait.is_none()
             && entry.may_join_transaction(&self.routing);
@@ -354,40 +345,6 @@ impl ClientState {
         Ok(SendResult::Stalled)
     }
 
-    /// Handles a request that cannot be a transaction: it is too large, or was accepted before the
-    /// router learned that the cluster has none. Returns `None` for any other request.
-    fn fall_back(&mut self, position: usize, ctx: &DispatchContext) -> Option<SendResult> {
-        let entry = self.pipeline.entry(position)?;
-        let Work::Spanning(spanning) = &entry.work else { return None };
-        let too_large = spanning.too_large.clone();
-        if too_large.is_none() && self.thread.allows(Feature::Transactions) {
-            return None;
-        }
-        let hash = self.routing.key_hash(entry.database);
-        match (split(&spanning.request, hash), too_large) {
-            (Ok(work), None) => self.pipeline.replace_work(position, hash.database, work),
-            (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
-            (Ok(work @ (Work::Gather(_) | Work::Task(_))), Some(_)) => {
-                let is_split = matches!(work, Work::Gather(_));
-                self.thread.counters.transactions.splits.add(usize::from(is_split));
-                self.pipeline.replace_work(position, hash.database, work);
-            }
-            (_, Some(error)) => {
-                // A shard fetches nothing, so it can run more than a router.
-                let request = request_of(entry, &self.routing, ctx.worker)?;
-                if self.pipeline.overtakers().is_empty()
-                    && let Some((mut sender, entry)) = self.sender(position, ctx)
-                    && sender.offer_to_shard(entry, &request)
-                {
-                    return Some(SendResult::Stalled);
-                }
-                self.thread.counters.transactions.failures.add(1);
-                self.complete(position, error.into());
-            }
-        }
-        Some(SendResult::Advanced)
-    }
-
     /// Takes the next step of the blocking command at this position.
     fn step_blocking(&mut self, position: usize, ctx: &DispatchContext) -> SendResult {
         if self.in_flight.count() > 0 {
@@ -408,6 +365,9 @@ impl ClientState {
                 self.stop_waiting(ctx.worker);
                 self.complete(position, Bytes::new().into());
                 return SendResult::Advanced;
+            }
+            if let Some(halt) = self.connection.halt {
+                break Reply::Error(halt.error().into());
             }
             if let Err(error) = blocking.check_rights(self.session.rights()) {
                 break Reply::Error(error.into());

@@ -4,7 +4,7 @@ use resp::redis::RESTORING;
 use router_protocol::MARKER_DATABASE;
 use tokio::time::Instant;
 
-use crate::data::client::{ABANDONED, Action, Connection, PipelineEntry};
+use crate::data::client::{Action, Connection, PipelineEntry};
 use crate::data::thread::Thread;
 
 /// The error for a command that must not be sent any more.
@@ -24,12 +24,12 @@ pub(super) fn refusal(
     {
         return Some(RESTORING.to_owned());
     }
-    if connection.patience.has_given_up() {
-        return Some(ABANDONED.to_owned());
+    if let Some(error) = connection.refusal() {
+        return Some(error.to_owned());
     }
     let wait = entry.wait.as_ref()?;
     let waited = now - wait.since;
-    let is_over =
-        waited >= entry.timeout(thread.retry_timeout()) || connection.gives_up_after(waited);
+    let is_over = waited >= entry.timeout(thread.retry_timeout(), connection.has_pipelined)
+        || connection.refusal_after(waited).is_some();
     is_over.then(|| wait.reason.error(waited))
 }

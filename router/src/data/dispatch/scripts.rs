@@ -1,6 +1,8 @@
 //! Shell. Resolves the scripts and functions of a request from the router's caches, so that the
 //! request can be planned.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use resp::Command;
@@ -9,6 +11,7 @@ use resp::redis::{Reply, SCRIPT_DATABASE};
 use ring::{Feature, KeyHash};
 use tokio::time::Instant;
 
+use super::diagnostics::flush_scripts;
 use super::{planner, route_command};
 use crate::commands::merge::Gather;
 use crate::commands::queued_answers::QueuedAnswers;
@@ -20,14 +23,15 @@ use crate::commands::walk::Walk;
 use crate::data::client::{Action, Work};
 use crate::data::thread::Thread;
 
-const LONG_LOAD: &str = "ERR a script over 64 KiB cannot be loaded in a transaction; load it first";
+const LONG_LOAD: &str = "EXECABORT Transaction discarded because of: it loads a script over 64 \
+    KiB; load that before MULTI";
 
 /// The database and the work for the shards, or an immediate reply.
 type Plan = Result<(u8, Work), Reply>;
 
 /// Plans one client's requests that may refer to scripts or functions.
 pub(super) struct ScriptResolver<'a> {
-    thread: &'a Thread,
+    thread: &'a Rc<Thread>,
     rights: Rights,
     hash: KeyHash,
     trials: &'a mut Trials,
@@ -37,7 +41,7 @@ pub(super) struct ScriptResolver<'a> {
 
 impl<'a> ScriptResolver<'a> {
     pub(super) const fn new(
-        thread: &'a Thread,
+        thread: &'a Rc<Thread>,
         rights: Rights,
         hash: KeyHash,
         trials: &'a mut Trials,
@@ -79,15 +83,11 @@ impl<'a> ScriptResolver<'a> {
     /// Plans a request whose scripts have been looked up. `route` is that of a single command.
     pub(super) fn plan(&mut self, mut request: ClientRequest, route: Option<Route>) -> Plan {
         if let Some(answers) = &mut self.answers {
-            let scripts = &self.thread.scripts;
-            answers.answer(
-                request.commands_mut(),
-                |id| id == Id::Script,
-                |_, command| match long_script_to_load(command) {
-                    Some(_) => Err(LONG_LOAD.into()),
-                    None => scripts.execute(command),
-                },
-            );
+            if request.commands().iter().any(|command| long_script_to_load(command).is_some()) {
+                return Err(Reply::Error(LONG_LOAD.into()));
+            }
+            let execute = |_, command: &Command| self.thread.scripts.execute(command);
+            answers.answer(request.commands_mut(), |id| id == Id::Script, execute)?;
         }
         let calls_functions = request.calls_functions();
         if !calls_functions && request.function_command().is_none() {
@@ -164,9 +164,7 @@ impl<'a> ScriptResolver<'a> {
     fn plan_script_command(&self, command: Command) -> Plan {
         match self.thread.scripts.execute(&command).unwrap_or_else(Reply::Error) {
             Reply::Ok if command.arg_is(1, "FLUSH") && self.thread.supports_databases.get() => {
-                // A write that is in flight could otherwise bring its script back after the flush.
-                let stored = self.thread.scripts.flush_queue();
-                let wait = Action::Deferred(stored.map(|()| Ok(Reply::Ok)).boxed_local());
+                let wait = Action::Deferred(flush_scripts(self.thread));
                 Ok((SCRIPT_DATABASE, Work::after_task(wait, ClientRequest::Command(command))))
             }
             reply => Err(reply),

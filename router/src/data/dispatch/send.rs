@@ -27,6 +27,16 @@ use crate::data::upstream::{Destination, Upstream};
 use crate::data::worker::{ResolvedOwner, Worker};
 use crate::routing::wait_reason::WaitReason;
 
+/// The result of trying to send one command of a pipeline.
+pub(super) enum SendResult {
+    /// The command has nothing left to send, or is a message that later commands may pass.
+    Sent,
+    /// The command failed or finished its script lookup, so the pipeline has changed.
+    Advanced,
+    /// The command, or the commands behind it, cannot be sent yet.
+    Stalled,
+}
+
 /// Sends the requests of one command, and counts them as in flight. Its caller has established that
 /// the order of the pipeline allows this.
 pub(super) struct Sender<'a> {

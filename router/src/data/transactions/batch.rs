@@ -122,11 +122,11 @@ async fn wait_to_start(service: &Transactions, entries: &[Entry<Job>]) -> Option
 
 /// Whether the client has given up on a request that is waiting. That makes it obsolete.
 pub(super) fn is_abandoned(job: &Job, waiting_since: Instant) -> bool {
-    matches!(&job.origin, Origin::Client(to) if to.client.gives_up_on(waiting_since))
+    matches!(&job.origin, Origin::Client(to) if to.client.refusal_of(waiting_since).is_some())
 }
 
-/// Whether the client has gone, the request must return to the worker that has forwarded it, or
-/// its keys have other points by now.
+/// Whether the client has gone or has lost an earlier command, the request must return to the
+/// worker that has forwarded it, or its keys have other points by now.
 pub(super) fn is_obsolete(service: &Transactions, job: &Job) -> bool {
     let hash = job.request.hash();
     hash != KeyHash { database: hash.database, ..service.thread.key_hash.get() }
@@ -299,8 +299,6 @@ pub(super) fn finish(
 ) {
     let mut completed = Vec::with_capacity(entries.len());
     let mut unfinished: Vec<Entry<Job>> = Vec::new();
-    // The clients that have a completion, and whether it makes them plan their later requests anew.
-    let mut served = Vec::new();
     for (entry, completion) in entries.into_iter().zip(completions) {
         // A request behind an unfinished one has had no effect, and waits for its turn to fail.
         let is_next = unfinished.last().is_none_or(|earlier| earlier.client != entry.client);
@@ -311,26 +309,14 @@ pub(super) fn finish(
         if let Completion::Ran(reply) = &completion {
             service.backlogs.borrow_mut().record(&entry.job.request, reply);
         }
-        let replans = matches!(completion, Completion::TooLarge(_) | Completion::Returned);
-        let client = match &entry.job.origin {
-            Origin::Client(to) => {
-                let time = entry.job.request.execution_time();
-                to.client.record_execution(to.sequence, time, time);
-                Some(Rc::clone(&to.client))
-            }
-            Origin::Worker(_) => None,
-        };
-        served.push((entry.client, client, replans));
-        completed.push((entry.job.origin, completion));
+        if let Origin::Client(to) = &entry.job.origin {
+            let time = entry.job.request.execution_time();
+            to.client.record_execution(to.sequence, time, time);
+        }
+        completed.push((entry, completion));
     }
     service.scheduler.borrow_mut().finish(holder, unfinished);
     service.n_batches.update(|n| n - 1);
     service.complete(completed);
-    for (id, client, replans) in served {
-        if replans || client.is_some_and(|it| it.state.borrow().buffers().has_unread_backlog()) {
-            let later = service.scheduler.borrow_mut().cancel(id);
-            service.complete(later.into_iter().map(|it| (it.job.origin, Completion::Returned)));
-        }
-    }
     service.start_waiting();
 }

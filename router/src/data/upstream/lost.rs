@@ -11,10 +11,10 @@ use router_protocol::RangeRefusal;
 use tokio::time::Instant;
 
 use super::queue::{Destination, LostRequests, PendingRequest};
-use crate::data::client::{ABANDONED, Client, PipelineEntry, RequestOutcome};
+use crate::data::client::{Client, PipelineEntry, RequestOutcome};
 use crate::data::receipts::settle;
 use crate::data::thread::Thread;
-use crate::error_replies::{error_reply, outcome_unknown, reply_lost, reply_not_kept};
+use crate::error_replies::{outcome_unknown, reply_lost, reply_not_kept};
 use crate::routing::table::ShardInfo;
 use crate::routing::wait_reason::WaitReason;
 
@@ -51,7 +51,7 @@ impl LostConnection {
         }
         let mut outcomes = self.outcomes(others, &Settlement::UNKNOWN);
         outcomes.extend(unsent.into_iter().filter_map(|request| {
-            let outcome = unless_abandoned(&request, retry());
+            let outcome = request.refusal().unwrap_or_else(retry);
             Some((request.destination?, outcome))
         }));
         deliver(outcomes);
@@ -79,10 +79,10 @@ impl LostConnection {
             let Some(client) = client_of(&request) else { continue };
             let outcome = match self.fate(&request, settlement) {
                 Fate::Answered(refusal) if RangeRefusal::parse(&refusal).is_some() => {
-                    unless_abandoned(&request, retry())
+                    request.refusal().unwrap_or_else(retry)
                 }
                 Fate::NoEffect if overtaken.contains(&client) => reply(reply_lost(name)),
-                Fate::NoEffect => unless_abandoned(&request, self.retry_after_loss()),
+                Fate::NoEffect => request.refusal().unwrap_or_else(|| self.retry_after_loss()),
                 Fate::Answered(answer) => {
                     overtaken.insert(client);
                     self.thread.counters.replies_recovered.add(1);
@@ -131,14 +131,6 @@ impl LostConnection {
 
 const fn retry() -> RequestOutcome {
     RequestOutcome::Retry(WaitReason::ConnectionLost)
-}
-
-fn unless_abandoned(request: &PendingRequest, retry: RequestOutcome) -> RequestOutcome {
-    if request.is_abandoned() {
-        RequestOutcome::Reply(error_reply(ABANDONED).into())
-    } else {
-        retry
-    }
 }
 
 /// Identifies the client of a request. The router's own requests have none.

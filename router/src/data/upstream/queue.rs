@@ -17,8 +17,9 @@ use router_protocol::execution::ExecutionTime;
 use router_protocol::{Header, Version, legacy};
 use tokio::time::Instant;
 
-use crate::data::client::Client;
+use crate::data::client::{Client, RequestOutcome};
 use crate::data::output::Output;
+use crate::error_replies::error_reply;
 
 /// Identifies the client command that a reply belongs to.
 #[derive(Clone)]
@@ -46,9 +47,11 @@ pub(crate) struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether its client has given up on it. Only for a request whose shard is unavailable.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        self.destination.as_ref().is_some_and(|to| to.client.gives_up_on(self.queued_at))
+    /// The outcome of a request that must no longer start, because its client has given up or has
+    /// lost an earlier command. Only for a request whose shard is unavailable.
+    pub(crate) fn refusal(&self) -> Option<RequestOutcome> {
+        let error = self.destination.as_ref()?.client.refusal_of(self.queued_at)?;
+        Some(RequestOutcome::Reply(error_reply(error).into()))
     }
 
     fn is_from(&self, client: &Rc<Client>) -> bool {

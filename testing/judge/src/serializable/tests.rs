@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use super::Outcome::{Committed, Refused, Unknown};
+use super::Outcome::{Committed, Lost, Refused, Unknown};
 use super::*;
 use crate::operation::is_linearizable;
 use crate::random::Random;
@@ -89,6 +89,21 @@ fn only_a_strict_pipeline_orders_different_keys() {
     ];
     assert!(check(&history, &[], Order::PerKey).is_ok());
     assert!(check(&history, &[], Order::Strict).is_err());
+}
+
+#[test]
+fn no_write_takes_effect_behind_a_lost_one() {
+    let passes = |outcomes: [Outcome; 2], first: &[Token], has_refusals| {
+        let history = [
+            at(1, outcomes[0], &[append(0, 1)]),
+            at(1, outcomes[1], &[append(1, 2)]),
+            at(20, Committed, &[read(0, first), read(1, &[2])]),
+        ];
+        check_prefix(&history, has_refusals).is_ok()
+    };
+    assert!(!passes([Lost, Committed], &[], true) && !passes([Lost, Unknown], &[], true));
+    assert!(!passes([Unknown, Unknown], &[], false) && passes([Unknown, Unknown], &[], true));
+    assert!(passes([Unknown, Unknown], &[1], false) && passes([Refused, Committed], &[], false));
 }
 
 /// A serial execution on two keys, with shifted times and some stale reads.

@@ -27,8 +27,8 @@ pub(crate) async fn run(shared: Rc<Shared>, number: usize) -> turmoil::Result {
     let source = Source::Coordinator(url.to_owned());
     let mut config = Config::new(any(RESP_PORT), any(HTTP_PORT), source);
     config.threads = shared.plan.workers[number];
-    if shared.plan.has_strict_pipelines {
-        config.pipeline_order = PipelineOrder::Strict;
+    if shared.plan.orders_per_key {
+        config.pipeline_order = PipelineOrder::PerKey;
     }
     shared.log(&format!("{name} starts with {} workers", config.threads));
     let process = Process::new(&name, turmoil::lookup(name.as_str()));

@@ -202,7 +202,7 @@ impl Infrastructure {
 
     fn set_free_bytes(&self, shard: &str, n_bytes: u64) {
         if n_bytes == 0 {
-            self.shared.true_replies.suspend();
+            self.shared.on_full_disk();
         }
         if let Some(number) = (0..MACHINES).find(|it| Host::Shard(*it).name() == shard) {
             self.nodes.iter().for_each(|node| node.volumes[number].set_free_bytes(n_bytes));

@@ -267,6 +267,11 @@ impl ScriptCache {
         self.texts.get(sha).map(|known| known.source.text.clone())
     }
 
+    /// Removes all scripts.
+    pub fn clear(&mut self) {
+        *self = Self::with_limit(self.max_bytes);
+    }
+
     /// Adds a script to the cache.
     pub fn insert(&mut self, text: &[u8]) {
         self.insert_with_sha(script_digest(text), text);
@@ -335,7 +340,7 @@ impl ScriptCache {
                 Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into())
             }
             (b"flush", 2 | 3) => {
-                *self = Self::with_limit(self.max_bytes);
+                self.clear();
                 Ok(Reply::Ok)
             }
             (b"kill", 2) => Err("NOTBUSY No scripts in execution right now.".into()),

@@ -209,6 +209,7 @@ impl Request {
             Some(Value::Error(error)) => {
                 return match ErrorKind::from_reply(&String::from_utf8_lossy(&error)) {
                     ErrorKind::OutcomeUnknown => failed(Outcome::Unknown),
+                    ErrorKind::TryAgain => failed(Outcome::Lost),
                     kind if kind.is_refusal() => failed(Outcome::Refused),
                     _ => bail!("{error:?}"),
                 };

@@ -1,0 +1,68 @@
+//! Shell. Handles a request across shards that cannot run as a transaction.
+
+use resp::redis::Reply;
+use ring::Feature;
+
+use super::DispatchContext;
+use super::send::{SendResult, Sender};
+use super::spanning::request_of;
+use super::transaction::split;
+use crate::data::client::{ClientState, Work};
+use crate::error_replies::with_advice_to_split;
+
+impl ClientState {
+    /// Handles a request that is too large for a transaction, or was accepted before the router
+    /// learned that the cluster has none. Returns `None` for any other request.
+    pub(super) fn fall_back(
+        &mut self,
+        position: usize,
+        ctx: &DispatchContext,
+    ) -> Option<SendResult> {
+        let entry = self.pipeline.entry(position)?;
+        let Work::Spanning(spanning) = &entry.work else { return None };
+        let too_large = spanning.too_large.clone();
+        if too_large.is_none() && self.thread.allows(Feature::Transactions) {
+            return None;
+        }
+        let hash = self.routing.key_hash(entry.database);
+        match (split(&spanning.request, hash), too_large) {
+            // A RENAME in steps is still atomic.
+            (Ok(work), None) | (Ok(work @ Work::Task(_)), Some(_)) => {
+                self.pipeline.replace_work(position, hash.database, work);
+            }
+            (Err(error), None) => self.complete_with(position, &Reply::Error(error.into())),
+            (Ok(work @ Work::Gather(_)), Some(_)) if self.thread.config.split_multi_key => {
+                self.thread.counters.transactions.splits.add(1);
+                self.pipeline.replace_work(position, hash.database, work);
+            }
+            (parts, Some(error)) => {
+                if self.run_without_copies(position, ctx) {
+                    return Some(SendResult::Stalled);
+                }
+                self.thread.counters.transactions.failures.add(1);
+                let can_be_split = matches!(parts, Ok(Work::Gather(_)));
+                let error = if can_be_split { with_advice_to_split(&error) } else { error };
+                self.complete(position, error.into());
+            }
+        }
+        Some(SendResult::Advanced)
+    }
+
+    /// Sends a request as a read with marks, or to the one shard that owns its keys. Neither copies
+    /// records, so the limits of a transaction do not apply. Returns false if neither is possible.
+    fn run_without_copies(&mut self, position: usize, ctx: &DispatchContext) -> bool {
+        if !self.pipeline.overtakers().is_empty() {
+            return false;
+        }
+        if self.read_with_marks(position, ctx) {
+            return true;
+        }
+        let sequence = self.pipeline.sequence_of(position);
+        let mut sender =
+            Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
+        self.pipeline.entry(position).is_some_and(|entry| {
+            request_of(entry, &self.routing, ctx.worker)
+                .is_some_and(|request| sender.offer_to_shard(entry, &request))
+        })
+    }
+}
