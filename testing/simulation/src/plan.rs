@@ -192,7 +192,7 @@ impl Plan {
             has_hot_log: matches!(seed % 10, 1 | 4 | 7),
             freezes_routers: seed % 4 < 2,
             has_outdated_router: seed.is_multiple_of(3) && routers > 1,
-            orders_per_key: seed % 7 == 6,
+            orders_per_key: seed % 13 < 2,
             has_close_clocks: false,
             has_observers: !seed.is_multiple_of(5),
             // No workload or schedule has this period, so the archiver meets them all.
