@@ -12,6 +12,7 @@ mod certs;
 mod chart_schema;
 mod committed;
 mod components;
+mod dapr;
 mod document_transfer;
 mod documents;
 mod health;

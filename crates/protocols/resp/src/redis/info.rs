@@ -130,7 +130,9 @@ fn measured_lines(server_info: &ServerInfo) -> Vec<Line> {
         ("Stats", "pubsub_patterns", patterns.to_string()),
         ("Stats", "pubsubshard_channels", shard_channels.to_string()),
         ("Replication", "role", "master".to_owned()),
-        ("Replication", "connected_slaves", server_info.followers.to_string()),
+        // As in ROLE. Clients take a replica for one that may lack acknowledged writes.
+        ("Replication", "connected_slaves", "0".to_owned()),
+        ("Replication", "ringkv_followers_in_sync", server_info.followers.to_string()),
         ("Cluster", "cluster_enabled", u8::from(server_info.is_cluster).to_string()),
     ];
     for (database, (keys, expiring)) in &server_info.keyspace {

@@ -70,6 +70,9 @@ fn single_subcommand(id: Id, command: &Command, subcommand: &str, reply: Reply) 
 /// only after a quorum has it, and replies stay in order, so that many followers have every earlier
 /// write by the time the client sees this reply. Nothing beyond a quorum is ever guaranteed, so
 /// waiting would not raise the count.
+///
+/// INFO and ROLE list no replicas, but this count is about durability: a client that waits for one
+/// replica would take 0 for a failed write.
 fn wait(command: &Command, server_info: &ServerInfo) -> CommandResult {
     let integer = |position| command.arg(position).and_then(parse_integer);
     integer(1).ok_or(NOT_AN_INTEGER)?;

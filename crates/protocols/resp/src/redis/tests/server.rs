@@ -95,7 +95,6 @@ fn info_has_the_fields_that_exporters_read() {
         ("memory", "used_memory_peak:2048"),
         ("memory", "used_memory_rss:4096"),
         ("cpu", "used_cpu_user:1.250000"),
-        ("replication", "connected_slaves:2"),
     ] {
         let text = info(&format!("INFO {section}"));
         assert!(text.lines().any(|found| found == line), "{line} in {text}");
@@ -130,7 +129,11 @@ fn waitaof_confirms_only_writes_that_are_synced_before_their_reply() {
 }
 
 #[test]
-fn the_role_is_master() {
+fn a_replicated_cluster_is_one_primary_without_replicas() {
+    let text = info("INFO replication");
+    for line in ["role:master", "connected_slaves:0", "ringkv_followers_in_sync:2"] {
+        assert!(text.lines().any(|found| found == line), "{line} in {text}");
+    }
     let role = vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())];
     assert_eq!(send("ROLE"), Ok(Reply::Array(role)));
 }
