@@ -64,7 +64,7 @@ pub enum Workload {
     Collections(Option<String>),
     /// Hashes whose fields have TTLs. This needs Redis 8.
     FieldTtls,
-    /// The conditional writes and the deletions from streams of Redis 8.
+    /// The conditional writes, the deletions from streams and the consumer lag of Redis 8.
     RedisAdditions,
     /// The commands and options of Valkey 9.
     ValkeyAdditions,

@@ -154,9 +154,18 @@ impl Stream {
         ids: &RangeInclusive<StreamId>,
     ) -> Result<Range<u64>, CommandError> {
         let start = self.rank(ctx, &prefix.id(*ids.start()))?;
+        Ok(start..self.rank_after(ctx, prefix, *ids.end())?.max(start))
+    }
+
+    /// The rank of the first key that follows `id` under `prefix`.
+    fn rank_after(
+        &self,
+        ctx: &mut Context<'_>,
+        prefix: &Prefix,
+        id: StreamId,
+    ) -> Result<u64, CommandError> {
         // No key is this long, so the lookup does not count a value as read.
-        let after_end = [&prefix.id(*ids.end())[..], &[0]].concat();
-        Ok(start..self.rank(ctx, &after_end)?.max(start))
+        self.rank(ctx, &[&prefix.id(id)[..], &[0]].concat())
     }
 
     /// Returns the IDs and the values of up to `count` entries or pending entries.

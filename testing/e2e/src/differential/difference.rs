@@ -33,8 +33,8 @@ impl Difference {
             Self::Clock => "the TTLs of keys and fields, TIME: the two clocks differ",
             Self::Random => "SPOP, SRANDMEMBER, HRANDFIELD, ZRANDMEMBER: the picks are random",
             Self::StreamInfo => {
-                "XINFO, XPENDING: the clocks differ, ringkv has no radix tree, and Redis 7.0 does \
-                 not say when a consumer was active"
+                "XINFO, XPENDING: the clocks differ, ringkv has no radix tree, and Redis 7.0 \
+                 miscounts the lag and does not say when a consumer was active"
             }
             Self::LongDouble => {
                 "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \

@@ -118,7 +118,7 @@ fn compare(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference
 }
 
 /// Whether two replies are equal apart from clock skew, the size of Redis' radix tree, and the
-/// fields that Redis 7.0 lacks.
+/// fields that Redis 7.0 lacks or miscounts.
 fn same_description(ours: &Reply, theirs: &Reply) -> bool {
     let is_newer = |item: &Reply| matches!(item.bytes(), Some(b"inactive" | b"active-time"));
     let mut our_items: Vec<_> = ours.items().iter().collect();
@@ -137,6 +137,8 @@ fn same_description(ours: &Reply, theirs: &Reply) -> bool {
         .and_then(|previous| items[previous].bytes())
     {
         Some(b"radix-tree-keys" | b"radix-tree-nodes") => matches!(ours, Reply::Integer(_)),
+        // The module `additions` compares these with Redis 8.
+        Some(b"entries-read" | b"lag") => true,
         // Redis 7.0 does not count a consumer that finds nothing as seen.
         Some(b"idle") if is_less(ours, theirs) => true,
         Some(b"seen-time") if is_less(theirs, ours) => true,

@@ -221,6 +221,11 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// The progress of a group at `last_id`. It cannot have read more entries than were added.
+    fn progress(&self, stream: &Stream, last_id: StreamId) -> Progress {
+        Progress { last_id, n_read: self.n_read.map(|n_read| n_read.min(stream.metadata.n_added)) }
+    }
 }
 
 type Action = fn(&mut Context<'_>, &mut Stream, &Options) -> CommandResult;
@@ -253,7 +258,7 @@ fn create(ctx: &mut Context<'_>, stream: &mut Stream, options: &Options) -> Comm
     let (name, id) = (ctx.arg(3), ctx.arg(4));
     let last_id = if id == b"$" { stream.metadata.last_id } else { StreamId::parse(id)? };
     check_name(name)?;
-    let progress = Progress { last_id, n_read: options.n_read };
+    let progress = options.progress(stream, last_id);
     match stream.tree.insert(ctx, Prefix::groups().named(name).key(), &progress.encode())? {
         Some(_) => Err("BUSYGROUP Consumer Group name already exists".into()),
         None => Ok(Reply::Ok),
@@ -267,7 +272,8 @@ fn set_id(ctx: &mut Context<'_>, stream: &mut Stream, options: &Options) -> Comm
     }
     let id = ctx.arg(4);
     let last_id = if id == b"$" { stream.metadata.last_id } else { StreamId::parse_bound(id, 0)? };
-    group.set_progress(ctx, stream, Progress { last_id, n_read: options.n_read })?;
+    let progress = options.progress(stream, last_id);
+    group.set_progress(ctx, stream, progress)?;
     Ok(Reply::Ok)
 }
 

@@ -46,12 +46,16 @@ fn list(
     replies.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn progress_fields(extent: &Extent, group: &Group) -> [(&'static str, Reply); 3] {
-    [
+fn progress_fields(
+    ctx: &mut Context<'_>,
+    extent: &Extent<'_>,
+    group: &Group,
+) -> Result<[(&'static str, Reply); 3], CommandError> {
+    Ok([
         ("last-delivered-id", group.progress.last_id.reply()),
         ("entries-read", group.progress.n_read.map_or(Reply::Null, integer)),
-        ("lag", extent.lag(group.progress).map_or(Reply::Null, Reply::Integer)),
-    ]
+        ("lag", extent.lag(ctx, group.progress)?.map_or(Reply::Null, integer)),
+    ])
 }
 
 fn groups(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
@@ -63,7 +67,7 @@ fn groups(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
             ("consumers", Reply::count(stream.children(ctx, &group.prefix.consumers())?.len())),
             ("pending", integer(stream.count(ctx, &group.prefix.pending())?)),
         ];
-        Ok(map(fields.into_iter().chain(progress_fields(&extent, &group))))
+        Ok(map(fields.into_iter().chain(progress_fields(ctx, &extent, &group)?)))
     })
 }
 
@@ -114,7 +118,7 @@ fn stream(ctx: &mut Context<'_>, stream: &Stream) -> CommandResult {
         let groups = list(ctx, stream, &Prefix::groups(), |ctx, name, stored| {
             let group = Group::decode(&name, stored)?;
             let fields = [("name", Reply::Bulk(name))].into_iter();
-            let fields = fields.chain(progress_fields(&extent, &group));
+            let fields = fields.chain(progress_fields(ctx, &extent, &group)?);
             Ok(map(fields.chain(group_details(ctx, stream, &group, count)?)))
         })?;
         fields.extend([("entries", Reply::Array(entries)), ("groups", groups)]);

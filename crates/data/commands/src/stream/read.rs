@@ -123,16 +123,15 @@ impl<'a> Request<'a> {
         batch: &mut Batch,
     ) -> Result<Vec<(StreamId, Bytes)>, CommandError> {
         let entries = entries_after(ctx, stream, group.progress.last_id, self.count, batch)?;
-        if entries.is_empty() {
+        let Some(&(last_id, _)) = entries.last() else {
             return group.touch(ctx, stream, consumer, Contact::Poll).map(|()| entries);
-        }
+        };
         group.touch(ctx, stream, consumer, Contact::Delivery)?;
-        let (extent, mut progress) = (Extent::of(ctx, stream)?, group.progress);
+        let progress = Extent::of(ctx, stream)?.advance(ctx, group.progress, last_id)?;
         let time_ms = ctx.keyspace.now_ms();
         let delivery = Delivery { time_ms, count: 1, consumer: consumer.clone() };
-        for (id, _) in &entries {
-            progress = extent.advance(progress, *id);
-            if self.needs_ack {
+        if self.needs_ack {
+            for (id, _) in &entries {
                 group.deliver(ctx, stream, *id, &delivery)?;
             }
         }

@@ -233,3 +233,43 @@ fn the_id_of_a_deleted_entry_cannot_be_used_again() {
     ";
     check(&mut stream_of(2), script);
 }
+
+/// Checks `entries-read` and `lag` of the only group of `s`.
+#[track_caller]
+fn check_progress(fixture: &mut Fixture, n_read: &str, lag: &str) {
+    let groups = fixture.call("XINFO GROUPS s");
+    assert!(groups.ends_with(&format!(r#""entries-read", {n_read}, "lag", {lag}]]"#)), "{groups}");
+}
+
+#[test]
+fn the_lag_excludes_trimmed_entries_and_is_unknown_before_a_deleted_one() {
+    let mut fixture = stream_of(20);
+    for (command, n_read, lag) in [
+        ("XGROUP CREATE s g 0", "(nil)", "20"),
+        ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", "1", "19"),
+        ("XTRIM s MAXLEN 10", "1", "10"),
+        ("XREADGROUP GROUP g c COUNT 2 STREAMS s >", "12", "8"),
+        ("XDEL s 0-14", "12", "(nil)"),
+        ("XREADGROUP GROUP g c COUNT 3 STREAMS s >", "(nil)", "(nil)"),
+        ("XREADGROUP GROUP g c STREAMS s >", "20", "0"),
+        ("XADD s MAXLEN 0 0-* f v", "20", "0"),
+        ("XGROUP SETID s g $ ENTRIESREAD 99", "21", "0"),
+    ] {
+        fixture.call(command);
+        check_progress(&mut fixture, n_read, lag);
+    }
+}
+
+/// Release 0.5.0 stored such counters for groups that had fallen behind a capped stream.
+#[test]
+fn a_wrong_counter_does_not_affect_the_lag_and_the_next_delivery_corrects_it() {
+    let mut fixture = stream_of(100);
+    for (command, n_read, lag) in [
+        ("XGROUP CREATE s g $ ENTRIESREAD 10", "10", "0"),
+        ("XGROUP SETID s g 0-95 ENTRIESREAD 5", "5", "5"),
+        ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", "96", "4"),
+    ] {
+        fixture.call(command);
+        check_progress(&mut fixture, n_read, lag);
+    }
+}
