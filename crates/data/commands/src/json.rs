@@ -1,4 +1,4 @@
-//! Pure. The commands on JSON documents, with the replies of RedisJSON 2.8.
+//! Pure. The commands on JSON documents, with the replies of RedisJSON 2.8.19.
 //!
 //! With a JSONPath, most commands reply with one result for each match, and with a null for a match
 //! of the wrong type. With a legacy path, they reply with one result, or with an error.

@@ -107,7 +107,7 @@ impl<'a> Edit<'a> {
     /// Fails if the path could have several matches or names a missing element, or at a limit.
     pub fn add(
         &mut self,
-        path: &Path<'_>,
+        path: &Path,
         new: &'a Fragment,
         budget: &mut dyn Budget,
     ) -> Result<(), Error> {

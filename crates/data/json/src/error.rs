@@ -23,7 +23,7 @@ pub enum Error {
     #[error("the document would be over the limit of {0} bytes (max value size)")]
     TooLarge(usize),
     /// The path is malformed.
-    #[error("Error occurred on position {position} of the path, expected {expected}")]
+    #[error("Error occurred at position {position}, expected {expected}")]
     Path {
         /// Counts bytes from 0, in the form of the path that starts with `$`.
         position: usize,
@@ -37,7 +37,7 @@ pub enum Error {
     )]
     PathTooComplex,
     /// The regular expressions of a path would take too much memory or time.
-    #[error("the regular expressions are too large for this document; simplify them")]
+    #[error("the regular expressions are too large, or search too long a string; simplify them")]
     PatternTooCostly,
     /// The path selects more than this many values.
     #[error("the path matches more than {0} values; use a narrower path or a slice")]

@@ -15,9 +15,7 @@ const MAX_PATTERNS_BYTES: usize = 1 << 20;
 
 /// A parsed path.
 #[derive(Debug)]
-pub struct Path<'a> {
-    /// The text in the form that starts with `$`.
-    text: Cow<'a, [u8]>,
+pub struct Path {
     is_legacy: bool,
     pub(crate) steps: Vec<Step>,
 }
@@ -74,12 +72,12 @@ pub(crate) enum Term {
     Root(Vec<Step>),
 }
 
-impl<'a> Path<'a> {
+impl Path {
     /// Parses a path in either syntax.
     ///
     /// # Errors
     /// Fails if the path is malformed or over a limit, or if the budget is used up.
-    pub fn parse(given: &'a [u8], budget: &mut dyn Budget) -> Result<Self, Error> {
+    pub fn parse(given: &[u8], budget: &mut dyn Budget) -> Result<Self, Error> {
         if given.len() > MAX_PATH_BYTES {
             return Err(Error::PathTooComplex);
         }
@@ -90,7 +88,8 @@ impl<'a> Path<'a> {
             [b'.', ..] => [b"$", given].concat().into(),
             _ => [b"$.", given].concat().into(),
         };
-        let mut parser = Parser { text: &text, at: 1, depth: 0, patterns_bytes: 0 };
+        budget.spend(text.len())?;
+        let mut parser = Parser { text: &text, at: 1, depth: 0, patterns_bytes: 0, budget };
         if let Err(error) = str::from_utf8(&text) {
             return Err(Error::Path { position: error.valid_up_to(), expected: "UTF-8" });
         }
@@ -98,8 +97,7 @@ impl<'a> Path<'a> {
         if parser.peek().is_some() {
             return Err(parser.expected("'.' or '['; write other names as ['name']"));
         }
-        budget.spend(text.len() + parser.patterns_bytes)?;
-        Ok(Self { text, is_legacy, steps })
+        Ok(Self { is_legacy, steps })
     }
 
     /// Like [`Self::is_legacy`], for a path that has not been parsed.
@@ -116,11 +114,6 @@ impl<'a> Path<'a> {
     pub const fn is_root(&self) -> bool {
         self.steps.is_empty()
     }
-
-    /// The text in the form that starts with `$`.
-    pub fn text(&self) -> &[u8] {
-        &self.text
-    }
 }
 
 struct Parser<'a> {
@@ -129,6 +122,7 @@ struct Parser<'a> {
     /// The number of open filters and parentheses.
     depth: usize,
     patterns_bytes: usize,
+    budget: &'a mut dyn Budget,
 }
 
 impl<'a> Parser<'a> {
@@ -295,10 +289,9 @@ impl<'a> Parser<'a> {
     }
 
     fn pattern(&mut self, source: &[u8]) -> Result<Pattern, Error> {
-        let pattern = Pattern::compile(source);
-        let pattern =
-            pattern.ok_or(self.expected("a valid, small regular expression before it"))?;
-        self.patterns_bytes += pattern.n_bytes;
+        let pattern = Pattern::compile(source, self.budget)?;
+        let pattern = pattern.ok_or(self.expected("a valid regular expression before it"))?;
+        self.patterns_bytes += pattern.n_bytes();
         if self.patterns_bytes <= MAX_PATTERNS_BYTES {
             Ok(pattern)
         } else {

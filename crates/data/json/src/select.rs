@@ -6,7 +6,7 @@ use crate::budget::Budget;
 use crate::compare::{are_same, order};
 use crate::error::Error;
 use crate::path::{Comparison, Filter, Path, Selector, Step, Term};
-use crate::pattern::{MAX_PATTERN_BYTES, Pattern};
+use crate::pattern::Pattern;
 use crate::value::{Type, Value, clamp_index};
 
 /// The work of visiting a value, apart from scanning it, in bytes.
@@ -19,7 +19,7 @@ const VISIT_BYTES: usize = 16;
 /// Fails if the matches or the work exceed the budget.
 pub fn select<'a>(
     document: &'a [u8],
-    path: &Path<'_>,
+    path: &Path,
     budget: &mut dyn Budget,
 ) -> Result<Vec<Value<'a>>, Error> {
     follow_from_root(document, &path.steps, budget)
@@ -166,8 +166,7 @@ impl<'a> Search<'a, '_> {
                     if source.kind() != Type::String {
                         return Ok(false);
                     }
-                    search.budget.spend(MAX_PATTERN_BYTES)?;
-                    let pattern = Pattern::compile(&source.content());
+                    let pattern = Pattern::compile(&source.content(), search.budget)?;
                     pattern.map_or(Ok(false), |pattern| search.search(value, &pattern))
                 })
             }

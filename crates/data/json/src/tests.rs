@@ -2,6 +2,7 @@
 
 mod limits;
 mod model;
+mod patterns;
 
 use crate::*;
 
@@ -17,7 +18,7 @@ fn fragment(text: &str) -> Fragment {
     Fragment::parse(text.as_bytes(), &mut unlimited()).unwrap()
 }
 
-fn path(text: &str) -> Result<Path<'_>, Error> {
+fn path(text: &str) -> Result<Path, Error> {
     Path::parse(text.as_bytes(), &mut unlimited())
 }
 

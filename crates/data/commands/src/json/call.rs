@@ -71,13 +71,9 @@ impl<'c, 'a> Call<'c, 'a> {
         if index < self.ctx.command.len() { self.integer(index) } else { Ok(default) }
     }
 
-    /// The text of a path argument. The default is the root in the legacy syntax.
-    pub(super) fn path_text(&self, index: usize) -> &'a [u8] {
-        self.ctx.command.arg(index).unwrap_or(b".")
-    }
-
-    pub(super) fn path(&mut self, index: usize) -> Result<Path<'a>, CommandError> {
-        Ok(Path::parse(self.path_text(index), self)?)
+    /// Parses a path argument. The default is the root in the legacy syntax.
+    pub(super) fn path(&mut self, index: usize) -> Result<Path, CommandError> {
+        Ok(Path::parse(self.ctx.command.arg(index).unwrap_or(b"."), self)?)
     }
 
     pub(super) fn fragment(&mut self, index: usize) -> Result<Fragment, CommandError> {
@@ -103,7 +99,7 @@ impl<'c, 'a> Call<'c, 'a> {
     pub(super) fn select<'d>(
         &mut self,
         document: &'d [u8],
-        path: &Path<'_>,
+        path: &Path,
     ) -> Result<Vec<Value<'d>>, CommandError> {
         Ok(json::select(document, path, self)?)
     }
@@ -160,12 +156,12 @@ pub(super) fn number_reply(number: Number) -> Reply {
 }
 
 /// The error for a legacy path without a match. `alternative` is empty, or starts with " or".
-pub(super) fn no_match(path: &[u8], alternative: &str) -> CommandError {
-    format!("ERR Path '{}' does not exist{alternative}", String::from_utf8_lossy(path)).into()
+pub(super) fn no_match(alternative: &str) -> CommandError {
+    format!("ERR Path does not exist{alternative}").into()
 }
 
-pub(super) fn wrong_type(expected: &str, found: &str) -> CommandError {
-    format!("WRONGTYPE wrong type of path value - expected {expected} but found {found}").into()
+pub(super) fn wrong_type(expected: &str) -> CommandError {
+    format!("WRONGTYPE wrong type of path value - expected {expected}").into()
 }
 
 impl From<json::Error> for CommandError {

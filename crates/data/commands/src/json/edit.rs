@@ -11,7 +11,7 @@ const NOT_AN_ARRAY: &str = " or not an array";
 /// Changes each match of type `kind`, and saves the document. The other matches have no result.
 fn change_matches<'d, T>(
     call: &mut Call<'_, '_>,
-    (document, path): (&'d Entry, &Path<'_>),
+    (document, path): (&'d Entry, &Path),
     kind: Type,
     mut change: impl FnMut(&mut Call<'_, '_>, &mut Edit<'d>, Value<'d>) -> Result<T, CommandError>,
 ) -> Result<Vec<Option<T>>, CommandError> {
@@ -31,9 +31,9 @@ fn each(results: impl IntoIterator<Item = Option<Reply>>) -> Reply {
 }
 
 /// The usual reply. A legacy path without results has changed nothing, and is an error.
-fn reply(path: &Path<'_>, results: Vec<Option<Reply>>, alternative: &str) -> CommandResult {
+fn reply(path: &Path, results: Vec<Option<Reply>>, alternative: &str) -> CommandResult {
     if path.is_legacy() {
-        results.into_iter().flatten().next_back().ok_or_else(|| no_match(path.text(), alternative))
+        results.into_iter().flatten().next_back().ok_or_else(|| no_match(alternative))
     } else {
         Ok(each(results))
     }
@@ -53,7 +53,7 @@ pub(super) fn calculate(call: &mut Call<'_, '_>, operation: Operation) -> Comman
     let resp2 = if path.is_legacy() {
         match results.iter().flatten().next_back() {
             Some(last) => Reply::Bulk(last.to_text().into()),
-            None => no_match(path.text(), " or does not contains a number").into_reply(),
+            None => no_match(" or does not contains a number").into_reply(),
         }
     } else {
         let mut text = vec![b'['];
@@ -86,9 +86,7 @@ pub(super) fn append_string(call: &mut Call<'_, '_>) -> CommandResult {
     let n_added = suffix.content().len();
     let results = change_matches(call, (&document, &path), Type::String, |_, edit, string| {
         if suffix.kind() != Type::String {
-            let shown =
-                if suffix.is_container() { suffix.type_name().as_bytes() } else { suffix.text() };
-            return Err(wrong_type("string", &String::from_utf8_lossy(shown)));
+            return Err(wrong_type("string"));
         }
         edit.append_string(string, suffix);
         Ok(Reply::count(string.content().len() + n_added))
@@ -104,11 +102,7 @@ pub(super) fn insert(call: &mut Call<'_, '_>, index: Option<i64>, first: usize) 
     let results = change_matches(call, (&document, &path), Type::Array, |_, edit, array| {
         Ok(Reply::count(edit.insert(array, index, &elements)?))
     })?;
-    // Unlike the other commands, JSON.ARRAPPEND names the path as it was given.
-    reply(&path, results, NOT_AN_ARRAY).map_err(|error| match index {
-        Some(_) => error,
-        None => no_match(call.path_text(2), NOT_AN_ARRAY),
-    })
+    reply(&path, results, NOT_AN_ARRAY)
 }
 
 pub(super) fn pop(call: &mut Call<'_, '_>) -> CommandResult {

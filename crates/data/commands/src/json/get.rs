@@ -39,7 +39,7 @@ pub(super) fn get(call: &mut Call<'_, '_>) -> CommandResult {
         [] => document.value,
         [path] => {
             let path = Path::parse(path, call)?;
-            at_path(call, document.value, &path)?.ok_or_else(|| no_match(path.text(), ""))?
+            at_path(call, document.value, &path)?.ok_or_else(|| no_match(""))?
         }
         _ => at_paths(call, &document.value, &paths)?.into(),
     };
@@ -74,7 +74,7 @@ pub(super) fn get_many(call: &mut Call<'_, '_>) -> CommandResult {
 fn at_path(
     call: &mut Call<'_, '_>,
     document: Bytes,
-    path: &Path<'_>,
+    path: &Path,
 ) -> Result<Option<Bytes>, CommandError> {
     if path.is_legacy() && path.is_root() {
         return Ok(Some(document));
@@ -102,7 +102,7 @@ fn at_paths(
         text.push(b':');
         let matches = call.select(document, &path)?;
         if !append(call, &matches, is_legacy, &mut text)? {
-            return Err(no_match(given, ""));
+            return Err(no_match(""));
         }
     }
     text.push(b'}');
@@ -140,7 +140,7 @@ pub(super) fn as_resp(call: &mut Call<'_, '_>) -> CommandResult {
     let mut replies =
         call.select(&document.value, &path)?.into_iter().map(|it| to_resp(call, it, 0));
     if path.is_legacy() {
-        replies.next().unwrap_or_else(|| Err(no_match(path.text(), "")))
+        replies.next().unwrap_or_else(|| Err(no_match("")))
     } else {
         replies.collect::<Result<_, _>>().map(Reply::Array)
     }

@@ -10,7 +10,7 @@ use crate::{CommandError, CommandResult, Reply};
 /// match, and asks `otherwise` if that is missing or has another type.
 fn describe_matches(
     call: &mut Call<'_, '_>,
-    (document, path): (&[u8], &Path<'_>),
+    (document, path): (&[u8], &Path),
     kind: Option<Type>,
     mut describe: impl FnMut(&mut Call<'_, '_>, Value<'_>) -> CommandResult,
     otherwise: impl FnOnce(Option<Value<'_>>) -> CommandResult,
@@ -31,13 +31,13 @@ fn describe_matches(
 }
 
 /// The usual reply for a missing key.
-fn without_key(path: &Path<'_>) -> CommandResult {
+fn without_key(path: &Path) -> CommandResult {
     if path.is_legacy() { Ok(Reply::Null) } else { Err(NO_SUCH_KEY.into()) }
 }
 
 /// The usual error for a legacy path whose first match is missing or not of the `expected` type.
-fn mismatch(path: &Path<'_>, expected: &str, found: Option<Value<'_>>) -> CommandError {
-    found.map_or_else(|| no_match(path.text(), ""), |it| wrong_type(expected, it.type_name()))
+fn mismatch(expected: &str, found: Option<Value<'_>>) -> CommandError {
+    found.map_or_else(|| no_match(""), |_| wrong_type(expected))
 }
 
 fn count_children(_: &mut Call<'_, '_>, value: Value<'_>) -> CommandResult {
@@ -67,16 +67,15 @@ pub(super) fn string_length(call: &mut Call<'_, '_>) -> CommandResult {
         (&document.value, &path),
         Some(Type::String),
         |_, string| Ok(Reply::count(string.content().len())),
-        |found| Err(mismatch(&path, "string", found)),
+        |found| Err(mismatch("string", found)),
     )
 }
 
 pub(super) fn array_length(call: &mut Call<'_, '_>) -> CommandResult {
     let path = call.path(2)?;
-    let given = call.path_text(2);
     let Some(document) = call.document()? else { return without_key(&path) };
     describe_matches(call, (&document.value, &path), Some(Type::Array), count_children, |found| {
-        Err(no_match(given, if found.is_some() { " or not an array" } else { "" }))
+        Err(no_match(if found.is_some() { " or not an array" } else { "" }))
     })
 }
 
@@ -87,7 +86,7 @@ pub(super) fn array_index(call: &mut Call<'_, '_>) -> CommandResult {
     let path = call.path(2)?;
     let bounds = (call.integer_or(4, 0)?, call.integer_or(5, 0)?);
     let wanted = call.fragment(3)?;
-    let document = call.document()?.ok_or_else(|| no_match(call.path_text(2), ""))?;
+    let document = call.document()?.ok_or_else(|| no_match(""))?;
     describe_matches(
         call,
         (&document.value, &path),
@@ -96,17 +95,17 @@ pub(super) fn array_index(call: &mut Call<'_, '_>) -> CommandResult {
             let position = json::position(array, wanted.value(), bounds, call)?;
             Ok(position.map_or(Reply::Integer(-1), Reply::count))
         },
-        |found| Err(mismatch(&path, "array", found)),
+        |found| Err(mismatch("array", found)),
     )
 }
 
 pub(super) fn object_length(call: &mut Call<'_, '_>) -> CommandResult {
     let path = call.path(2)?;
     let Some(document) = call.document()? else {
-        return without_key(&path).map_err(|_| no_match(path.text(), " or not an object"));
+        return without_key(&path).map_err(|_| no_match(" or not an object"));
     };
     describe_matches(call, (&document.value, &path), Some(Type::Object), count_children, |found| {
-        found.map_or(Ok(Reply::Null), |it| Err(wrong_type("object", it.type_name())))
+        found.map_or(Ok(Reply::Null), |_| Err(wrong_type("object")))
     })
 }
 
@@ -121,7 +120,7 @@ pub(super) fn object_keys(call: &mut Call<'_, '_>) -> CommandResult {
             let names = object.children().map(|member| call.bulk(&member.name()));
             names.collect::<Result<_, _>>().map(Reply::Array)
         },
-        |found| found.map_or(Ok(Reply::Null), |_| Err(no_match(path.text(), " or not an object"))),
+        |found| found.map_or(Ok(Reply::Null), |_| Err(no_match(" or not an object"))),
     )
 }
 
@@ -139,6 +138,6 @@ pub(super) fn debug(call: &mut Call<'_, '_>) -> CommandResult {
         (&document.value, &path),
         None,
         |_, value| Ok(Reply::count(value.text().len())),
-        |_| Err(no_match(path.text(), "")),
+        |_| Err(no_match("")),
     )
 }

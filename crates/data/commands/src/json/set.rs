@@ -68,7 +68,7 @@ pub(super) fn set(call: &mut Call<'_, '_>) -> CommandResult {
 fn plan<'d>(
     call: &mut Call<'_, '_>,
     document: &'d [u8],
-    path: &Path<'_>,
+    path: &Path,
     new: &'d Fragment,
     condition: Condition,
 ) -> Result<Edit<'d>, CommandError> {

@@ -33,8 +33,7 @@ fn paths_are_limited() {
     for text in [filters(MAX_FILTER_DEPTH + 1), "a".repeat(MAX_PATH_BYTES + 1)] {
         assert_eq!(path(&text).err(), Some(Error::PathTooComplex));
     }
-    assert!(path("$[?@=~'(a{100}){100}']").is_err());
-    let patterns = format!("$[?{}@]", "@=~'a{999}'||".repeat(20));
+    let patterns = format!("$[?{}@]", "@=~'a{999}'||".repeat(40));
     assert_eq!(path(&patterns).err(), Some(Error::PatternTooCostly));
     let strings = format!("[\"{}\"]", "a".repeat(1 << 20));
     let found = select(strings.as_bytes(), &path("$[?@=~'a{999}']").unwrap(), &mut unlimited());

@@ -8,8 +8,8 @@ use crate::{Command, is_keyword};
 pub const JSON_DOCUMENTS: &str = "json-documents";
 
 pub(super) const JSON_MODULE: &str = "ReJSON";
-/// RedisJSON 2.8.3, which has the same commands.
-const JSON_VERSION: i64 = 20_803;
+/// RedisJSON 2.8.19, whose behavior the commands follow (ADR 67).
+const JSON_VERSION: i64 = 20_819;
 
 /// Whether the name starts with `JSON.`, ignoring ASCII case.
 #[inline]

@@ -10,7 +10,7 @@ scripts! {
         JSON.SET d $ {"b":1.0,"a":[1e3,1.10,-0,1e21],"s":"\u00e9\/","b":2} -> OK
         JSON.GET d -> "{\"b\":2,\"a\":[1000.0,1.1,-0.0,1e21],\"s\":\"\xc3\xa9/\"}"
         JSON.GET d $.b $.none -> "{\"$.b\":[2],\"$.none\":[]}"
-        JSON.GET d .none -> ERR Path '$.none' does not exist
+        JSON.GET d .none -> ERR Path does not exist
         JSON.GET none $ -> (nil)
         HSET h f v -> 1
         JSON.SET {d}2 . 1 -> OK
@@ -62,6 +62,17 @@ scripts! {
         JSON.DEL d -> 0
         JSON.CLEAR d -> ERR could not perform this operation on a key that doesn't exist
     "#
+    what_differs_between_versions_is_as_in_the_reported_one r#"
+        JSON.SET d $ {"n":3,"l":[{"t":[1,2]},{"t":[3]}]} -> OK
+        JSON.GET d $.n[?(@==3)] -> "[]"
+        JSON.SET d $.n[?(@==3)] 4 -> Err wrong static path
+        JSON.SET d $.n[?(@==3)] 4 XX -> (nil)
+        JSON.SET d $[?(@==3)] 4 XX -> OK
+        JSON.GET d $.l[?(@.t[*]==2)].t -> "[[1,2]]"
+        JSON.SET d $.n 1x -> trailing characters at line 1 column 2
+        JSON.DEL d $.* -> 2
+        JSON.GET d -> "{}"
+    "#
     the_last_member_takes_the_place_of_a_removed_one r#"
         JSON.SET d $ {"a":1,"b":2,"c":3,"d":{"a":4}} -> OK
         JSON.DEL d $..a -> 2
@@ -74,20 +85,20 @@ scripts! {
         JSON.ARRINSERT d $.* 1 0 -> ERR index out of bounds
         JSON.ARRINSERT d a -1 7 8 -> 4
         JSON.ARRINDEX d $.a 8 -> [2]
-        JSON.ARRINDEX d s 8 -> WRONGTYPE wrong type of path value - expected array but found string
+        JSON.ARRINDEX d s 8 -> WRONGTYPE wrong type of path value - expected array
         JSON.ARRTRIM d a 1 -2 -> 2
         JSON.ARRPOP d a 0 -> "7"
         JSON.ARRPOP d b -> (nil)
         JSON.ARRLEN d .* -> 1
-        JSON.ARRAPPEND d .s 1 -> ERR Path '.s' does not exist or not an array
+        JSON.ARRAPPEND d .s 1 -> ERR Path does not exist or not an array
         JSON.STRAPPEND d s "\n" -> 2
-        JSON.STRAPPEND d s 1 -> WRONGTYPE wrong type of path value - expected string but found 1
+        JSON.STRAPPEND d s 1 -> WRONGTYPE wrong type of path value - expected string
         JSON.TOGGLE d t -> "false"
         JSON.TOGGLE d $.t -> [1]
         JSON.NUMINCRBY d $.* 1 -> ERR numeric overflow; use a floating-point operand, such as 1.0
         JSON.NUMPOWBY d n 2 -> "9" | [9]
         JSON.NUMMULTBY d n 1e308 -> result is not a number
-        JSON.NUMINCRBY d x 1 -> ERR Path '$.x' does not exist or does not contains a number | []
+        JSON.NUMINCRBY d x 1 -> ERR Path does not exist or does not contains a number | []
     "#
 }
 
