@@ -30,7 +30,8 @@ VOLUME /ringkv-data
 EXPOSE 6379 5000
 HEALTHCHECK --interval=5s --timeout=15s --start-period=60s CMD ["/ringkv", "health"]
 ENTRYPOINT ["/ringkv"]
-# A published port does not reach the container's loopback address.
+# A published port does not reach the container's loopback address. The cluster therefore starts
+# only with a login, such as RINGKV_PASSWORD_FILE, or with RINGKV_NO_PASSWORD=true.
 CMD ["local", "--bind=0.0.0.0"]
 
 # This stage comes before the builder because buildah builds every stage that precedes its target.

@@ -30,6 +30,7 @@ use commands::{crd, operator};
 use failure::Failure;
 use output::logging::LogOptions;
 use output::terminal::Terminal;
+use shell::private_dir::{self, Audience};
 use tracing::Level;
 use variables::{CommandLine, Variables};
 
@@ -154,6 +155,10 @@ fn run(command: Command, line: &CommandLine) -> Result<(), Failure> {
         }
         Command::Restore(_) => allocator::release_promptly()?,
         _ => {}
+    }
+    // Certificates and measurements are meant for others, and hold no keys or values.
+    if !matches!(command, Command::Certs(_) | Command::Bench(_)) {
+        private_dir::set_umask(Audience::Owner);
     }
     line.warnings().for_each(|warning| log.warn(&warning));
     match command {

@@ -19,6 +19,7 @@ pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod databases;
 pub(crate) mod discovery;
+pub(crate) mod exposure;
 pub(crate) mod group;
 pub(crate) mod help;
 pub(crate) mod number;
@@ -96,8 +97,12 @@ pub(crate) struct AccessOptions {
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// File with the client password, reread at each login
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "no_password")]
     password_file: Option<PathBuf>,
+    /// Allow listening on addresses other than loopback without a login, which gives full access to
+    /// anyone who can connect [env: RINGKV_NO_PASSWORD]
+    #[arg(long)]
+    pub(crate) no_password: bool,
     /// Directory with tls.crt, tls.key and ca.crt for mutual TLS inside the cluster, reread every
     /// second [env: RINGKV_INTERNAL_TLS_DIR]
     #[arg(long, value_name = "DIR")]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
+use clap::builder::{BoolishValueParser, TypedValueParser as _};
 use clap::{Arg, Command};
 
 use crate::options::server;
@@ -103,7 +104,8 @@ impl Variables {
     /// or one that contradicts it.
     ///
     /// # Errors
-    /// A server would grant a password more rights than it was meant to have.
+    /// A server would grant a password more rights than it was meant to have, or the variable of a
+    /// flag is neither true nor false.
     pub(crate) fn apply(
         &self,
         mut program: Command,
@@ -120,11 +122,14 @@ impl Variables {
             position += 1;
         }
         let given: Vec<&Arg> = command.get_arguments().filter(|it| is_given(it, &words)).collect();
-        let excluded = given.iter().flat_map(|option| command.get_arg_conflicts_with(option));
-        let decided: Vec<&Arg> = excluded.chain(given.iter().copied()).collect();
+        let excludes =
+            |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
+        let is_decided = |option: &Arg| {
+            given.iter().any(|it| *it == option || excludes(it, option) || excludes(option, it))
+        };
         let wants_help = words.iter().any(|word| word == "--help" || word == "-h");
         let mut variables = Vec::new();
-        for option in command.get_arguments().filter(|it| !wants_help && !decided.contains(it)) {
+        for option in command.get_arguments().filter(|it| !wants_help && !is_decided(it)) {
             let Some(long) = option.get_long().filter(|_| has_variable(command, option)) else {
                 continue;
             };
@@ -133,12 +138,18 @@ impl Variables {
             }
             let names = option.get_long_and_visible_aliases().unwrap_or_default();
             let found = names.into_iter().find_map(|it| self.0.get_key_value(&variable_of(it)));
-            if let Some((name, value)) = found {
-                let mut word = OsString::from(format!("--{long}="));
-                word.push(trimmed(value, option));
-                words.insert(position, word);
-                variables.push(name.clone());
+            let Some((name, value)) = found else { continue };
+            let (mut word, value) = (OsString::from(format!("--{long}")), trimmed(value, option));
+            if option.get_action().takes_values() {
+                word.extend([OsStr::new("="), &value]);
+            } else {
+                let is_set = BoolishValueParser::new().parse_ref(command, None, &value);
+                if !is_set.map_err(|_| "RINGKV_NO_PASSWORD must be true or false")? {
+                    continue;
+                }
             }
+            words.insert(position, word);
+            variables.push(name.clone());
         }
         Ok(CommandLine { words, variables, unknown: self.unknown(&program) })
     }
@@ -177,6 +188,8 @@ impl Variables {
 fn has_variable(command: &Command, option: &Arg) -> bool {
     let long = option.get_long().unwrap_or_default();
     match command.get_name() {
+        // The only flag with a variable.
+        "local" | "node" | "router" if long == "no-password" => true,
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
         "router" if matches!(long, "announce" | "discovery" | "sentinel-names") => true,
         "router" if matches!(long, "threads" | "thread-use") => true,
@@ -258,6 +271,9 @@ mod tests {
     fn a_variable_sets_its_option() {
         for (variables, line, expected) in [
             ("PASSWORD_FILE=p", "local", "local --password-file=p"),
+            ("NO_PASSWORD=true", "local", "local --no-password"),
+            ("NO_PASSWORD=1\r", "router --coordinator c", "router --no-password --coordinator c"),
+            ("NO_PASSWORD=false PASSWORD_FILE=p", "local", "local --password-file=p"),
             ("SHARDS=3\r", "local", "local --shards=3"),
             ("SENTINEL_NAMES=a,\tb", "local", "local --sentinel-names=a,b"),
             ("DATA=d\t", "local", "local --data=d\t"),
@@ -286,7 +302,9 @@ mod tests {
         for (variables, line) in [
             ("RESP_PORT=1 SHARDS=2", "local --port=3 --nodes 4"),
             ("PASSWORD_FILE=p USERS_FILE=u TLS_DIR=t", "local --no-password --no-users --no-tls"),
-            ("NO_PASSWORD=true REACHED_AT=::1 DATA=", "local"),
+            ("NO_PASSWORD=false NO_USERS=true REACHED_AT=::1 DATA=", "local"),
+            ("NO_PASSWORD=true", "local --password-file p"),
+            ("NO_PASSWORD=true", "router --coordinator c --password-file p"),
             ("PORT=tcp://10.0.0.1:6379 HTTP_PORT=tcp://10.0.0.2:5000", "local"),
             ("URL=redis://kv:6379 HTTP_PORT=tcp://10.0.0.2:5000", "status"),
             ("URL=kv:1", "backup list dir"),
@@ -313,6 +331,11 @@ mod tests {
             let line = variables.apply(Cli::command(), vec!["ringkv".into(), "status".into()]);
             assert_eq!(line.unwrap().unknown.into_values().next(), nearest.map(variable_of));
         }
+    }
+
+    #[test]
+    fn a_doubtful_value_does_not_switch_the_password_off() {
+        assert!(apply("NO_PASSWORD=sesame", "local").is_err());
     }
 
     #[test]

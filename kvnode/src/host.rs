@@ -34,7 +34,7 @@ pub(crate) use process::own_address;
 #[cfg(feature = "simulation")]
 pub use process::simulated::{Launch, launches};
 use volume::{Entry, Volume};
-pub use volume::{Entry as HostEntry, create_host_file};
+pub use volume::{Entry as HostEntry, create_host_file, store_directories};
 
 /// Runs a host until the process receives a shutdown signal. Blocks this thread.
 #[inline]

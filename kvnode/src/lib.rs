@@ -52,7 +52,7 @@ pub use app::Listeners;
 pub use config::{Addresses, Config, MemoryOptions, ReplicaAssignment, ReplicaConfig};
 pub use consensus::LeaseDuration;
 pub use eviction::{DatabasePolicy, InvalidPolicy, Policies};
-pub use host::{HostEntry, create_host_file, run_on_pool};
+pub use host::{HostEntry, create_host_file, run_on_pool, store_directories};
 pub use memory::ShardMemory;
 pub use ownership::RingSource;
 pub use replication::{bootstrap_group, discard_replica};

@@ -53,7 +53,7 @@ use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
 use crate::options::number::Unit;
 use crate::options::server::{HostOptions, RouterOptions, SharedOptions};
-use crate::options::{Durability, address, help, placement, size, virtual_nodes};
+use crate::options::{Durability, address, exposure, help, placement, size, virtual_nodes};
 use crate::output::logging::{self, LogOptions};
 use crate::output::terminal::Terminal;
 use crate::variables::CommandLine;
@@ -76,8 +76,8 @@ pub(crate) struct LocalArgs {
     /// Port for the HTTP API, or 0 to pick a free one [default: 5000; saved]
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
-    /// Listen address for both ports; unless the network is trusted, also use --tls-dir and a
-    /// password
+    /// Listen address for both ports; any but loopback needs a login or --no-password, and should
+    /// have --tls-dir unless the network is trusted
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     #[arg(value_parser = address::ip)]
     bind: IpAddr,
@@ -91,10 +91,11 @@ pub(crate) struct LocalArgs {
     #[arg(long, conflicts_with = "tls_dir")]
     no_tls: bool,
     /// File with the client password, reread at each login [default: no password; saved]
-    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    #[arg(long, value_name = "FILE", value_parser = absolute, conflicts_with = "no_password")]
     password_file: Option<PathBuf>,
-    /// Remove the saved password requirement
-    #[arg(long, conflicts_with = "password_file")]
+    /// Remove the saved password, and allow any --bind without a login, which gives full access to
+    /// anyone who can connect [env: RINGKV_NO_PASSWORD]
+    #[arg(long)]
     no_password: bool,
     /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin, or names
     /// databases as in write:1,2; it is reloaded when it changes [saved]
@@ -283,7 +284,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
             .eprintln(&format!("eviction policies: {}", Vec::from(cluster.eviction).join(", ")));
     }
     let public_tls = open_tls(args, &data, &cluster)?;
-    check_open_access(args, &cluster, public_tls.as_ref(), &terminal)?;
+    check_open_access(args, &cluster, public_tls.as_ref())?;
     check_hosts(cluster.desired.len(), cluster.replication_factor).map_err(|reason| {
         let remedy = if is_new {
             "use --shards 3"
@@ -315,6 +316,7 @@ pub(crate) fn run(args: &LocalArgs, line: &CommandLine) -> Result<(), Failure> {
     let max_clients = cluster.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let options = RunOptions {
         public: SocketAddr::new(args.bind, cluster.http_port),
+        may_be_open: args.no_password && exposure::is_exposed(args.bind),
         discovery: data.resolve_discovery(&args.discovery).map_err(Failure::storage)?,
         coordinator_port: args.coordinator_port,
         advertised_ip: args.reached_at,
@@ -394,32 +396,23 @@ fn open_tls(
     }
 }
 
-/// Refuses a cluster without a login if the user seems to have set a password, and warns if other
-/// machines can use it.
+/// Refuses a cluster without a login if the user seems to have set a password, or if other machines
+/// could use it.
 fn check_open_access(
     args: &LocalArgs,
     cluster: &ClusterFile,
     tls: Option<&PublicTls>,
-    terminal: &Terminal,
 ) -> Result<(), Failure> {
-    if cluster.password_file.is_some() || cluster.users_file.is_some() {
+    if args.no_password || cluster.password_file.is_some() || cluster.users_file.is_some() {
         return Ok(());
     }
-    if environment::is_set(environment::PASSWORD_VARIABLE) && !args.no_password {
+    if environment::is_set(environment::PASSWORD_VARIABLE) {
         return Err(Failure::usage(
             "RINGKV_PASSWORD does not set a password; put it in a file and set \
              RINGKV_PASSWORD_FILE, or pass --no-password",
         ));
     }
-    if !args.bind.is_loopback() && !tls.is_some_and(PublicTls::authenticates_clients) {
-        let warning = format!(
-            "warning: listening on {} without a password, so anyone who can connect has full \
-             access; use --password-file or RINGKV_PASSWORD_FILE",
-            args.bind
-        );
-        terminal.report(tracing::Level::WARN, &warning);
-    }
-    Ok(())
+    exposure::check([("--bind", args.bind)], || tls.is_some_and(PublicTls::authenticates_clients))
 }
 
 fn open_secrets(

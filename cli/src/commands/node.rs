@@ -11,12 +11,15 @@ use kvnode::{
     Access, Addresses, Config, DatabasePolicy, HandoffLimits, LeaseDuration, Policies,
     ReplicaAssignment, ReplicaConfig, RingSource, RunError, ScanPauses, StoreConfig,
 };
+use shell::private_dir::{self, Audience};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::failure::Failure;
 use crate::options::server::{HostOptions, SharedOptions};
-use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions, address, help, size};
+use crate::options::{
+    AccessOptions, ClusterName, Durability, ProcessOptions, address, exposure, help, size,
+};
 use crate::output::logging::{self, LogOptions};
 use crate::variables;
 
@@ -171,9 +174,47 @@ fn configure(args: NodeArgs) -> Result<Config, Failure> {
                     same token for all shards and routers";
         return Err(Failure::usage(text));
     }
-    let tls = args.access.internal_tls()?;
+    let access = Access { token, password, tls: args.access.internal_tls()? };
+    check_exposure(&args, &access)?;
     let metrics_address = metrics_address(&args)?;
-    Ok(Config { access: Access { token, password, tls }, metrics_address, ..config(args) })
+    protect_files(&args)?;
+    Ok(Config { access, metrics_address, ..config(args) })
+}
+
+/// Refuses ports that are open to other machines. That of `--metrics` reveals no keys.
+fn check_exposure(args: &NodeArgs, access: &Access) -> Result<(), Failure> {
+    if args.access.no_password || args.kubernetes.is_some() {
+        return Ok(());
+    }
+    // On this port, the token identifies routers, but does not keep other clients out.
+    let clients = access.password.is_none().then_some(("--resp", args.resp));
+    let internal = [("--http", args.http), ("--peer", args.peer)].into_iter();
+    let internal = internal.chain(args.copy.map(|address| ("--copy", address)));
+    let open = clients.into_iter().chain(internal.filter(|_| access.token.is_none()));
+    let addresses = open.map(|(option, address)| (option, address.ip()));
+    exposure::check(addresses, || access.tls.rely_on_certificates())
+}
+
+/// Keeps other users of the machine away from new files, and from the data that is already stored.
+fn protect_files(args: &NodeArgs) -> Result<(), Failure> {
+    // A pod reaches its volume through `fsGroup`.
+    let audience = if args.kubernetes.is_some() { Audience::Group } else { Audience::Owner };
+    private_dir::set_umask(audience);
+    for dir in kvnode::store_directories(&args.data) {
+        let Err(error) = private_dir::restrict(&dir, audience) else { continue };
+        let dir = dir.display();
+        match audience {
+            // After a change of `runAsUser`, a pod cannot change the mode, and has no shell for it.
+            Audience::Group => tracing::warn!(%error, %dir, "cannot remove the access of others"),
+            Audience::Owner => {
+                return Err(Failure::storage(anyhow::anyhow!(
+                    "other users can read {dir}, and its mode cannot be changed: {error}; run \
+                     `chmod go= {dir}` as its owner, or mount it with mode 0700"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn metrics_address(args: &NodeArgs) -> Result<Option<SocketAddr>, Failure> {

@@ -13,7 +13,7 @@ use tokio_util::task::LocalPoolHandle;
 use crate::failure::Failure;
 use crate::options::discovery::DiscoveryOptions;
 use crate::options::server::{RouterOptions, SharedOptions};
-use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, help};
+use crate::options::{AccessOptions, ClusterName, ProcessOptions, address, exposure, help};
 use crate::output::logging::{self, LogOptions};
 use crate::variables;
 
@@ -107,6 +107,7 @@ pub(crate) fn run_in_process(
 }
 
 fn configure(args: RouterArgs) -> Result<Config, Failure> {
+    let may_be_open = args.access.no_password || args.kubernetes.is_some();
     let source = match args.kubernetes {
         Some(cluster) => cluster.into(),
         None => Source::Coordinator(args.coordinator.unwrap_or_default()),
@@ -133,6 +134,10 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         retry_timeout: Duration::from_millis(args.refusal_wait_ms),
         ..defaults
     };
+    if !may_be_open && config.access.password.is_none() && config.users.is_none() {
+        let addresses = [("--resp", args.resp.ip()), ("--http", args.http.ip())];
+        exposure::check(addresses, || config.client_tls.rely_on_certificates())?;
+    }
     let config = args.router.apply(config);
     Ok(if max_value_bytes.is_some() { config } else { config.with_adaptive_value_limit() })
 }

@@ -199,6 +199,16 @@ pub fn create_host_file(
     Volume::new(config).store(replicas)
 }
 
+/// The directories on a volume that hold keys and values, including stores that were set aside. A
+/// volume that cannot be listed has none.
+pub fn store_directories(volume: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(volume).into_iter().flatten().flatten().map(|entry| entry.path());
+    let holds_data = |path: &PathBuf| {
+        path.ends_with(REPLICAS_DIR) || path.file_stem().is_some_and(|stem| stem == STORE_DIR)
+    };
+    entries.filter(|path| holds_data(path) && path.is_dir()).collect()
+}
+
 /// The data directory of a shard's replica on this host.
 pub(super) fn replica_dir(host: &Config, shard: &str) -> PathBuf {
     let root = &host.data_dir;

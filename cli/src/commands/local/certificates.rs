@@ -53,7 +53,7 @@ impl PublicTls {
 
     /// Whether every client must present a certificate.
     pub(super) fn authenticates_clients(&self) -> bool {
-        self.files.mode == Mode::Require && !self.files.client_ca.is_empty()
+        self.files.requires_certificates(Scope::Clients)
     }
 
     fn hints(&self, ip: IpAddr) -> TlsHints {

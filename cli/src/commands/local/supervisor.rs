@@ -47,6 +47,8 @@ const SLOW_START_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct RunOptions {
     /// The HTTP listen address. Redis clients use the same IP address.
     pub(super) public: SocketAddr,
+    /// Whether the router needs `--no-password` to listen on that address.
+    pub(super) may_be_open: bool,
     pub(super) discovery: DiscoveryOptions,
     /// The coordinator's port, or 0 for any free port.
     pub(super) coordinator_port: u16,
@@ -104,6 +106,7 @@ pub(super) async fn run(
     let mut arguments = router_arguments(resp, public, &connectivity, max_clients, &cluster);
     arguments.push(format!("--threads={}", options.router_threads).into());
     arguments.push(format!("--instance={}", data.fingerprint()?).into());
+    arguments.extend(options.may_be_open.then(|| "--no-password".into()));
     arguments.extend(options.discovery.router_options().map(OsString::from));
     let mut logs = Logs::open(data.logs());
     let fleet = Arc::new(Fleet::new(data, cluster, terminal.clone(), connectivity, mode.clone()));

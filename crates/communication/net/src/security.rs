@@ -32,6 +32,8 @@ struct Shared {
     n_handshake_failures: AtomicU64,
     failure_log: Mutex<LogLimiter>,
     has_reload_failed: AtomicBool,
+    /// Whether certificates are the only login, so that no reload may stop requiring them.
+    is_only_login: AtomicBool,
 }
 
 impl Tls {
@@ -50,6 +52,14 @@ impl Tls {
     /// The current mode.
     pub fn mode(&self) -> Mode {
         mode_of(self.0.settings.borrow().as_deref())
+    }
+
+    /// Returns whether every client must present a certificate. If so, no reload can change that
+    /// from now on, because the caller relies on it in place of a password.
+    pub fn rely_on_certificates(&self) -> bool {
+        let are_required = self.settings().is_some_and(|it| it.requires_certificates());
+        self.0.is_only_login.store(are_required, Relaxed);
+        are_required
     }
 
     /// Describes the current settings. `None` if there never were any.

@@ -6,7 +6,7 @@ use ring_crypto::digest::{Context, SHA256};
 
 use crate::certificate::certificates;
 use crate::error::{Cause, Error};
-use crate::mode::Mode;
+use crate::mode::{Mode, Scope};
 use crate::pem;
 
 /// The file with the [`Mode`]. Without it, TLS is required.
@@ -51,6 +51,11 @@ impl Files {
             ca: Vec::new(),
             client_ca: Vec::new(),
         }
+    }
+
+    /// Whether every client of this scope must present a certificate.
+    pub fn requires_certificates(&self, scope: Scope) -> bool {
+        self.mode == Mode::Require && (scope == Scope::Internal || !self.client_ca.is_empty())
     }
 
     /// Collects the files from `entry`, which returns the contents of a file if it exists.

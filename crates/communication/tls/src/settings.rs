@@ -52,6 +52,7 @@ pub struct Settings {
     scope: Scope,
     mode: Mode,
     digest: String,
+    requires_certificates: bool,
     pub(crate) chain: Vec<Certificate>,
     /// The CAs in `ca.crt`.
     pub(crate) trust: Option<Arc<Verifier>>,
@@ -66,6 +67,7 @@ impl Settings {
             scope,
             mode: Mode::Off,
             digest: Files::off().digest(),
+            requires_certificates: false,
             chain: Vec::new(),
             trust: None,
             server: None,
@@ -103,12 +105,27 @@ impl Settings {
             }
         };
         let (mode, digest, server) = (files.mode, files.digest(), Some(Arc::new(server)));
-        Ok(Self { scope, mode, digest, chain: own.chain, trust, server, client })
+        let requires_certificates = files.requires_certificates(scope);
+        Ok(Self {
+            scope,
+            mode,
+            digest,
+            requires_certificates,
+            chain: own.chain,
+            trust,
+            server,
+            client,
+        })
     }
 
     /// Which connections use TLS.
     pub const fn mode(&self) -> Mode {
         self.mode
+    }
+
+    /// Whether every client must present a certificate.
+    pub const fn requires_certificates(&self) -> bool {
+        self.requires_certificates
     }
 
     /// The connections that these settings are for.

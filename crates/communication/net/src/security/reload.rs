@@ -91,6 +91,13 @@ impl Reloader {
             }
         }
         let settings = Settings::new(&files, self.scope).map_err(|error| error.to_string())?;
+        if tls.0.is_only_login.load(Relaxed) && !settings.requires_certificates() {
+            return Err(
+                "the new files admit clients without a certificate, and there is no other \
+                        login; restore them, or restart with --password-file or --no-password"
+                    .to_owned(),
+            );
+        }
         if let Some(previous) = self.loaded.as_ref().filter(|it| it.mode.accepts_tls()) {
             if self.check(previous, now).is_ok() {
                 self.check(&files, now)?;

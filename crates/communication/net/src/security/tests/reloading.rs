@@ -125,3 +125,24 @@ fn changes_that_admit_more_clients_are_reported() {
     assert!(changes(&open, &mutual).is_empty() && changes(&lowered, &mutual).is_empty());
     assert!(weakenings(&mutual, &lowered, Scope::Internal).is_empty());
 }
+
+#[test]
+fn certificates_that_are_the_only_login_stay_required() {
+    let (directory, tls) = (tempdir().unwrap(), Tls::default());
+    let open = Ca::new().files(Mode::Require, CLUSTER, days(-1, 3));
+    let mutual = Files { client_ca: open.ca.clone(), ..open.clone() };
+    let mut reloader = Reloader::new(directory.path(), Scope::Clients);
+    let mut load = |files: &Files| {
+        let _ = fs::remove_file(directory.path().join(tls::CLIENT_CA_FILE));
+        write(directory.path(), files);
+        reloader.reload(&tls, now());
+    };
+    load(&open);
+    assert!(!tls.rely_on_certificates());
+    load(&mutual);
+    assert!(tls.rely_on_certificates());
+    for weaker in [open, Files { mode: Mode::Accept, ..mutual.clone() }, Files::off()] {
+        load(&weaker);
+        assert!(tls.has_reload_failed() && digest(&tls) == mutual.digest());
+    }
+}
