@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, Query, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -24,8 +24,8 @@ use ring::RingDocument;
 use router_protocol::workload::{Cancellation, Workload};
 use runner::Supervisor;
 use shard_api::{
-    Accepted, Access, Change, CountRequest, CountResponse, DeltaQuery, TagRequest, TagResponse,
-    Token,
+    Accepted, Access, Change, CountRequest, CountResponse, DeltaQuery, HostNames, Problem,
+    TagRequest, TagResponse, Token,
 };
 use shell::drain::DrainToken;
 use store::{HybridClock, Store};
@@ -73,14 +73,14 @@ pub(crate) async fn serve(
         .await;
 }
 
-/// Requires the bearer token on `routes`, if a token is configured.
+/// Requires the bearer token on `routes`. Without a token, refuses foreign host names instead.
 pub(crate) fn require_token<S: Clone + Send + Sync + 'static>(
     token: Option<Token>,
     routes: Router<S>,
 ) -> Router<S> {
     match token {
         Some(token) => routes.route_layer(from_fn_with_state(token, check_token)),
-        None => routes,
+        None => routes.route_layer(from_fn(check_host)),
     }
 }
 
@@ -112,6 +112,11 @@ fn routes(api: Api, extra_routes: Router, token: Option<Token>) -> Router {
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(api)
+}
+
+async fn check_host(request: Request, next: Next) -> Result<Response, Problem> {
+    HostNames::default().check(&request)?;
+    Ok(next.run(request).await)
 }
 
 async fn check_token(State(token): State<Token>, request: Request, next: Next) -> Response {

@@ -135,8 +135,8 @@ pub struct Config {
     pub split_multi_key: bool,
     /// The order of pipelined commands.
     pub pipeline_order: PipelineOrder,
-    /// Whether confined users share channels only with the users that have the same databases. It
-    /// has no effect before cluster version 0.5.
+    /// Whether confined users share channels only with the users that have the same databases. If
+    /// so, they cannot log in before cluster version 0.5.
     pub private_channels: bool,
     /// The execution time from which a command enters the slow log, in microseconds. A negative
     /// value turns the log off.
@@ -192,7 +192,7 @@ impl Config {
             script_time_max: scripting::DEFAULT_TIME_LIMIT,
             split_multi_key: false,
             pipeline_order: PipelineOrder::default(),
-            private_channels: false,
+            private_channels: true,
             slow_threshold_micros: resp::redis::DEFAULT_SLOW_THRESHOLD_MICROS,
             exports_user_names: false,
             instance: None,

@@ -18,7 +18,7 @@ use resp::Command;
 use resp::commands::Role;
 use ring::ClusterVersion;
 use shard_api::quota::DatabaseLimits;
-use shard_api::{Problem, ShardClient};
+use shard_api::{HostNames, Problem, ShardClient};
 use shell::drain::DrainToken;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -31,7 +31,7 @@ use crate::routing::readiness::Readiness;
 use crate::routing::table::Table;
 use crate::routing::value_limit::ValueLimit;
 use crate::state::RouterState;
-use crate::{Access, Config};
+use crate::{Access, Config, UserLimits};
 
 mod archive;
 mod body;
@@ -82,6 +82,8 @@ struct Inner {
     readiness: Readiness,
     access: Access,
     accounts: Accounts,
+    host_names: HostNames,
+    user_clients_max: UserLimits,
     exports_user_names: bool,
     database_bytes_max: DatabaseLimits,
     value_limit: ValueLimit,
@@ -130,6 +132,8 @@ impl Api {
             readiness,
             access: config.access.clone(),
             accounts: Accounts::new(config),
+            host_names: login::host_names(config),
+            user_clients_max: config.user_clients_max.clone(),
             exports_user_names: config.exports_user_names,
             database_bytes_max: config.database_bytes_max.clone(),
             memory: status::Memory::new(config),

@@ -35,6 +35,11 @@ impl UserLimits {
         let general = (user.rights.role != Role::Admin).then_some(self.others);
         self.named.get(&*user.name).copied().or(general).filter(|limit| *limit > 0)
     }
+
+    /// The users that have a figure of their own.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.named.keys().map(String::as_str)
+    }
 }
 
 impl FromStr for UserLimits {

@@ -25,7 +25,8 @@ securityContext removes the fixed user and group, and an empty list of clients a
 {{- $kept := dict -}}
 {{- range $key, $value := . -}}
 {{- $mayBeEmpty := has $key (list "topologySpreadConstraints" "securityContext" "enabled" "clients"
-  "monitoring" "publishHttp" "allocateLoadBalancerNodePorts" "slowlogLogSlowerThan") -}}
+  "monitoring" "publishHttp" "allocateLoadBalancerNodePorts" "slowlogLogSlowerThan"
+  "privateChannels") -}}
 {{- if or $value (and $mayBeEmpty (not (kindIs "invalid" $value))) -}}
 {{- $_ := set $kept $key $value -}}
 {{- end -}}

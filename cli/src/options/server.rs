@@ -52,7 +52,8 @@ pub(crate) struct RouterOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pipeline_order: Option<PipelineOrder>,
     /// Let users who are confined to databases share pub/sub channels only with those who have the
-    /// same databases; needs cluster version 0.5 [default: false]
+    /// same databases; unless this is false, they cannot log in before cluster version 0.5
+    /// [default: true]
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]

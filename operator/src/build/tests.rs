@@ -378,7 +378,7 @@ fn options_that_older_images_lack_become_variables() {
     let router = json!({
         "pipelineOrder": "per-key",
         "discovery": "off",
-        "privateChannels": true,
+        "privateChannels": false,
         "slowlogLogSlowerThan": 0,
         "metricsUserNames": true,
         "threads": 4,
@@ -392,7 +392,7 @@ fn options_that_older_images_lack_become_variables() {
     for (kind, object, name, value) in [
         ("Deployment", "demo-router", "RINGKV_PIPELINE_ORDER", "per-key"),
         ("Deployment", "demo-router", "RINGKV_DISCOVERY", "off"),
-        ("Deployment", "demo-router", "RINGKV_PRIVATE_CHANNELS", "true"),
+        ("Deployment", "demo-router", "RINGKV_PRIVATE_CHANNELS", "false"),
         ("Deployment", "demo-router", "RINGKV_SLOWLOG_LOG_SLOWER_THAN", "0"),
         ("Deployment", "demo-router", "RINGKV_METRICS_USER_NAMES", "true"),
         ("Deployment", "demo-router", "RINGKV_MAX_USER_CLIENTS", "100,shop=500"),

@@ -28,7 +28,9 @@ pub(super) fn decide(input: Input<'_>) -> (Option<Data>, Option<ConditionState>)
     };
     let Some(name) = &auth.users_secret else { return (copy(NO_USERS), None) };
     let secret = Supplied::new(input, "auth.usersSecret", name);
-    let last = stored.and_then(|it| it.get(USERS)).map(Vec::as_slice);
+    // An earlier release may have copied a line that is invalid now. It must not lock out the rest.
+    let last = stored.and_then(|it| it.get(USERS)).map(|it| Users::without_invalid_lines(it));
+    let last = last.as_deref();
     let version = input.cluster.stored_version.unwrap_or_else(|| assumed_version(input, last));
     let checked = secret.value(USERS).and_then(|bytes| {
         check(bytes, version).map(|()| bytes).map_err(|error| secret.invalid(error))

@@ -110,9 +110,7 @@ impl Case {
                 certificates: self.certificates.clone(),
                 has_tls_reload_failed: self.have_reloads_failed,
                 has_users_reload_failed: self.have_reloads_failed,
-                are_users_missing: false,
-                premature_users_line: None,
-                suspicious_users_line: None,
+                ..Credentials::default()
             },
             url: "http://localhost:5001",
             uptime: self.uptime,

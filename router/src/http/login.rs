@@ -1,4 +1,5 @@
 //! Shell. Authenticates HTTP clients: `Basic` for any user, or `Bearer` for the default user.
+//! Without logins, checks the host name instead.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderValue};
@@ -8,12 +9,13 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use net::http::PeerAddress;
-use resp::redis::{DEFAULT_USER, PasswordCheck, User};
-use shard_api::{MAX_SECRET_BYTES, credentials};
+use resp::redis::{Announcement, DEFAULT_USER, PasswordCheck, User};
+use shard_api::{HostNames, MAX_SECRET_BYTES, credentials};
 
 use super::routes::forbidden;
 use super::users::UserId;
 use super::{Api, HttpError};
+use crate::{Config, Source};
 
 /// Maximum length of the Authorization header, which holds the encoded user and password.
 const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
@@ -46,12 +48,23 @@ pub(super) async fn check(State(api): State<Api>, mut request: Request, next: Ne
             }
             PasswordCheck::Unavailable => return unavailable(),
         }
+    } else if let Err(problem) = api.0.host_names.check(&request) {
+        return problem.into_response();
     } else {
         User::DEFAULT
     };
     request.extensions_mut().insert(user.rights);
     request.extensions_mut().insert(UserId(user.id));
     next.run(request).await
+}
+
+/// The names under which a router without logins serves data.
+pub(super) fn host_names(config: &Config) -> HostNames {
+    let announced = match &config.discovery.announcement {
+        Announcement::LocalAddress => None,
+        Announcement::Service(it) | Announcement::Fixed(it) => Some(it.host.clone()),
+    };
+    HostNames { announced, is_in_pod: !matches!(config.source, Source::Coordinator(_)) }
 }
 
 /// The user's name and password in the Authorization header.

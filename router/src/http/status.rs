@@ -27,6 +27,7 @@ use super::routes::Routes;
 use super::transactions::TransactionStatus;
 use super::users::{self, UserId, UserStatus};
 use super::{Administration, Api, HttpError};
+use crate::UserLimits;
 use crate::console::databases;
 use crate::console::statistics::unreachable;
 use crate::health::{
@@ -273,7 +274,8 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
             has_users_reload_failed: api.0.accounts.has_reload_failed(),
             are_users_missing: api.0.accounts.are_users_missing(),
             premature_users_line: api.0.accounts.premature_line(api.version()),
-            suspicious_users_line: api.0.accounts.suspicious_line(),
+            unknown_limited_users: api.0.accounts.unknown(api.0.user_clients_max.names()),
+            are_limits_premature: are_limits_premature(api),
         },
         service: Service {
             not_ready: api.0.readiness.check(&table).err(),
@@ -306,6 +308,12 @@ pub(super) async fn problems(api: &Api, status: Option<&Status>) -> Vec<Problem>
         tracing::warn!("{} {}", problem.summary, problem.remedy);
     }
     problems
+}
+
+fn are_limits_premature(api: &Api) -> bool {
+    let has_limits =
+        api.0.user_clients_max != UserLimits::default() || !api.0.database_bytes_max.is_empty();
+    has_limits && !api.version().allows(Feature::Isolation)
 }
 
 fn full_databases(api: &Api) -> Vec<(u8, u64)> {

@@ -26,17 +26,8 @@ pub(crate) fn file(bytes: &[u8]) {
             let is_listed = list.split(',').any(|number| number.parse::<u8>() == Ok(database));
             assert_eq!(rights.allows(database), list.is_empty() || is_listed);
         }
-        // Stray punctuation is a password only if the line has no other.
-        let is_text = |word: &&&str| word.bytes().any(|byte| byte.is_ascii_alphanumeric());
-        for word in words.iter().filter(is_text).chain(&[""]) {
+        for word in words.iter().chain(&[""]) {
             let user = users.authenticate(name.as_bytes(), word.as_bytes());
-            // So is a list of databases.
-            let may_be_ignored = !users.detached_list_lines().is_empty()
-                && passwords.iter().any(|other| other != word)
-                && word.bytes().any(|byte| byte.is_ascii_digit());
-            if may_be_ignored && user.is_none() {
-                continue;
-            }
             let expected = passwords.contains(word).then(|| role.to_ascii_lowercase());
             assert_eq!(user.map(|user| user.rights.role.to_string()), expected);
         }

@@ -17,7 +17,9 @@ use rebalance::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shard_api::{Accepted, DeltaQuery, HostAddresses, PortRequest, Problem, ReplicaPorts, Token};
+use shard_api::{
+    Accepted, DeltaQuery, HostAddresses, HostNames, PortRequest, Problem, ReplicaPorts, Token,
+};
 use shell::rng::{OsRng, Rng as _};
 
 use super::MAX_SHARDS;
@@ -36,7 +38,8 @@ type Api = Arc<Controller>;
 
 type ApiResult<T> = Result<(StatusCode, Json<T>), ApiError>;
 
-/// Builds the coordinator's routes. All of them require the token, if there is one.
+/// Builds the coordinator's routes. All of them require the token. Without one, they refuse
+/// foreign host names instead.
 pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
     Router::new()
         .route("/status", get(status))
@@ -79,6 +82,11 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
 }
 
 async fn check_token(State(token): State<Option<Token>>, request: Request, next: Next) -> Response {
+    if token.is_none()
+        && let Err(problem) = HostNames::default().check(&request)
+    {
+        return problem.into_response();
+    }
     let header = request.headers().get(header::AUTHORIZATION);
     let given = header.and_then(|value| shard_api::bearer(value.as_bytes()));
     if token.is_none_or(|token| given.is_some_and(|given| token.matches(given))) {

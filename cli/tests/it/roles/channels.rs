@@ -5,7 +5,7 @@ use testkit::until;
 use super::{CONFINED_USER, Client, Cluster, USERS, WireReplies as _};
 
 /// With one worker, all subscribers share a connection to each shard.
-const OPTIONS: &str = "--private-channels true --router-threads 1";
+const OPTIONS: &str = "--router-threads 1";
 /// `mail` has the databases of `shop`, and `blog` only one of them.
 const TEAMS: &str = "mail write:4,3 pw-mail\nblog write:3 pw-blog\n";
 /// One user of each namespace.

@@ -4,7 +4,7 @@
 use testkit::{LocalCluster, until};
 
 use super::{CANARY, CONFINED_USER, Client, Cluster, USERS, WireReplies as _, basic, request};
-use crate::{LIGHT_STORAGE, PROGRAM, isolated};
+use crate::{PROGRAM, isolated};
 
 const NO_DATABASE: &str = "-NOPERM this user has no permissions to access database";
 /// The commands after which a client hears the names of keys that others write.
@@ -70,8 +70,8 @@ fn events_and_invalidations_name_only_keys_of_own_databases() {
 }
 
 #[test]
-fn channels_are_shared_except_for_the_events_of_other_databases() {
-    let cluster = Cluster::with_confined_user(1, "");
+fn shared_channels_exclude_the_events_of_other_databases() {
+    let cluster = Cluster::with_confined_user(1, "--private-channels false");
     let mut other = cluster.client_in("write", 1);
     let redirect = format!("CLIENT TRACKING ON REDIRECT {}", other.call("CLIENT ID"));
     other.check(&[("SUBSCRIBE __keyspace@1__:canary", "*3"), ("SUBSCRIBE news", "*3")]);
@@ -162,8 +162,10 @@ fn functions_can_be_called_but_not_replaced() {
 fn narrowing_a_role_applies_to_open_connections() {
     for role in ["write", "write:3,4"] {
         let users = |role| format!("{USERS}shop {role} pw-shop\n");
-        // With one worker, all connections change at once.
-        let cluster = Cluster::with_users(&users(role), 1, "--router-threads 1");
+        // With one worker, all connections change at once. Private channels would disconnect the
+        // subscribers.
+        let options = "--router-threads 1 --private-channels false";
+        let cluster = Cluster::with_users(&users(role), 1, options);
         let mut admin = cluster.client_in("admin", 4);
         admin.check(&[("CONFIG SET notify-keyspace-events KEA", "+OK")]);
         let mut listeners = LISTENING.map(|command| listen(&cluster, "shop", command));
@@ -200,10 +202,25 @@ fn a_mistyped_line_is_refused_with_its_number_and_the_previous_users_stay() {
     assert!(cluster.log_in("shop 1").is_none());
 
     cluster.write("users", "audit read pw-audit\nshop write 3 pw-shop\n");
-    until("the missing colon is reported", || {
-        let (_, status) = request(cluster.local.http, &basic("audit:pw-audit"), "GET /status", "");
-        status.contains("Line 2 of the users file is probably mistyped")
-    });
+    until("the missing colon is logged", || cluster.local.output().contains("line 2: a password"));
+    cluster.client_in("shop", 3).check(&[("SELECT 1", NO_DATABASE)]);
+}
+
+#[test]
+fn a_limit_of_an_unknown_user_is_a_problem_that_follows_the_file() {
+    let cluster = Cluster::with_confined_user(1, "--max-user-clients shop=9,mail=2");
+    let get = |user: &str, line| {
+        request(cluster.local.http, &basic(&format!("{user}:pw-{user}")), line, "").1
+    };
+    until("the name is reported", || get("admin", "GET /status").contains("the user mail in"));
+    let health = get("nobody", "GET /health");
+    assert!(health.contains("LimitIgnored") && !health.contains("mail"), "{health}");
+    assert!(!get("read", "GET /status").contains("mail"));
+
+    cluster.write("users", &format!("{USERS}{CONFINED_USER}mail read pw-mail"));
+    until("the problem ends", || !get("admin", "GET /status").contains("LimitIgnored"));
+    cluster.write("users", &format!("{USERS}mail read pw-mail"));
+    until("a removal is reported", || get("admin", "GET /status").contains("the user shop in"));
 }
 
 #[test]
@@ -230,10 +247,18 @@ fn a_confined_user_can_log_in_once_the_upgrade_is_finalized() {
     }
     cluster.client_in("write", 3).check(&[("SET key 1", "+OK")]);
 
-    cluster.local.stop().expect("a clean stop");
-    let options = format!("--shards 1 --users-file users {LIGHT_STORAGE} --cluster-version 0.4");
-    let restarted = LocalCluster::start_with(isolated(PROGRAM), cluster.dir.path(), &options);
-    cluster.local = restarted.expect("a cluster");
+    let restart = |cluster: &mut Cluster, options: &str| {
+        cluster.local.stop().expect("a clean stop");
+        let restarted = LocalCluster::start_with(isolated(PROGRAM), cluster.dir.path(), options);
+        cluster.local = restarted.expect("a cluster");
+    };
+    restart(&mut cluster, "--cluster-version 0.4 --max-user-clients 5");
+    until("private channels are the obstacle", || log_in(&cluster).contains("--private-channels"));
+    until("that and the limit are problems", || {
+        let (_, status) = request(cluster.local.http, &basic("admin:pw-admin"), "GET /status", "");
+        status.contains("--private-channels false") && status.contains("LimitIgnored")
+    });
+    restart(&mut cluster, "--private-channels false");
     until("the user can log in", || log_in(&cluster) == "OK");
     cluster.client_in("shop", 3).check(&[("GET key", "$1 1"), ("SELECT 0", NO_DATABASE)]);
 }

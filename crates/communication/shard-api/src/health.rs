@@ -116,6 +116,8 @@ pub enum Kind {
     EvictionExhausted,
     /// The indexes of a shard's tables do not fit into its cache.
     CacheTooSmall,
+    /// A limit names an unknown user, or needs a later cluster version.
+    LimitIgnored,
     /// A kind from a later release.
     #[serde(other)]
     Unknown,
@@ -123,7 +125,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -156,6 +158,7 @@ impl Kind {
         Self::Imbalance,
         Self::EvictionExhausted,
         Self::CacheTooSmall,
+        Self::LimitIgnored,
     ];
 
     /// Whether clients are being refused for as long as the problem lasts.
@@ -172,9 +175,9 @@ impl Kind {
         )
     }
 
-    /// Whether the remedy names a user and their script, which only an admin may see.
+    /// Whether the remedy names a user or their script, which only an admin may see.
     pub const fn names_user(self) -> bool {
-        matches!(self, Self::ShardBlocked | Self::ScriptsLimited)
+        matches!(self, Self::ShardBlocked | Self::ScriptsLimited | Self::LimitIgnored)
     }
 
     /// How serious a problem of this kind is.

@@ -1,5 +1,7 @@
 //! Pure. The format of a users file: lines of `NAME ROLE[:DATABASES] PASSWORD [PASSWORD]`.
 
+mod misplaced;
+
 use std::collections::BTreeMap;
 
 use resp::commands::{Rights, Role};
@@ -13,17 +15,11 @@ use crate::secret::{MAX_SECRET_BYTES, Secret};
 pub const MAX_USERS_FILE_BYTES: usize = 256 << 10;
 /// The maximum length of a user's name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
-/// The length of the longest word that counts as stray punctuation, such as `=`, `->` or `...`.
-const MAX_PUNCTUATION_CHARS: usize = 3;
-/// The characters that people put between or around the numbers of databases.
-const LIST_PUNCTUATION: &[char] = &[',', ':', ';', '-', '=', '/', '(', ')', '[', ']', '{', '}'];
 
 /// The users of a cluster, with their roles and passwords. `Debug` hides the passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users {
     accounts: BTreeMap<Vec<u8>, Account>,
-    punctuation_lines: Vec<usize>,
-    detached_list_lines: Vec<usize>,
     first_confined_line: Option<usize>,
     has_comments: bool,
 }
@@ -74,6 +70,22 @@ pub enum LineError {
     /// A password looks like a comment or a quoted phrase, whose words would become passwords.
     #[error("a password cannot start with # or a quote; do not quote it, and move any comment")]
     Quoted,
+    /// A password seems to belong to the role, as in `shop write 1,2 SECRET`.
+    #[error(
+        "a password cannot look like a list of databases or a second role; write one role and its \
+         databases without spaces, as in write:1,2, or choose another password"
+    )]
+    DetachedRole,
+    /// A password is a stray mark, as in `ops admin = SECRET`.
+    #[error("a password cannot be just punctuation; separate the fields only with spaces")]
+    Punctuation,
+    /// A password is a rule of Redis' ACLs, which would restrict nothing and let anyone in.
+    #[error(
+        "a password cannot look like a rule of Redis' ACLs, such as ~key:*, -@dangerous or \
+         >password; remove the rule and confine the user to databases, as in write:1,2, or choose \
+         another password"
+    )]
+    AclRule,
     /// A password is too long, or is not text.
     #[error("a password must be at most {MAX_SECRET_BYTES} bytes of printable text")]
     Password,
@@ -96,8 +108,7 @@ impl Users {
             return Err(UsersError::TooLarge);
         }
         let mut users = Self::default();
-        let text = text::decode(bytes).replace("\r\n", "\n");
-        for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
+        for (number, line) in (1..).zip(decode(bytes).split('\n')) {
             // Concatenating files leaves byte order marks in the middle.
             let line = line.trim_start_matches(BOM).trim();
             users.has_comments |= line.starts_with('#');
@@ -107,28 +118,23 @@ impl Users {
             let (name, account) = parse_line(line).map_err(|it| UsersError::Line(number, it))?;
             if account.rights.is_confined() {
                 users.first_confined_line.get_or_insert(number);
-            } else if line.split_whitespace().skip(2).any(resembles_databases) {
-                users.detached_list_lines.push(number);
             }
             if users.accounts.insert(name.into(), account).is_some() {
                 return Err(UsersError::Line(number, LineError::Duplicate));
-            }
-            if line.split_whitespace().skip(2).any(is_punctuation) {
-                users.punctuation_lines.push(number);
             }
         }
         Ok(users)
     }
 
-    /// The numbers of the lines that have stray punctuation in place of a password.
-    pub fn punctuation_lines(&self) -> &[usize] {
-        &self.punctuation_lines
-    }
-
-    /// The numbers of the lines such as `shop write 1,2 SECRET`. They are valid, but one of their
-    /// passwords was probably meant as a list of databases.
-    pub fn detached_list_lines(&self) -> &[usize] {
-        &self.detached_list_lines
+    /// Replaces each line that is invalid by itself with a comment. A valid file stays as it is.
+    pub fn without_invalid_lines(bytes: &[u8]) -> Vec<u8> {
+        if Self::parse(bytes).is_ok() {
+            return bytes.to_vec();
+        }
+        let text = decode(bytes);
+        let lines = text.split('\n');
+        let kept = lines.map(|line| if Self::parse(line.as_bytes()).is_ok() { line } else { "#" });
+        Vec::from_iter(kept).join("\n").into_bytes()
     }
 
     /// The number of the first line whose role names databases.
@@ -181,6 +187,11 @@ impl Users {
     }
 }
 
+/// The text of a file, with every kind of line break as `\n`.
+fn decode(bytes: &[u8]) -> String {
+    text::decode(bytes).replace("\r\n", "\n").replace('\r', "\n")
+}
+
 fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (name, role, first, second) = match fields[..] {
@@ -193,22 +204,11 @@ fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
         return Err(LineError::Name);
     }
     let (rights, first_database) = parse_rights(role)?;
-    if rights.is_confined() && [first, second].into_iter().any(resembles_databases) {
-        return Err(LineError::Databases);
+    // Alone, a role's name is only a weak password. In `shop read write SECRET`, it is a mistake.
+    if first != second && [first, second].into_iter().any(|word| parse_role(word).is_ok()) {
+        return Err(LineError::DetachedRole);
     }
-    // Refusing `ops admin = SECRET` or `shop write 2 SECRET` would lock users out, and accepting
-    // the stray word would let anyone in.
-    let passwords = match [parse_password(first)?, parse_password(second)?] {
-        [only, _] if is_punctuation(second) => [only.clone(), only],
-        [_, only] if is_punctuation(first) => [only.clone(), only],
-        [only, _] if resembles_databases(second) && !resembles_databases(first) => {
-            [only.clone(), only]
-        }
-        [_, only] if resembles_databases(first) && !resembles_databases(second) => {
-            [only.clone(), only]
-        }
-        both => both,
-    };
+    let passwords = [parse_password(first)?, parse_password(second)?];
     Ok((name, Account { rights, first_database, passwords }))
 }
 
@@ -236,18 +236,6 @@ fn parse_role(word: &str) -> Result<Role, LineError> {
     role.ok_or(LineError::Role)
 }
 
-/// Whether a word, such as `2`, `:1,2`, `1-3`, `db2` or `read:2`, seems to belong to the role.
-fn resembles_databases(word: &str) -> bool {
-    let list = word.to_ascii_lowercase().replace("db", ",");
-    let mut numbers = list.split(LIST_PUNCTUATION).filter(|part| !part.is_empty()).peekable();
-    (numbers.peek().is_some() && numbers.all(|number| parse_database(number.as_bytes()).is_ok()))
-        || parse_rights(word).is_ok_and(|(rights, _)| rights.is_confined())
-}
-
-fn is_punctuation(word: &str) -> bool {
-    word.chars().count() <= MAX_PUNCTUATION_CHARS && !word.contains(char::is_alphanumeric)
-}
-
 fn parse_password(word: &str) -> Result<Secret, LineError> {
     if word.starts_with(['#', '"', '\'']) {
         return Err(LineError::Quoted);
@@ -256,6 +244,7 @@ fn parse_password(word: &str) -> Result<Secret, LineError> {
     if word.contains(char::REPLACEMENT_CHARACTER) || word.contains(BOM) {
         return Err(LineError::Password);
     }
+    misplaced::check(word)?;
     Secret::new(word.as_bytes()).map_err(|_| LineError::Password)
 }
 
@@ -286,21 +275,6 @@ mod tests {
         }
         assert!(!format!("{users:?}").contains("old"));
         assert_eq!(role_with(&Users::default(), "", ""), None);
-    }
-
-    #[test]
-    fn punctuation_beside_a_password_is_reported_and_is_no_password() {
-        for mark in ["=", "-", ":", "=>", "–", "..."] {
-            let file = format!("a read {mark} pw\nb read pw {mark}\nc read pw !?!?\nd read {mark}");
-            let users = Users::parse(file.as_bytes()).expect("users");
-            assert_eq!(users.punctuation_lines(), [1, 2, 4]);
-            for name in ["a", "b"] {
-                assert_eq!(role_with(&users, name, mark), None, "{mark}");
-                assert_eq!(role_with(&users, name, "pw"), Some(Role::Read));
-            }
-            assert_eq!(role_with(&users, "c", "!?!?"), Some(Role::Read));
-            assert_eq!(role_with(&users, "d", mark), Some(Role::Read), "it is the only one");
-        }
     }
 
     #[test]
@@ -342,10 +316,17 @@ mod tests {
             ("bob write:1,1 hunter2", LineError::Databases),
             ("bob write:1-3 hunter2", LineError::Databases),
             ("bob write:1, 2 hunter2", LineError::Databases),
-            ("bob write:1 ,2 hunter2", LineError::Databases),
-            ("bob write:1 2 hunter2", LineError::Databases),
-            ("bob write:1 4-5 hunter2", LineError::Databases),
-            ("bob write:1 read:2 hunter2", LineError::Databases),
+            ("bob write:1 ,2 hunter2", LineError::DetachedRole),
+            ("bob write:1 2 hunter2", LineError::DetachedRole),
+            ("bob write:1 4-5 hunter2", LineError::DetachedRole),
+            ("bob write:1 read:2 hunter2", LineError::DetachedRole),
+            ("bob write 1,2 hunter2", LineError::DetachedRole),
+            ("bob write hunter2 1,2", LineError::DetachedRole),
+            ("bob write 2", LineError::DetachedRole),
+            ("bob read write hunter2", LineError::DetachedRole),
+            ("bob read = hunter2", LineError::Punctuation),
+            ("bob read hunter2 ~shop:*", LineError::AclRule),
+            ("bob read >hunter2", LineError::AclRule),
             ("bob read hunter2 #comment", LineError::Quoted),
             ("bob read \"hunter2 two\"", LineError::Quoted),
             ("bob read hunter2\0", LineError::Password),
@@ -379,24 +360,10 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_its_colon_is_reported_and_is_no_password() {
-        for list in ["2", "1,2", ":1,2", "1-3", "[1,2]", "db2", "DB=2", "/2"] {
-            let file = format!("ann write {list} a\nbob write b {list}\ncy write 1234 db-2x");
-            let users = Users::parse(file.as_bytes()).expect("users");
-            assert_eq!(users.detached_list_lines(), [1, 2], "{list}");
-            assert_eq!(users.first_confined_line(), None);
-            for (name, password) in [("ann", "a"), ("bob", "b")] {
-                assert_eq!(role_with(&users, name, list), None, "{list}");
-                assert_eq!(role_with(&users, name, password), Some(Role::Write));
-            }
-        }
-    }
-
-    #[test]
-    fn a_number_is_a_password_if_its_line_has_no_other() {
-        for passwords in ["2", "= 2", "2 =", "2 7", "7 2"] {
-            let users = Users::parse(format!("ann write {passwords}").as_bytes()).expect("users");
-            assert_eq!(role_with(&users, "ann", "2"), Some(Role::Write), "{passwords}");
-        }
+    fn invalid_lines_can_be_left_out() {
+        let valid = Encoding::Utf16Le.encode("admin admin admin\r\n");
+        assert_eq!(Users::without_invalid_lines(&valid), valid);
+        let file = Encoding::Utf16Le.encode("ann read a\r\nbob write 1,2 b\r\ncy read:1 c");
+        assert_eq!(Users::without_invalid_lines(&file), b"ann read a\n#\ncy read:1 c");
     }
 }

@@ -107,25 +107,8 @@ fn read(path: &Path) -> Result<Vec<u8>, UsersFileError> {
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Users, UsersFileError> {
-    let path = path.display();
-    let users = Users::parse(bytes)
-        .map_err(|error| UsersFileError(format!("{path} is invalid: {error}")))?;
-    if let lines @ [first, ..] = users.punctuation_lines() {
-        tracing::warn!(
-            affected_lines = lines.len(),
-            "{path}: line {first} has punctuation in place of a password, which is ignored unless \
-             the user has no other; write NAME ROLE PASSWORD"
-        );
-    }
-    if let lines @ [first, ..] = users.detached_list_lines() {
-        tracing::warn!(
-            affected_lines = lines.len(),
-            "{path}: line {first} has a password that looks like a list of databases, which is \
-             ignored if the user has another; the user can access all databases, so to confine \
-             it, write ROLE:DATABASES without spaces"
-        );
-    }
-    Ok(users)
+    Users::parse(bytes)
+        .map_err(|error| UsersFileError(format!("{} is invalid: {error}", path.display())))
 }
 
 #[cfg(test)]

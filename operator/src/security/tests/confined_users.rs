@@ -75,9 +75,24 @@ fn a_mistyped_role_is_reported_with_its_line_and_changes_nothing() {
     supply(&mut world, CONFINED).unwrap();
     world.start();
     world.version = Some(ClusterVersion::V0_4);
-    for role in ["write:", "write:1;2", "write:1, 2", "write:16", "admin:1"] {
+    for role in
+        ["write:", "write:1;2", "write:1, 2", "write:16", "admin:1", "write 1,2", "write ~a:*"]
+    {
         let message = supply(&mut world, &CONFINED.replace("write:1,2", role)).unwrap_err();
         assert!(message.contains("line 2: ") && !message.contains("pw-"), "{message}");
         assert_eq!(given(&world), CONFINED);
     }
+}
+
+#[test]
+fn a_doubtful_line_in_the_routers_copy_locks_out_only_its_own_user() {
+    let mut world = new_world();
+    supply(&mut world, PLAIN).unwrap();
+    world.start();
+    let doubtful = format!("{PLAIN}shop write pw-shop ~shop:*\n");
+    let copy = Data::from([(USERS.to_owned(), doubtful.as_str().into())]);
+    world.stored.insert(Kind::Users, copy);
+    let message = supply(&mut world, &doubtful).unwrap_err();
+    assert!(message.contains("line 2: ") && !message.contains("pw-"), "{message}");
+    assert_eq!(given(&world), format!("{PLAIN}#\n"));
 }

@@ -39,9 +39,7 @@ fn two_teams_use_the_same_names_with_private_channels() -> anyhow::Result<()> {
     let Some(node) = directory_or_skip(NODE) else { return Ok(()) };
     let directory = tempfile::tempdir()?;
     fs::write(directory.path().join("users"), "shop write:1 pw-1\nblog write:2 pw-2\n")?;
-    let options = format!(
-        "--shards 3 --router-threads {ROUTER_THREADS} --users-file users --private-channels"
-    );
+    let options = format!("--shards 3 --router-threads {ROUTER_THREADS} --users-file users");
     let mut cluster = LocalCluster::start(&binary()?, directory.path(), &options)?;
 
     let mut command = Command::new(node.join("node/bin/node"));

@@ -38,6 +38,9 @@ fn charts_are_clean_and_render_valid_manifests() -> anyhow::Result<()> {
             let is_refused = rendered.is_err_and(|it| it.to_string().contains("auth.enabled"));
             ensure!(is_refused, "{value} renders a cluster without a password");
         }
+        let shared = ["template", "charts/kvcluster", "--set=router.privateChannels=false"];
+        let rendered = helm(namespace.settings, &shared)?;
+        ensure!(rendered.contains("privateChannels: false"), "the opt-out is dropped");
         Ok(())
     })
 }

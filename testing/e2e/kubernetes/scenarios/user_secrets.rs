@@ -68,7 +68,9 @@ fn add_confined_user(cluster: &Cluster) -> anyhow::Result<()> {
     })?;
     ensure!(given()? == before, "the routers were given a file that 0.3.0 cannot read");
 
-    cluster.patch_spec(&json!({ "clusterVersion": "0.4" }))?;
+    // Private channels would need version 0.5.
+    let shared = json!({ "privateChannels": false });
+    cluster.patch_spec(&json!({ "clusterVersion": "0.4", "router": shared }))?;
     wait_reply(cluster, "demo-user-cache", "SET greeting cached", "OK")?;
     wait_reply(cluster, "demo-user-cache", "COPY greeting greeting DB 1 REPLACE", "1")?;
     wait_reply(cluster, "demo-user-cache", "FLUSHDB", "OK")?;

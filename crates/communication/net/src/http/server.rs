@@ -32,6 +32,10 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
 #[derive(Clone, Copy, Debug)]
 pub struct PeerAddress(pub Option<SocketAddr>);
 
+/// It is in the extensions of every request that has arrived over TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct Encrypted;
+
 /// Serves until `stop` completes, then waits for the requests in flight.
 pub async fn serve(
     listener: TcpListener,
@@ -124,6 +128,9 @@ async fn serve_connection(server: &Arc<Server>, stream: Stream, watcher: Watcher
     let peer = PeerAddress(stream.peer_addr().ok());
     let service = TowerToHyperService::new(tower::service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer);
+        if is_tls {
+            request.extensions_mut().insert(Encrypted);
+        }
         let server = Arc::clone(server);
         async move {
             if server.is_routes_only {
