@@ -14,6 +14,7 @@ mod committed;
 mod components;
 mod document_transfer;
 mod documents;
+mod exposure;
 mod health;
 mod help;
 mod local;
