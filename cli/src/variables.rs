@@ -167,7 +167,10 @@ impl Variables {
         let with_nearest = |name: &String| {
             let upper = name.to_ascii_uppercase();
             let similarity = |other: &str| strsim::sorensen_dice(&upper, other);
-            let nearest = known.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
+            // Whoever has set RINGKV_PASSWORD must not be advised to do without one.
+            let is_negated = |name: &str| name.starts_with("RINGKV_NO");
+            let candidates = known.iter().filter(|other| is_negated(&upper) || !is_negated(other));
+            let nearest = candidates.max_by(|a, b| similarity(a).total_cmp(&similarity(b)))?;
             Some((name.clone(), nearest.clone()))
         };
         self.names().filter(is_unknown).filter_map(with_nearest).collect()
@@ -322,6 +325,7 @@ mod tests {
             ("TLS", Some("TLS_DIR")),
             ("DATA_DIR", Some("DATA")),
             ("PASSWORD", Some("PASSWORD_FILE")),
+            ("NOPASSWORD", Some("NO_PASSWORD")),
             ("SHARDS", None),
             ("METRICS_ADDRESS", None),
             ("SERVICE_HOST", None),
