@@ -99,8 +99,7 @@ pub(super) async fn run(
 
     let probe = probe_of(public)?;
     let store = FileRingStore::new(data.ring_document());
-    let token = config.token.clone();
-    let tls = config.tls.clone();
+    let (token, tls) = (config.token.clone(), config.tls.clone());
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let connectivity = Connectivity { advertised_ip, coordinator_url, secrets, certificates };
     let mut arguments = router_arguments(resp, public, &connectivity, max_clients, &cluster);

@@ -29,8 +29,8 @@ pub struct HostNames {
 }
 
 impl HostNames {
-    /// Checks the host that a request names. TLS needs no check, because a browser verifies that the
-    /// certificate has that name.
+    /// Checks the host that a request names. TLS needs no check, because a browser verifies that
+    /// the certificate has that name.
     ///
     /// # Errors
     /// Returns a problem with status 403.
