@@ -15,6 +15,7 @@ mod components;
 mod dapr;
 mod document_transfer;
 mod documents;
+mod exposure;
 mod health;
 mod help;
 mod local;
