@@ -73,6 +73,35 @@ fn a_database_changes_its_placement_only_once_it_is_empty() -> anyhow::Result<()
     })
 }
 
+#[test]
+fn scripts_and_transactions_switch_to_and_from_colocated_databases() -> anyhow::Result<()> {
+    scenario(async {
+        let extra_args = vec!["--colocate-db=1,2".to_owned()];
+        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
+        let script = "redis.call('SELECT',ARGV[1])return(redis.call('INCR',KEYS[1]))";
+        for from in 0..3 {
+            let mut client = client_in(&cluster, from).await?;
+            for to in 0..3 {
+                let call = format!("EVAL {script} 1 {{a}}n {to}");
+                client.require(&call, &(from + 1).to_string()).await?;
+            }
+        }
+        let mut client = client_in(&cluster, 1).await?;
+        for (queued, replies) in [
+            (&["DEL {a}n", "SELECT 0", "GET {a}n", "SET b 1"][..], "[1 OK 3 OK]"),
+            (&["SELECT 2", "KEYS *", "SELECT 1"], "[OK [{a}n] OK]"),
+        ] {
+            client.require("MULTI", "OK").await?;
+            for line in queued {
+                client.require(line, "QUEUED").await?;
+            }
+            client.require("EXEC", replies).await?;
+        }
+        client.require("DBSIZE", "0").await?;
+        cluster.stop().await
+    })
+}
+
 fn owner(status: &Status) -> Option<String> {
     status.colocated_databases.iter().find(|it| it.database == 2)?.shard.clone()
 }

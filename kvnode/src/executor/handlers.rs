@@ -259,6 +259,12 @@ impl Executor {
                 ShardBackend::run_call(call, transaction, guards, invocation.reach, scripts, limits)
             },
         )?;
+        if let Err(error) = &result
+            && error.aborts()
+        {
+            let (supervisor, commands) = (&self.metrics.supervisor, std::slice::from_ref(command));
+            supervisor.record_abort(invocation.requester, commands, &error.to_string());
+        }
         Ok(CommandOutcome::Reply(result.unwrap_or_else(CommandError::into_reply), depends_on))
     }
 

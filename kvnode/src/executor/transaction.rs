@@ -35,12 +35,13 @@ use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
+use super::eviction::check_room;
 use super::messaging::broker::Broker;
 use super::messaging::journal::Journal;
 use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
-use super::{CaptureQueue, CapturedWrite};
+use super::{CaptureQueue, CapturedWrite, NotRun};
 use crate::eviction::{Evictor, Quotas};
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
@@ -337,10 +338,20 @@ impl<'a> Transaction<'a> {
     pub(super) fn check_space(&self, call: Call<'_>) -> Result<(), CommandError> {
         let has_written = self.staged.as_ref().is_some_and(|staged| !staged.writes.is_empty());
         let growth = call.growth(has_written);
-        if !self.data.has_space_for(growth) {
-            return Err(CommandError::limit(DISK_FULL));
-        }
-        self.data.check_quota(call.keys, growth)
+        let checked = if self.data.has_space_for(growth) {
+            self.data.check_quota(call.keys, growth)
+        } else {
+            Err(CommandError::limit(DISK_FULL))
+        };
+        // Like Redis' OOM error, a script can catch this only before its first write.
+        checked.map_err(
+            |error| if has_written { error } else { CommandError::Refused(error.into_text()) },
+        )
+    }
+
+    /// See [`check_room`].
+    pub(super) fn check_room(&mut self, database: u8) -> Result<(), NotRun> {
+        check_room(self.data, Some(database))
     }
 
     /// Counts a lookup of a client's key.

@@ -290,7 +290,7 @@ impl Gather {
                     let versions = spec.key_positions(&command).zip(&self.elements);
                     match session.watch(versions.filter_map(|(position, version)| {
                         let key = command.arg_bytes(position)?;
-                        Some(WatchedKey { key, version: version.as_integer()? })
+                        Some(WatchedKey::new(key, version.as_integer()?))
                     })) {
                         Reply::Error(text) => Value::Error(text.into_owned().into()),
                         _ => OK,

@@ -35,11 +35,6 @@ impl QueuedAnswers {
             if !is_answered_by_router(spec, command) || !is_ready(spec.id) {
                 continue;
             }
-            if spec.id == Id::Select {
-                // Some clients queue one after each script. This has the same reply and no effect.
-                *command = Command::new(&["UNWATCH"]);
-                continue;
-            }
             let reply = (self.n_bytes < MAX_ANSWERED_BYTES)
                 .then(|| execute(spec, command).unwrap_or_else(Reply::Error));
             self.n_bytes += command.raw().len() + size_of::<Reply>();

@@ -361,6 +361,7 @@ impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
+        entry.apply_selection(&reply, &mut self.session);
         let PipelineEntry { timing: Timing { command, read_at_micros, .. }, drops_reply, .. } =
             *entry;
         let counters = &self.thread.counters;

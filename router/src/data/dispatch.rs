@@ -231,11 +231,22 @@ impl ClientState {
         {
             return self.reply_with(&reply, false);
         }
+        let selected = transaction.selected().filter(|it| *it != self.session.database());
         let mut needs_answers = false;
         for command in &transaction.commands {
             let Some(spec) = lookup(command.name()) else { continue };
             self.thread.counters.calls.record_untimed(spec.id);
             needs_answers |= is_answered_by_router(spec, command);
+        }
+        transaction.simplify(self.session.database());
+        if !self.thread.supports_databases.get()
+            && selected.or(transaction.start_database()).is_some()
+        {
+            return self.push_reply(|out| encode::error(out, ONE_DATABASE));
+        }
+        if selected.is_some() {
+            // It must not be sent before it has been marked below.
+            self.retry.start_collecting();
         }
         let sequence = self.pipeline.sequence_of(self.pipeline.len());
         if needs_answers {
@@ -256,6 +267,10 @@ impl ClientState {
             self.pipeline.resize_partial(position, 0, answers.n_bytes());
         }
         self.connection.awaits_exec = self.retry.is_collecting() || self.in_flight.count() > 0;
+        if let Some(database) = selected {
+            self.pipeline.select_after(sequence, database);
+            self.retry.stop_deferring();
+        }
     }
 
     /// Accepts a request that may refer to scripts, and first looks up any that are not cached.

@@ -104,6 +104,29 @@ fn the_threads_of_a_router_share_one_scheduler_for_a_contended_key() {
 }
 
 #[test]
+fn contended_requests_that_select_a_database_increment_the_same_key() {
+    let (_world, routers) = start::<2>(1);
+    let [counter, other] = [key(0), key(1)];
+    let increment = format!("INCR {counter}");
+    let write = format!("SET {other} x");
+    let script =
+        "redis.call('SELECT',3)redis.call('DEL',KEYS[2])return(redis.call('INCR',KEYS[1]))";
+    let script = format!("EVAL {script} 2 {counter} {other}");
+    let pipeline = |client: &mut Client| {
+        client.send_all([&script]);
+        let mut values = vec![client.reply()];
+        // The first transaction uses one database, and the second uses two.
+        for queued in [["SELECT 3", &write], [&write, "SELECT 3"]] {
+            client.send_all([&["MULTI"], &queued[..], &[&increment, "SELECT 0", "EXEC"]].concat());
+            client.expect(["OK", "QUEUED", "QUEUED", "QUEUED", "QUEUED"]);
+            values.push(client.reply().replace("[OK OK ", "").replace(" OK]", ""));
+        }
+        Some(values)
+    };
+    count_during(clients(&routers), pipeline, || until_forwarded(&routers));
+}
+
+#[test]
 fn routers_share_one_scheduler_also_while_the_key_moves() {
     let (world, routers) = start::<3>(1);
     count_during(clients(&routers), mixed_pipeline, || {

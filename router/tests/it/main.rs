@@ -16,6 +16,7 @@ mod browser;
 mod client_limits;
 mod console;
 mod contention;
+mod databases;
 mod diagnostics;
 mod discovery;
 mod drain;

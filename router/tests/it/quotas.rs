@@ -28,9 +28,25 @@ fn one_shard_can_fill_a_database_for_all_until_it_is_flushed() {
     assert_eq!(client.call(&format!("STRLEN {first}")), "10000");
     until("it is a problem", || world.get("/health").body.contains("Database 0 has reached"));
 
+    // As on Redis, a script can catch the refusal, on one shard or across several.
+    let caught = "return(redis.pcall('SET',KEYS[1],1).err:sub(1,17)..redis.call('EXISTS',KEYS[1]))";
+    let missing = keys.next().expect("a key");
+    for keys in [format!("1 {missing}"), format!("2 {missing} {second}")] {
+        assert_eq!(client.call(&format!("EVAL {caught} {keys}")), "ERR database full0");
+    }
+
     let mut other = world.client();
     assert_eq!(other.call("SELECT 1"), "OK");
     assert_eq!(other.call("MSET a 1 b 2 c 3 d 4"), "OK");
+
+    let switching = "redis.call('SET',KEYS[1],0)redis.call('SELECT',0)redis.call('SET',KEYS[1],0)";
+    assert_eq!(other.call(&format!("EVAL {switching} 1 a")), "nil", "a script may finish its work");
+    let switching = "redis.call('SELECT',0)redis.call('SET',KEYS[1],0)";
+    assert!(other.call(&format!("EVAL {switching} 1 {first}")).starts_with(FULL));
+    other.send_all(["MULTI", "SET b 0", "SELECT 0", "SET b 0", "EXEC", "GET b"]);
+    other.expect(["OK", "QUEUED", "QUEUED", "QUEUED"]);
+    assert!(other.reply().contains("database full"));
+    other.expect(["2"]);
 
     assert_eq!(client.call("FLUSHDB"), "OK");
     for write in &writes {

@@ -210,7 +210,7 @@ fn a_transaction_may_contain_harmless_commands_without_keys() {
         client.expect(["QUEUED"; 6]);
         assert_eq!(client.reply(), format!("[{sha} [1 0] 7 OK OK {id}]"));
     }
-    for line in ["SELECT 1", "SCRIPT FLUSH", "CONFIG RESETSTAT"] {
+    for line in ["SCRIPT FLUSH", "CONFIG RESETSTAT"] {
         assert_eq!(client.call("MULTI"), "OK");
         assert!(client.call(line).contains("transaction"), "{line}");
         assert!(client.call("EXEC").contains("EXECABORT"), "{line}");

@@ -47,7 +47,7 @@ const ROUTER_UNITS: [&str; 13] = [
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
 /// leaves its transaction open for the next; script tests run first with FUNCTION, which a
 /// shard lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
-const CHANGES: [(&str, &str, &str); 13] = [
+const CHANGES: [(&str, &str, &str); 12] = [
     // These tests expect scores with 17 digits, which is how `expr` prints them.
     ("type/zset.tcl", "[r zscore zscoretest $i]", "[expr [r zscore zscoretest $i]]"),
     ("type/zset.tcl", "[r zmscore zscoretest $i]", "[expr [r zmscore zscoretest $i]]"),
@@ -58,8 +58,7 @@ const CHANGES: [(&str, &str, &str); 13] = [
     ("scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"),
     ("scripting.tcl", "for i=1, 100000 do", "for i=1, 10000 do"),
     ("pubsubshard.tcl", "external:skip\"}} {\n    test \"SPUBLISH", "\"}} {\n    test \"SPUBLISH"),
-    // The tests before these two fail, and leave their client in another database or out of step.
-    ("scripting.tcl", "} {original value} {singledb:skip}", "} {original value}\nreconnect"),
+    // The test before this one fails, and leaves its client out of step.
     ("scripting.tcl", "test {Script check unpack", "reconnect\ntest {Script check unpack"),
     // A blocked client pops in a step of its own, so two tests must wait for their clients.
     ("type/list.tcl", "r rpush list1{t} foo\n\n", "r rpush list1{t} foo; $rd1 read; $rd2 read\n"),

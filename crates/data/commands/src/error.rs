@@ -20,6 +20,10 @@ pub enum CommandError {
     /// Redis would have succeeded, but the command hit a ringkv limit or an unsupported feature.
     #[error("{0}")]
     Limit(Cow<'static, str>),
+    /// Like [`Self::Limit`], but some Redis servers refuse the call too, because they lack the
+    /// command or are out of memory. A script may therefore catch the error.
+    #[error("{0}")]
+    Refused(Cow<'static, str>),
     /// Like [`Self::Limit`], for the size of a reply, of a copy or of a transaction's writes. The
     /// request may succeed in parts.
     #[error("{0}")]
@@ -38,6 +42,11 @@ impl CommandError {
         Self::Limit(text.into())
     }
 
+    /// Creates a [`Self::Refused`] error.
+    pub fn refused(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Refused(text.into())
+    }
+
     /// Creates a [`Self::TooLarge`] error.
     pub fn too_large(text: impl Into<Cow<'static, str>>) -> Self {
         Self::TooLarge(text.into())
@@ -46,7 +55,7 @@ impl CommandError {
     /// Whether the error aborts the enclosing script or transaction. These continue after an error
     /// that Redis would also return.
     pub const fn aborts(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::TooLarge(_) | Self::Interrupted | Self::Store(_))
+        !matches!(self, Self::Redis(_) | Self::WrongType)
     }
 
     /// Converts the error into an error reply.
@@ -57,7 +66,9 @@ impl CommandError {
     /// Converts the error into the text of an error reply.
     pub fn into_text(self) -> Cow<'static, str> {
         match self {
-            Self::Redis(text) | Self::Limit(text) | Self::TooLarge(text) => text,
+            Self::Redis(text) | Self::Limit(text) | Self::Refused(text) | Self::TooLarge(text) => {
+                text
+            }
             Self::Interrupted => INTERRUPTED.into(),
             Self::WrongType => WRONG_TYPE.into(),
             Self::Store(error) => {

@@ -30,7 +30,7 @@ impl Comparison {
     fn parse(ctx: &Context<'_>, index: usize) -> Result<Option<Self>, CommandError> {
         let is = |name| ctx.command.arg_is(index, name) && index + 1 < ctx.command.len();
         if is("IFDEQ") || is("IFDNE") {
-            return Err(CommandError::limit(NO_DIGESTS));
+            return Err(CommandError::refused(NO_DIGESTS));
         }
         Ok((is("IFEQ") || is("IFNE")).then(|| Self { wants_equal: is("IFEQ"), index: index + 1 }))
     }

@@ -16,8 +16,10 @@ use crate::limits::Limits;
 /// Executes the commands of one request, and stages their writes and messages. These must be
 /// dropped if the request ends with an error that [aborts](CommandError::aborts).
 pub trait Backend {
-    /// The hash function of the request's database.
+    /// The hash function of the selected database.
     fn hash(&self) -> KeyHash;
+    /// Selects the database of the later commands. The user's rights must have been checked.
+    fn select(&mut self, database: u8) -> Result<(), CommandError>;
     /// The request's time since the Unix epoch, which does not advance. It is later than that of
     /// every earlier request on the same keys, unless a clock has been corrected.
     fn time(&mut self) -> Duration;

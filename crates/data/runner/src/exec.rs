@@ -9,6 +9,7 @@ use resp::redis::{Reply, Sha, parse_sha, script_digest, time_reply};
 
 use crate::backend::Backend;
 use crate::call::Call;
+use crate::keyless::select;
 use crate::limits::Limits;
 use crate::script::Scripts;
 
@@ -92,8 +93,9 @@ pub(crate) fn run_one(
         Id::Ping if command.len() > 2 => Err(spec.arity_error().into()),
         Id::Ping | Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
         Id::Info => Err(INFO_NOT_ANSWERED.into()),
-        // EXEC has already ended the watch, and SELECT is queued only for the current database.
-        Id::Unwatch | Id::Select => Ok(Reply::Ok),
+        Id::Select => select(spec, command, backend, limits),
+        // EXEC has already ended the watch.
+        Id::Unwatch => Ok(Reply::Ok),
         _ => backend.run(call, limits),
     };
     reply_unless_aborted(result)

@@ -5,8 +5,11 @@ use std::fmt::Write as _;
 
 use commands::CommandError;
 use resp::Command;
-use resp::commands::Id;
+use resp::commands::{CommandSpec, Id};
 use resp::redis::{NOT_AN_INTEGER, REDIS_VERSION, Reply, parse_database, parse_integer};
+
+use crate::backend::Backend;
+use crate::limits::Limits;
 
 /// The fields of INFO that a script sees, by section.
 const INFO_SECTIONS: [(&str, &[(&str, &str)]); 3] = [
@@ -15,15 +18,19 @@ const INFO_SECTIONS: [(&str, &[(&str, &str)]); 3] = [
     ("Replication", &[("role", "master")]),
 ];
 
-/// SELECT. Switching databases aborts the script, because it would have succeeded in Redis.
+/// SELECT, in a script or a transaction.
 #[cold]
-pub(crate) fn select(command: &Command, database: u8) -> Result<Reply, CommandError> {
-    if parse_database(command.arg(1).unwrap_or_default())? == database {
-        return Ok(Reply::Ok);
+pub(crate) fn select(
+    spec: &CommandSpec,
+    command: &Command,
+    backend: &mut impl Backend,
+    limits: Limits,
+) -> Result<Reply, CommandError> {
+    if let Some(own) = limits.databases {
+        spec.check_confinement(command, own.set, backend.hash().database)?;
     }
-    Err(CommandError::limit(
-        "ERR a script cannot switch databases; nothing was applied; send SELECT before the script",
-    ))
+    backend.select(parse_database(command.arg(1).unwrap_or_default())?)?;
+    Ok(Reply::Ok)
 }
 
 #[cold]

@@ -360,7 +360,10 @@ impl Rehearsal {
             }
             Err(_) if index > self.n_settled || !misses.is_empty() => None,
             Err(error @ CommandError::TooLarge(_)) => self.overflow(error),
-            Err(error) => Some(Verdict::Reply(abort_reply(request, error))),
+            Err(error) => {
+                scripts.record_abort(request.body().commands(), &error);
+                Some(Verdict::Reply(abort_reply(request, error)))
+            }
         };
         Run { verdict, misses, time, tracked, start, reply_bytes }
     }

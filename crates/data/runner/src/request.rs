@@ -11,7 +11,7 @@ use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{
     Catalog, FunctionReference, OwnDatabases, Sha, Transaction, WatchedKey, is_function_call,
-    may_be_queued, parse_sha, script_digest,
+    may_be_queued, parse_database, parse_sha, script_digest,
 };
 use ring::{ClusterVersion, KeyHash, Point};
 use router_protocol::attempt::Mode;
@@ -105,10 +105,13 @@ impl Request {
     /// Parses a request for the database of `hash`. An invalid one has no keys, and gets its error
     /// as its reply.
     pub fn new(hash: KeyHash, body: Body, limits: Limits) -> Self {
+        let watched_key = |WatchedKey { key, database, .. }: &WatchedKey| {
+            RecordKey::of(KeyHash { database: database.unwrap_or(hash.database), ..hash }, key)
+        };
         let mut request = Self {
             hash,
             limits,
-            keys: body.watched().iter().map(|it| RecordKey::of(hash, &it.key)).collect(),
+            keys: body.watched().iter().map(watched_key).collect(),
             specs: Vec::with_capacity(body.commands().len()),
             body,
             read_only_scripts: Vec::new(),
@@ -130,13 +133,18 @@ impl Request {
     }
 
     fn parse_commands(&mut self) -> Result<(), CommandError> {
+        let mut hash = self.hash;
         for command in self.body.commands() {
             let spec = lookup(command.name()).filter(|spec| may_be_queued(spec)).ok_or(INVALID)?;
             if !spec.accepts_arg_count(command.len()) {
                 return Err(spec.arity_error().into());
             }
+            if spec.id == Id::Select {
+                let database = parse_database(command.arg(1).unwrap_or_default());
+                hash.database = database.unwrap_or(hash.database);
+            }
             let start = self.keys.len();
-            collect_keys(command, spec, self.hash, &mut self.keys)?;
+            collect_keys(command, spec, hash, &mut self.keys)?;
             self.specs.push((spec, start..self.keys.len()));
         }
         if self.specs.iter().any(|(spec, _)| spec.id == Id::EvalSha) {
@@ -190,7 +198,7 @@ impl Request {
         self.execution_nanos.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Relaxed);
     }
 
-    /// The hash function of the request's database.
+    /// The hash function of the database in which the request starts.
     pub const fn hash(&self) -> KeyHash {
         self.hash
     }
@@ -232,7 +240,14 @@ impl Request {
 
     /// Whether its database and its body are all that another router needs in order to run it.
     pub fn is_self_contained(&self) -> bool {
-        self.avoided_slots.is_empty() && !(self.is_tracked && self.has_script())
+        self.avoided_slots.is_empty()
+            && !(self.is_tracked && self.has_script())
+            && !self.spans_databases()
+    }
+
+    /// See [`Transaction::spans_databases`].
+    pub fn spans_databases(&self) -> bool {
+        matches!(&self.body, Body::Exec(transaction) if transaction.spans_databases())
     }
 
     /// Whether its catalog has the versions of the libraries to which its calls are bound.

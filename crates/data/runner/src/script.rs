@@ -46,12 +46,16 @@ pub struct Scripts {
 struct Run<'a, B> {
     backend: &'a mut B,
     declared_keys: &'a [RecordKey],
+    /// The database in which the script has started, and to which its declared keys belong.
+    database: u8,
     limits: Limits,
     read_only: bool,
     /// What is left of the short limit, if the script has a penalty.
     short_limit: Option<Duration>,
     /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<CommandError>,
+    /// The text of the latest [`CommandError::Refused`].
+    refusal: Option<Cow<'static, str>>,
 }
 
 impl Scripts {
@@ -70,6 +74,11 @@ impl Scripts {
     pub const fn start_request(&mut self, requester: Requester) {
         self.requester = requester;
         self.used = Duration::ZERO;
+    }
+
+    /// See [`Supervisor::record_abort`].
+    pub(crate) fn record_abort(&self, commands: &[Command], error: &CommandError) {
+        self.supervisor.record_abort(self.requester, commands, &error.to_string());
     }
 
     /// Fails if the request's client has been cancelled.
@@ -142,12 +151,14 @@ impl Scripts {
         let max_working_bytes = limits.max_working_bytes - heap_bytes;
         let max_reply_bytes = heap_bytes.min(max_working_bytes);
         let mut run = Run {
+            database: backend.hash().database,
             backend,
             declared_keys: keys,
             limits: Limits { max_reply_bytes, max_working_bytes, ..limits },
             read_only,
             short_limit,
             aborted: None,
+            refusal: None,
         };
         let outcome = self.interpreter.with(|interpreter| {
             interpreter.set_time_limit(short_limit.unwrap_or(max_time));
@@ -158,7 +169,14 @@ impl Scripts {
             body(interpreter, limits.max_reply_bytes.min(max_reply_bytes), &mut run)
         });
         self.used += self.interpreter.progress.used();
+        if outcome.is_ok() && run.backend.hash().database != run.database {
+            run.backend.select(run.database)?;
+        }
         match outcome {
+            // The script has not handled the refusal, and must not be applied in part.
+            Ok(Reply::Error(text)) if run.refusal.is_some_and(|it| text.starts_with(&*it)) => {
+                Err(CommandError::Refused(text))
+            }
             // Without the prefix, a router would take this for a refusal and resend the script.
             Ok(Reply::Error(text)) if RangeRefusal::matches_text(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
@@ -206,6 +224,7 @@ impl<B: Backend> Host for Run<'_, B> {
         match self.try_call(&command) {
             Ok(reply) => Ok(reply),
             Err(error) if !error.aborts() => Ok(error.into_reply()),
+            Err(CommandError::Refused(text)) => Ok(Reply::Error(self.refusal.insert(text).clone())),
             Err(reason) => {
                 // `Scripts::run` returns this reason instead of the empty error below.
                 self.aborted = Some(reason);
@@ -226,7 +245,7 @@ impl<'a, B: Backend> Run<'a, B> {
             Id::Time => return Ok(time_reply(self.backend.time())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
-            Id::Select => return select(command, self.backend.hash().database),
+            Id::Select => return select(spec, command, self.backend, self.limits),
             Id::Info => return Ok(constant_info(command)),
             Id::Wait | Id::WaitAof => return wait(spec.id, command),
             _ if spec.lists_keys() => {
@@ -261,6 +280,7 @@ impl<'a, B: Backend> Run<'a, B> {
         let hash = self.backend.hash();
         // Most calls use a declared key, or at least its hash tag, which need not be hashed again.
         if spec.has_one_key()
+            && hash.database == self.database
             && let Some(name) = command.arg(1)
             && let Some(first) = self.declared_keys.first()
         {
@@ -277,18 +297,19 @@ impl<'a, B: Backend> Run<'a, B> {
     }
 }
 
-/// The error for an unknown command. If Redis has the command, the script is aborted and cannot
-/// catch the error, because the call would have succeeded in Redis.
+/// The error for an unknown command. If the call might have succeeded in Redis, the script is
+/// aborted unless it catches the error.
 fn unknown(command: &Command) -> CommandError {
     match missing_feature(command.name()) {
         Some(feature) => {
-            CommandError::limit(format!("{UNKNOWN}: ringkv does not support {feature}"))
+            CommandError::refused(format!("{UNKNOWN}: ringkv does not support {feature}"))
         }
         None => UNKNOWN.into(),
     }
 }
 
-/// Other calls may only use keys and channels. The error is catchable if Redis rejects them too.
+/// Other calls may only use keys and channels. Unless Redis rejects them too, the script is
+/// aborted if it does not catch the error.
 fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
     let is_refused_by_redis = spec.is_script()
         || Subscriptions::are_changed_by(spec.id)
@@ -296,11 +317,12 @@ fn check_allowed(spec: &CommandSpec) -> Result<(), CommandError> {
         || matches!(
             spec.id,
             Id::Watch | Id::Script | Id::Function | Id::Config | Id::Acl | Id::Module
-        );
+        )
+        || matches!(spec.id, Id::Cluster | Id::Latency | Id::Monitor | Id::Role | Id::Sentinel);
     let is_versioned = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
     match spec.kind {
         _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),
         Kind::Read | Kind::Write | Kind::PubSub if !is_versioned => Ok(()),
-        _ => Err(CommandError::limit(NOT_ALLOWED)),
+        _ => Err(CommandError::refused(NOT_ALLOWED)),
     }
 }

@@ -1,6 +1,7 @@
 //! Shell. Watches the long requests of a shard or a router, so that other threads can name and stop
 //! them, and keeps a script that never ends from taking all the time (ADR 64).
 
+mod aborts;
 mod blockage;
 mod penalties;
 
@@ -13,11 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use commands::CommandError;
 use parking_lot::Mutex;
-use resp::redis::script_sha;
+use resp::Command;
+use resp::commands::{Id, lookup};
+use resp::redis::{FunctionReference, script_sha};
 use router_protocol::workload::{Cancellation, Culprit, Workload};
 use scripting::Progress;
 use shell::clock::since_boot;
 
+use aborts::Aborts;
 use blockage::Blockage;
 use penalties::{Penalties, SHORT_LIMIT, Verdict};
 
@@ -53,6 +57,18 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// Returns `None` unless the command has the text of a script, or calls a function.
+    fn of(command: &Command) -> Option<Self> {
+        match lookup(command.name())?.id {
+            Id::Eval | Id::EvalRo => command.arg_bytes(1).map(Self::Script),
+            Id::FCall | Id::FCallRo => {
+                let name = FunctionReference::of(command).map(|it| it.name).or(command.arg(1))?;
+                Some(Self::Function(Bytes::copy_from_slice(name)))
+            }
+            _ => None,
+        }
+    }
+
     fn describe(&self) -> String {
         match self {
             Self::Script(text) => format!("the script {}", script_sha(text)),
@@ -82,6 +98,7 @@ struct State {
     long_script: Option<String>,
     blockage: Blockage,
     penalties: Penalties,
+    aborts: Aborts,
     /// When each client was cancelled.
     cancelled: BTreeMap<u64, Duration>,
 }
@@ -146,6 +163,18 @@ impl Supervisor {
         Ok(RunningScript { supervisor: self, progress: Arc::clone(progress), short_limit })
     }
 
+    /// Counts a request whose client gets `error` because it was aborted, if it has a script. A run
+    /// that will be repeated must not be counted.
+    #[cold]
+    pub fn record_abort(&self, requester: Requester, commands: &[Command], error: &str) {
+        let Some(source) = commands.iter().find_map(Source::of) else { return };
+        let culprit = Culprit { user: requester.user, request: source.describe() };
+        let mut state = self.state.lock();
+        if !state.cancelled.contains_key(&requester.client) {
+            state.aborts.record(culprit, error, since_boot());
+        }
+    }
+
     /// Stops work, and returns the number of running scripts that it has aborted.
     pub fn cancel(&self, cancellation: &Cancellation) -> usize {
         let mut state = self.state.lock();
@@ -186,7 +215,11 @@ impl Supervisor {
         {
             blockage.record(state.culprit(user, name), duration, now);
         }
-        Workload { blocked_by: blockage.culprit(now), limited: state.penalties.culprits() }
+        Workload {
+            blocked_by: blockage.culprit(now),
+            limited: state.penalties.culprits(),
+            aborted: state.aborts.recent(now).cloned(),
+        }
     }
 }
 

@@ -140,7 +140,7 @@ mod tests {
     fn a_request_is_restored_exactly_once_its_scripts_are_cached() {
         let eval = Command::new(&["eval", &"a".repeat(600), "1", "k"]);
         let read = Command::new(&["EVAL_RO", &"b".repeat(600), "0"]);
-        let watched = vec![WatchedKey { key: "EVAL".into(), version: 1 }];
+        let watched = vec![WatchedKey::new("EVAL".into(), 1)];
         let queued = vec![eval.clone(), Command::new(&["GET", "EVAL"]), read];
         for frame in [eval, exec(&Transaction::new(watched, queued))].map(Command::into_raw) {
             let mut cache = ScriptCache::default();

@@ -292,7 +292,7 @@ pub fn parse_exec(command: &Command) -> Option<Transaction> {
     let mut index = 2;
     for _ in 0..number(1)? {
         let key = command.arg_bytes(index)?;
-        watched.push(WatchedKey { key, version: parse_integer(command.arg(index + 1)?)? });
+        watched.push(WatchedKey::new(key, parse_integer(command.arg(index + 1)?)?));
         index += 2;
     }
     while index < command.len() {

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of request that delays others.
+/// A kind of request that delays others, or was aborted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Culprit {
     /// The [ID](resp::redis::User::id_of) of its user, or 0 if that is unknown.
@@ -13,7 +13,18 @@ pub struct Culprit {
     pub request: String,
 }
 
-/// The requests that delay the others on a shard or a router.
+/// The scripts that a shard or a router has aborted since it last went minutes without doing so.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbortedScripts {
+    /// Their number. A transaction counts once.
+    pub count: u64,
+    /// The last one. For a transaction, this names its first script.
+    pub latest: Culprit,
+    /// The start of its error.
+    pub error: String,
+}
+
+/// The requests that delay the others on a shard or a router, or that it has aborted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Workload {
@@ -21,12 +32,15 @@ pub struct Workload {
     pub blocked_by: Option<Culprit>,
     /// The scripts that keep reaching the time limit, and have a shorter one for now.
     pub limited: Vec<Culprit>,
+    /// Set if a script has been aborted in the last few minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub aborted: Option<AbortedScripts>,
 }
 
 impl Workload {
-    /// Whether nothing delays other requests.
+    /// Whether there is nothing to report.
     pub const fn is_empty(&self) -> bool {
-        self.blocked_by.is_none() && self.limited.is_empty()
+        self.blocked_by.is_none() && self.limited.is_empty() && self.aborted.is_none()
     }
 }
 

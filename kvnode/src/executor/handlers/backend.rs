@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use commands::CommandError;
+use commands::{CommandError, Growth};
 use resp::Command;
 use resp::commands::{Id, Kind};
 use resp::redis::Reply;
@@ -21,6 +21,8 @@ pub(super) struct ShardBackend<'a, 'data> {
     transaction: &'a mut Transaction<'data>,
     guards: Guards<'a>,
     reach: Reach,
+    /// Whether a script has selected another database than that of the request.
+    has_switched: bool,
     interruption: Interruption,
     /// The reply to TIME, once it has been called.
     time: Option<Duration>,
@@ -50,7 +52,8 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         body: impl FnOnce(&mut Self) -> Result<T, CommandError>,
     ) -> Result<T, NotRun> {
         let interruption = Interruption::default();
-        let mut backend = Self { transaction, guards, reach, interruption, time: None };
+        let mut backend =
+            Self { transaction, guards, reach, has_switched: false, interruption, time: None };
         let result = body(&mut backend);
         match (backend.interruption.0.into_inner(), result) {
             (Some(reason), _) => Err(reason),
@@ -82,12 +85,16 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         }
     }
 
-    fn check_call(&self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), NotRun> {
+    fn check_call(&mut self, call: Call<'_>, first_key: Option<&RecordKey>) -> Result<(), NotRun> {
         self.transaction.check_space(call)?;
         self.reach.check_declared(call.spec, self.guards.hash, call.keys)?;
         for key in call.keys {
             self.reach.check_undeclared(self.guards.hash, first_key, key)?;
             self.guards.check(key, call.spec.kind == Kind::Write)?;
+        }
+        // The request's own database was checked before it started.
+        if self.has_switched && call.growth(false) == Growth::Data {
+            self.transaction.check_room(self.guards.hash.database)?;
         }
         Ok(())
     }
@@ -96,6 +103,16 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
 impl Backend for ShardBackend<'_, '_> {
     fn hash(&self) -> KeyHash {
         self.guards.hash
+    }
+
+    fn select(&mut self, database: u8) -> Result<(), CommandError> {
+        if database != self.guards.hash.database {
+            let checked = self.reach.check_switch(self.guards.hash, database);
+            checked.map_err(|reason| self.interruption.raise(reason))?;
+            self.guards.hash.database = database;
+            self.has_switched = true;
+        }
+        Ok(())
     }
 
     fn time(&mut self) -> Duration {

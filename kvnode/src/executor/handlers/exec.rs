@@ -5,7 +5,7 @@ use commands::{Growth, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
-use resp::redis::{RepeatedScripts, Reply, WatchedKey, may_be_queued};
+use resp::redis::{RepeatedScripts, Reply, WatchedKey, may_be_queued, parse_database};
 use router_protocol::parse_exec;
 use runner::{Call, exec_abort_reply, run_queued};
 use store::RecordKey;
@@ -35,7 +35,7 @@ impl Executor {
         };
         let watched = (1..).zip(versions).filter_map(|(index, version)| {
             let Reply::Integer(version) = version else { return None };
-            Some(WatchedKey { key: command.arg_bytes(index)?, version })
+            Some(WatchedKey::new(command.arg_bytes(index)?, version))
         });
         Ok(CommandOutcome::Reply(session.client.watch(watched), batch))
     }
@@ -65,9 +65,13 @@ impl Executor {
         let mut growth = Growth::None;
         for command in &commands {
             let spec = lookup(command.name()).filter(|spec| spec.accepts_arg_count(command.len()));
-            let spec = spec
-                .filter(|spec| may_be_queued(spec) || spec.id == Id::Select)
-                .ok_or(MALFORMED)?;
+            let spec = spec.filter(|spec| may_be_queued(spec)).ok_or(MALFORMED)?;
+            // Only a router runs a transaction that switches databases.
+            if spec.id == Id::Select
+                && command.arg(1).map(parse_database) != Some(Ok(hash.database))
+            {
+                return Err(MALFORMED.into());
+            }
             let mut keys = Vec::new();
             invocation.reach.collect_keys(command, spec, hash, &mut keys)?;
             let is_write = spec.kind == Kind::Write;
@@ -122,7 +126,12 @@ impl Executor {
         )?;
         let reply = match result {
             Ok(reply) => reply,
-            Err(error) if has_started => exec_abort_reply(error),
+            Err(error) if has_started => {
+                let commands = Vec::from_iter(queued.iter().map(|(it, ..)| (*it).clone()));
+                let supervisor = &self.metrics.supervisor;
+                supervisor.record_abort(invocation.requester, &commands, &error.to_string());
+                exec_abort_reply(error)
+            }
             Err(error) => error.into_reply(),
         };
         Ok(CommandOutcome::Reply(reply, depends_on))

@@ -11,6 +11,8 @@ use crate::executor::NotRun;
 
 const OTHER_DATABASE: &str = "CROSSSLOT a colocated database has a slot of its own, so MOVE and \
     COPY cannot cross between it and another database; use DUMP and RESTORE instead";
+const NO_SWITCH: &str = "CROSSSLOT a colocated database has a slot of its own, so a script can \
+    switch between it and another database only through a router; nothing was applied";
 const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the hash tag of its \
     first key; give all keys the same hash tag, such as {user7}:name and {user7}:mail, or \
     colocate the database with `ringkv local --colocate-db N` or spec.colocatedDatabases";
@@ -76,6 +78,16 @@ impl Reach {
             Ok(())
         } else {
             self.leave_slot(CommandError::limit(OTHER_SLOT))
+        }
+    }
+
+    /// Checks that a script may switch from the database of `hash` to another one. A key has the
+    /// same slot in all databases that are not colocated.
+    pub(super) fn check_switch(self, hash: KeyHash, database: u8) -> Result<(), NotRun> {
+        if hash.is_colocated() || hash.colocated.contains(database) {
+            self.leave_slot(CommandError::limit(NO_SWITCH))
+        } else {
+            Ok(())
         }
     }
 

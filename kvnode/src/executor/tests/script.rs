@@ -80,7 +80,8 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
         ),
         ("return #redis.call('TIME')", "2"),
         ("return redis.call('SELECT', 0).ok", "\"OK\""),
-        ("redis.pcall('SELECT', 1)", "ERR a script cannot switch databases"),
+        ("return redis.call('SELECT', 16)", "ERR DB index is out of range"),
+        ("return (pcall(redis.acl_check_cmd, 'nothing')) or 'caught'", "\"caught\""),
         ("return redis.call('INFO', 'server'):match('redis_version:(%d)')", "\"7\""),
         ("return redis.call('WAIT', 1, 0)", "0"),
         // Without the ERR prefix, a router would retry the script.
@@ -113,6 +114,34 @@ fn a_script_is_restricted_to_key_commands_in_one_slot() {
     ] {
         let reply = fixture.call(line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
+    }
+}
+
+#[test]
+fn a_script_selects_a_database_until_it_ends() {
+    let mut fixture = Fixture::new();
+    let script = "redis.call('SELECT',1)return(redis.call('INCRBY',KEYS[1],10))";
+    for line in ["MULTI", "INCR n", &format!("EVAL {script} 1 n"), "INCR n"] {
+        fixture.call(line);
+    }
+    assert_eq!(fixture.call("EXEC"), "[1, 10, 2]");
+    assert_eq!(fixture.call("GET n"), "\"2\"");
+    fixture.call("SELECT 1");
+    assert_eq!(fixture.call("GET n"), "\"10\"");
+}
+
+#[test]
+fn a_command_that_ringkv_lacks_aborts_only_a_script_that_does_not_catch_the_error() {
+    let mut fixture = Fixture::new();
+    for call in ["'FLUSHDB'", "'FT.INFO', 'x'", "'SWAPDB', 0, 1", "'SET', KEYS[1], 1, 'IFDEQ', 1"] {
+        let write = "redis.call('SET', KEYS[1], 'x')";
+        assert!(eval(&mut fixture, &format!("{write} redis.call({call})"), &[]).starts_with("ERR"));
+        assert_eq!(fixture.call("EXISTS k"), "0", "{call}");
+        for guarded in [format!("redis.pcall({call})"), format!("pcall(redis.call, {call})")] {
+            let text = format!("{write} {guarded} return redis.error_reply('OWN error')");
+            assert_eq!(eval(&mut fixture, &text, &[]), "OWN error");
+            assert_eq!(fixture.call("DEL k"), "1", "{guarded}");
+        }
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct PipelineEntry {
     pub(crate) is_no_loop: bool,
     /// The high bits of the point of a command that has finished before an earlier one.
     pub(super) ran_at: Option<u32>,
+    /// The database that an EXEC leaves selected if it succeeds. Later commands wait for that.
+    pub(super) selects: Option<u8>,
     /// Boxed to keep entries cheap to move, since most commands never wait.
     pub(crate) wait: Option<Box<WaitRecord>>,
 }
@@ -168,6 +170,17 @@ impl PipelineEntry {
     #[inline]
     pub(crate) const fn header(&self) -> Header {
         Header::new(self.database, self.caller)
+    }
+
+    /// Switches the session's database, if this is the reply to an EXEC that has selected one.
+    #[inline]
+    pub(super) fn apply_selection(&mut self, reply: &Rope, session: &mut Session) {
+        // A transaction that has not run gets an error or a null array.
+        if let Some(database) = self.selects.take()
+            && matches!(reply.start(), [b'*', b'0'..=b'9', ..])
+        {
+            session.set_database(database);
+        }
     }
 
     /// Recomputes the points of the keys after the hash function has changed.

@@ -155,6 +155,7 @@ impl PipelineEntry {
     /// Whether the command must run after all earlier commands and before all later ones.
     pub(crate) fn is_exclusive(&self) -> bool {
         match &self.work {
+            _ if self.selects.is_some() => true,
             Work::One { scope: Scope::Trial(_), .. } | Work::Spanning(_) => true,
             Work::Done(_) | Work::One { .. } => false,
             Work::Gather(gather) => gather.is_exclusive(),

@@ -206,6 +206,16 @@ impl Pipeline {
         entry.wait = None;
     }
 
+    /// Makes an unfinished EXEC switch its connection to `database` if it succeeds.
+    pub(crate) fn select_after(&mut self, sequence: u64, database: u8) {
+        let position = self.position_of(sequence);
+        if let Some(entry) = self.entries.get_mut(position)
+            && !matches!(entry.work, Work::Done(_))
+        {
+            entry.selects = Some(database);
+        }
+    }
+
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
         self.entries.iter_mut().for_each(|entry| entry.rehash(hash));
     }
@@ -233,6 +243,7 @@ impl Pipeline {
             is_tracked: false,
             is_no_loop: false,
             ran_at: None,
+            selects: None,
             wait: None,
         });
     }

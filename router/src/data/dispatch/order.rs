@@ -214,6 +214,7 @@ impl ClientState {
     #[cold]
     fn give_up(&mut self, position: usize, error: String) -> SendResult {
         let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        let is_exclusive = entry.is_exclusive();
         let failed = entry.fail(error, &mut self.session);
         self.retry.reset_backoff();
         if self.connection.write_failed() && failed.is_some() {
@@ -223,6 +224,7 @@ impl ClientState {
         match failed {
             Some(reply) => self.complete(position, reply),
             None if self.continue_after_lookup(position) => {}
+            None if is_exclusive => return SendResult::Stalled,
             None => return SendResult::Sent,
         }
         SendResult::Advanced
@@ -382,6 +384,11 @@ impl ClientState {
                     return Some(SendResult::Stalled);
                 }
                 self.thread.counters.transactions.failures.add(1);
+                self.thread.router.supervisor.record_abort(
+                    request.requester,
+                    request.body().commands(),
+                    String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
+                );
                 self.complete(position, error.into());
             }
         }

@@ -131,6 +131,9 @@ impl<'a> ScriptResolver<'a> {
     }
 
     fn plan_bound(&mut self, request: ClientRequest, route: Option<Route>) -> Plan {
+        if let ClientRequest::Transaction(transaction) = &request {
+            self.hash.database = transaction.start_database().unwrap_or(self.hash.database);
+        }
         let role = self.rights.role;
         let planner = planner(self.thread, self.hash);
         let history = self.thread.script_history.borrow();

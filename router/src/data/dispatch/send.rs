@@ -208,6 +208,7 @@ impl<'a> Sender<'a> {
         let points = || request.keys().iter().map(|key| key.point());
         if spanning.stage != Stage::New
             || spanning.request.has_too_many_arguments()
+            || request.spans_databases()
             || !worker.table().has_one_owner(points())
         {
             return false;

@@ -12,6 +12,10 @@ use crate::commands::route::{Route, keyed};
 use crate::data::client::{Action, Scope, Work};
 use crate::error_replies::{crossslot, crossslot_remedy};
 
+const SEVERAL_DATABASES: &str = "CROSSSLOT a transaction can use several databases once the \
+    cluster has transactions across shards; nothing was applied; finish the upgrade and turn on \
+    hash tags, or send one transaction for each database";
+
 /// Where the declared keys of a transaction are.
 pub(super) enum Placement {
     InSlot { point: Point, writes: bool },
@@ -26,6 +30,7 @@ pub(super) fn place(transaction: &Transaction, hash: KeyHash) -> Placement {
         !hash.are_colocated(*first.get_or_insert(point), point)
     };
     let mut is_spanning = transaction.watched.iter().any(|watched| is_elsewhere(&watched.key));
+    is_spanning |= transaction.spans_databases();
     let mut writes = false;
     for (spec, command) in with_specs(transaction) {
         is_spanning |= spec.lists_keys() && !hash.is_colocated();
@@ -66,6 +71,9 @@ pub(super) fn split(request: &ClientRequest, hash: KeyHash) -> Result<Work, Stri
 
 /// Gives each shard its own part, so no command's effect may depend on another command.
 fn split_transaction(transaction: &Transaction, hash: KeyHash) -> Result<Work, String> {
+    if transaction.spans_databases() {
+        return Err(SEVERAL_DATABASES.to_owned());
+    }
     if with_specs(transaction).any(|(spec, _)| spec.lists_keys()) {
         return Err(LISTING_NEEDS_COLOCATION.to_owned());
     }

@@ -224,7 +224,7 @@ pub(crate) fn allow_ttls(ctx: &mut Context<'_>, tree: &mut Collection) -> Result
         return Ok(());
     }
     let allowed = ctx.keyspace.cluster_version().require(Feature::Redis74);
-    allowed.map_err(|why| CommandError::limit(format!("ERR TTLs of hash fields are {why}")))?;
+    allowed.map_err(|why| CommandError::refused(format!("ERR TTLs of hash fields are {why}")))?;
     convert(ctx, tree, Kind::ExpiringHash)
 }
 

@@ -58,16 +58,32 @@ impl Staging {
 
     /// Starts the next request.
     pub(super) const fn begin(&mut self) -> Mark {
-        self.request_start = Mark {
+        self.request_start = self.mark();
+        self.request_start
+    }
+
+    const fn mark(&self) -> Mark {
+        Mark {
             n_undos: self.undo_log.len(),
             n_messages: self.messages.len(),
             n_bytes: self.n_bytes,
-        };
-        self.request_start
+        }
+    }
+
+    /// The current state, unless the request has written. The log cannot undo only some of a
+    /// request's writes.
+    pub(super) fn mark_before_writes(&self) -> Option<Mark> {
+        (!self.request_has_written()).then(|| self.mark())
     }
 
     /// Undoes a request, and all later ones.
     pub(super) fn roll_back(&mut self, start: Mark) {
+        self.undo_to(start);
+        self.request_start = start;
+    }
+
+    /// Undoes all writes and messages since `start`, and stays in the current request.
+    pub(super) fn undo_to(&mut self, start: Mark) {
         for (key, replaced) in self.undo_log.drain(start.n_undos..).rev() {
             match replaced {
                 Some(staged) => self.writes.insert(key, staged),
@@ -76,7 +92,6 @@ impl Staging {
         }
         self.messages.truncate(start.n_messages);
         self.n_bytes = start.n_bytes;
-        self.request_start = start;
     }
 
     pub(super) fn roll_back_request(&mut self) {

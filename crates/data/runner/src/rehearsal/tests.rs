@@ -241,10 +241,8 @@ fn script(text: &str) -> Request {
 }
 
 fn exec(watched: &[(&'static str, u64)], lines: &[&str]) -> Request {
-    let watch = |&(key, version): &(&'static str, u64)| WatchedKey {
-        key: key.into(),
-        version: version.cast_signed(),
-    };
+    let watch =
+        |&(key, version): &(&'static str, u64)| WatchedKey::new(key.into(), version.cast_signed());
     let commands = lines.iter().copied().map(command).collect();
     let transaction = Transaction::new(watched.iter().map(watch).collect(), commands);
     Request::new(HASH, Body::Exec(transaction), LIMITS)

@@ -50,6 +50,8 @@ const NO_VERSION: &str = "ERR a write across shards gets its version only when i
 
 pub(super) struct View<'a> {
     request: &'a Request,
+    /// The hash function of the selected database.
+    hash: KeyHash,
     copies: &'a mut Copies,
     staging: &'a mut Staging,
     budget: Budget,
@@ -130,6 +132,7 @@ impl<'a> View<'a> {
         time_limit.start();
         Self {
             request,
+            hash: request.hash(),
             copies,
             staging,
             budget,
@@ -247,7 +250,12 @@ impl<'a> View<'a> {
 
 impl Backend for View<'_> {
     fn hash(&self) -> KeyHash {
-        self.request.hash()
+        self.hash
+    }
+
+    fn select(&mut self, database: u8) -> Result<(), CommandError> {
+        self.hash.database = database;
+        Ok(())
     }
 
     fn time(&mut self) -> Duration {
@@ -286,7 +294,7 @@ impl Backend for View<'_> {
     }
 
     fn run(&mut self, call: Call<'_>, limits: Limits) -> Result<Reply, CommandError> {
-        let request = self.request;
+        let Self { request, hash, .. } = *self;
         call.keys.iter().try_for_each(|key| request.check_slot(key))?;
         if self.needs_new_version(call) {
             return Err(CommandError::too_large(NO_VERSION));
@@ -300,18 +308,24 @@ impl Backend for View<'_> {
         let growth = call.growth(std::mem::take(&mut self.script_has_written));
         self.command = CommandState::new(call.spec.change(call.command), growth);
         let resolve_key = |name: &[u8]| {
-            let key = RecordKey::of(request.hash(), name);
+            let key = RecordKey::of(hash, name);
             request.check_slot(&key).map(|()| key)
         };
+        let before_writes = self.staging.mark_before_writes();
         match (call.run(self, Some(&resolve_key), limits), self.command.damage.take()) {
             (Err(_), _) if self.command.sight == Sight::Partial => {
                 // The reply for a missing key has the right type, so a script can go on with it.
                 self.command.sight = Sight::Nothing;
                 call.run(self, Some(&resolve_key), limits)
             }
-            _ if let Some(refusal) = self.command.refusal => {
-                Err(CommandError::limit(refusal.to_owned()))
-            }
+            _ if let Some(refusal) = self.command.refusal => Err(match before_writes {
+                // Like Redis' OOM error, a script can catch this only before its first write.
+                Some(mark) => {
+                    self.staging.undo_to(mark);
+                    CommandError::refused(refusal.to_owned())
+                }
+                None => CommandError::limit(refusal.to_owned()),
+            }),
             (Err(CommandError::Store(_)), Some(text)) => {
                 Err(CommandError::limit(String::from_utf8_lossy(&text).into_owned()))
             }

@@ -99,7 +99,7 @@ function redis.set_repl(...)
 end
 
 -- Shards do not know the caller's role, so this returns true for all known data commands. Any
--- other command aborts the script, because Redis' result for it cannot be determined here.
+-- other known command aborts the script, because Redis' result for it cannot be determined here.
 function redis.acl_check_cmd(...)
   local words = pack(...)
   if words.n == 0 then
@@ -110,8 +110,11 @@ function redis.acl_check_cmd(...)
       raise('Lua redis lib command arguments must be strings or integers')
     end
   end
-  return select(2, internal.is_data_command(words[1]))
-    or internal.unsupported('redis.acl_check_cmd for this command')
+  local _, is_data_command = internal.is_data_command(words[1])
+  if is_data_command == nil then
+    raise('Invalid command passed to redis.acl_check_cmd()')
+  end
+  return is_data_command or internal.unsupported('redis.acl_check_cmd for this command')
 end
 
 function redis.replicate_commands()

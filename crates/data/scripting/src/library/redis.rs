@@ -32,9 +32,10 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
         call.meter.charge(text.as_bytes().len())?;
         Ok(script_sha(&text.as_bytes()))
     })?;
+    // The result is nil for an unknown command.
     internal.add("is_data_command", |call| {
         let spec = lookup(&call.string(1)?.as_bytes());
-        Ok(spec.is_some_and(|spec| matches!(spec.kind, Kind::Read | Kind::Write)))
+        Ok(spec.map(|spec| matches!(spec.kind, Kind::Read | Kind::Write)))
     })?;
     internal.add("log", |call| {
         let text = call.string(1)?;

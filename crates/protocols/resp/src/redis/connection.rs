@@ -12,7 +12,7 @@ pub use self::client::ConnectionStatus;
 use self::client::check_printable;
 use super::login::{DEFAULT_USER, Login, PasswordCheck, User};
 use super::pubsub::{Subscriptions, reply_in_subscriber_mode};
-use super::transaction::{MAX_QUEUED_BYTES, State};
+use super::transaction::{MAX_QUEUED_BYTES, SELECT_NEEDS_ROUTER, State};
 use super::{
     CommandResult, NOT_AN_INTEGER, REDIS_VERSION, Reply, SYNTAX_ERROR, Transaction, WatchedKey,
     modules, parse_integer,
@@ -109,7 +109,8 @@ impl Session {
         Self { max_queued_bytes: usize::MAX, ..self }
     }
 
-    /// Lets MULTI queue the commands that [a router answers](super::is_answered_by_router).
+    /// Lets a transaction use several databases, and queue the commands that
+    /// [a router answers](super::is_answered_by_router).
     #[must_use]
     pub fn on_router(self) -> Self {
         Self { is_on_router: true, ..self }
@@ -186,7 +187,7 @@ impl Session {
     /// Records the current versions of the keys of a WATCH, and returns the reply.
     pub fn watch(&mut self, versions: impl IntoIterator<Item = WatchedKey>) -> Reply {
         self.transaction
-            .watch(versions)
+            .watch(self.database, versions)
             .map_or_else(|text| Reply::Error(text.into()), |()| Reply::Ok)
     }
 
@@ -348,8 +349,8 @@ impl Session {
         let is_named = |database: &u8| parse_integer(word) == Some((*database).into());
         let reserved = self.reserved_databases.iter().copied().find(is_named);
         let database = reserved.map_or_else(|| parse_database(word), Ok)?;
-        if database != self.database && !self.transaction.watched.is_empty() {
-            return Err("ERR keys of another database are watched; send UNWATCH first".into());
+        if database != self.database && self.is_watching() && !self.is_on_router {
+            return Err(SELECT_NEEDS_ROUTER.into());
         }
         self.database = database;
         Ok(Reply::Ok)

@@ -56,7 +56,7 @@ pub(super) fn unpack(form: Form, mut commands: Vec<Command>) -> Option<Body> {
     Some(match form {
         Form::Command => Body::Command(commands.pop()?),
         Form::Exec(watched) => {
-            let watched = watched.into_iter().map(|(key, version)| WatchedKey { key, version });
+            let watched = watched.into_iter().map(|(key, version)| WatchedKey::new(key, version));
             Body::Exec(Transaction::new(watched.collect(), commands))
         }
         Form::FirstAttempt => Body::Attempt(Mode::First, commands.pop()?),

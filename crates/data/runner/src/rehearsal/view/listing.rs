@@ -25,7 +25,7 @@ const GROWTH_FACTOR: usize = 4;
 const ALL: usize = usize::MAX;
 
 const NEEDS_SHARD: &str = "ERR a request that lists a colocated database must not use another \
-    database; nothing was applied; send MOVE and COPY separately";
+    database; nothing was applied; send the commands for each database separately";
 
 /// Some keys, and where the next ones start.
 #[derive(Default)]
@@ -36,7 +36,7 @@ struct Page {
 
 impl View<'_> {
     pub(super) fn run_listing(&mut self, id: Id, command: &Command) -> Result<Reply, CommandError> {
-        let hash = self.request.hash();
+        let hash = self.hash;
         if hash.is_colocated() {
             // This sends the request to the database's shard, which lists atomically.
             return Err(CommandError::too_large(NEEDS_SHARD));

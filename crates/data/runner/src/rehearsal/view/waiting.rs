@@ -50,7 +50,7 @@ impl<'a> View<'a> {
                 && let Some(Waiting { lookahead, .. }) = &mut self.waiting
             {
                 for name in lookahead.predict(key.key()) {
-                    let key = RecordKey::of(self.request.hash(), &name);
+                    let key = RecordKey::of(self.hash, &name);
                     self.add_if_unknown(&mut wanted, &key, extent);
                 }
             }

@@ -24,8 +24,10 @@ impl Session {
     ) -> impl Iterator<Item = String> {
         let spec = lookup(command.name()).filter(|spec| self.is_monitored(spec, command));
         let is_exec = spec.is_some_and(|spec| spec.id == Id::Exec);
-        let queued = self.transaction.commands.iter().take_while(move |_| is_exec);
-        queued.chain(spec.map(|_| command)).map(move |command| self.monitor_line(command, now_ms))
+        let queued = self.transaction.with_databases(self.database).take_while(move |_| is_exec);
+        let database = self.transaction.selected().filter(|_| is_exec).unwrap_or(self.database);
+        let commands = queued.chain(spec.map(|_| (command, database)));
+        commands.map(move |(command, database)| self.monitor_line(command, database, now_ms))
     }
 
     fn is_monitored(&self, spec: &CommandSpec, command: &Command) -> bool {
@@ -42,11 +44,11 @@ impl Session {
             && (!self.is_locked() || Self::is_allowed_without_auth(spec.id))
     }
 
-    fn monitor_line(&self, command: &Command, now_ms: u64) -> String {
+    fn monitor_line(&self, command: &Command, database: u8, now_ms: u64) -> String {
         let address =
             if self.client_address.is_empty() { HTTP_ADDRESS } else { &self.client_address };
         let mut line =
-            format!("+{}.{:03}000 [{} {address}]", now_ms / 1_000, now_ms % 1_000, self.database);
+            format!("+{}.{:03}000 [{database} {address}]", now_ms / 1_000, now_ms % 1_000);
         for (position, argument) in command.args().enumerate() {
             if line.len() >= MAX_LINE_BYTES {
                 let _ = write!(line, " \"... ({} more arguments)\"", command.len() - position);

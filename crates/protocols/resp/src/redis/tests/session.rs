@@ -231,7 +231,7 @@ fn the_step_of_a_transaction_is_limited_only_as_a_whole() {
 #[test]
 fn exec_returns_the_queued_transaction() {
     let mut session = session();
-    let watched = |version| [WatchedKey { key: "k".into(), version }];
+    let watched = |version| [WatchedKey { key: "k".into(), version, database: Some(0) }];
     assert_eq!(session.watch(watched(7)), Reply::Ok);
     assert_eq!(session.watch(watched(8)), Reply::Ok, "the first version is kept");
     check(
@@ -297,7 +297,7 @@ fn a_transaction_is_bounded() {
         assert_eq!((0..65).take_while(is_queued).count(), n_taken);
         assert_eq!(session.end_transaction(&Command::new(&["EXEC"])).is_some(), n_taken == 65);
     }
-    let watched = |n: u32| WatchedKey { key: n.to_string().into(), version: 1 };
+    let watched = |n: u32| WatchedKey::new(n.to_string().into(), 1);
     let mut session = session();
     assert_eq!(session.watch((0..4_096).map(watched)), Reply::Ok);
     assert!(matches!(session.watch([watched(4_096)]), Reply::Error(_)));
