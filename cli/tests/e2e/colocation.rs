@@ -76,7 +76,7 @@ fn a_database_changes_its_placement_only_once_it_is_empty() -> anyhow::Result<()
 #[test]
 fn scripts_and_transactions_switch_to_and_from_colocated_databases() -> anyhow::Result<()> {
     scenario(async {
-        let extra_args = vec!["--colocate-db=1,2".to_owned()];
+        let extra_args = vec!["--colocate-db=1,2".to_owned(), "--pipeline-order=strict".to_owned()];
         let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
         let script = "redis.call('SELECT',ARGV[1])return(redis.call('INCR',KEYS[1]))";
         for from in 0..3 {
@@ -98,6 +98,12 @@ fn scripts_and_transactions_switch_to_and_from_colocated_databases() -> anyhow::
             client.require("EXEC", replies).await?;
         }
         client.require("DBSIZE", "0").await?;
+
+        // The script leaves its slot, and the transaction without keys must not overtake it.
+        let script = "redis.call('INCR','n')return(redis.call('SELECT',0))";
+        client.send(format!("EVAL {script} 0\r\nMULTI\r\nEXEC\r\n").as_bytes()).await?;
+        let reply = client.read_reply().await?;
+        ensure!(reply.text() == "OK", "{reply:?}");
         cluster.stop().await
     })
 }

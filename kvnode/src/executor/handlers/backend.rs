@@ -51,6 +51,12 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         reach: Reach,
         body: impl FnOnce(&mut Self) -> Result<T, CommandError>,
     ) -> Result<T, NotRun> {
+        // A request without keys must not overtake a refused one in its colocated database.
+        if let Some(slot) = guards.hash.database_slot()
+            && guards.blocked_ranges.is_some_and(|blocked| blocked.contains(slot.start()))
+        {
+            return Err(NotRun::Refused(RangeRefusal::Frozen(slot)));
+        }
         let interruption = Interruption::default();
         let mut backend =
             Self { transaction, guards, reach, has_switched: false, interruption, time: None };
@@ -161,12 +167,6 @@ impl Backend for ShardBackend<'_, '_> {
         command: &Command,
         limits: Limits,
     ) -> Result<Reply, CommandError> {
-        // A request without keys must not overtake a refused one in its colocated database.
-        if let Some(slot) = self.guards.hash.database_slot()
-            && self.guards.blocked_ranges.is_some_and(|blocked| blocked.contains(slot.start()))
-        {
-            return Err(self.interruption.raise(NotRun::Refused(RangeRefusal::Frozen(slot))));
-        }
         messaging::stage(id, command, self.transaction.broker(), self.guards.range_table, limits)
             .map_err(|reason| self.interruption.raise(reason))
     }
