@@ -122,6 +122,11 @@ fn socket_io() -> anyhow::Result<()> {
 }
 
 #[test]
+fn hocuspocus_stores_documents_outside_database_0() -> anyhow::Result<()> {
+    node_test("hocuspocus.test.mjs")
+}
+
+#[test]
 fn sidekiq() -> anyhow::Result<()> {
     run(DEBIAN, "/usr/bin/timeout 300 ruby sidekiq_test.rb")
 }
