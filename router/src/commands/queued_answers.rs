@@ -37,11 +37,6 @@ impl QueuedAnswers {
             if !is_answered_by_router(spec, command) || !is_ready(spec.id) {
                 continue;
             }
-            if spec.id == Id::Select {
-                // Some clients queue one after each script. This has the same reply and no effect.
-                *command = Command::new(&["UNWATCH"]);
-                continue;
-            }
             if self.n_bytes >= MAX_ANSWERED_BYTES {
                 return Err(Reply::Error(TOO_MANY.into()));
             }

@@ -368,6 +368,7 @@ impl ClientState {
     /// Ends the command at this position with its reply, and records its latency.
     pub(crate) fn complete(&mut self, position: usize, mut reply: Rope) {
         let Some(entry) = self.pipeline.entry(position) else { return };
+        entry.apply_selection(&reply, &mut self.session);
         let PipelineEntry { timing, drops_reply, if_lost, .. } = *entry;
         let Timing { command, read_at_micros, .. } = timing;
         let counters = &self.thread.counters;

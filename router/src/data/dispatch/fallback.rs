@@ -2,6 +2,7 @@
 
 use resp::redis::Reply;
 use ring::Feature;
+use runner::Request;
 
 use super::DispatchContext;
 use super::send::{SendResult, Sender};
@@ -36,10 +37,16 @@ impl ClientState {
                 self.pipeline.replace_work(position, hash.database, work);
             }
             (parts, Some(error)) => {
-                if self.run_without_copies(position, ctx) {
+                let request = request_of(entry, &self.routing, ctx.worker)?;
+                if self.run_without_copies(position, &request, ctx) {
                     return Some(SendResult::Stalled);
                 }
                 self.thread.counters.transactions.failures.add(1);
+                self.thread.router.supervisor.record_abort(
+                    request.requester,
+                    request.body().commands(),
+                    String::from_utf8_lossy(&error).trim_start_matches('-').trim_end(),
+                );
                 let can_be_split = matches!(parts, Ok(Work::Gather(_)));
                 let error = if can_be_split { with_advice_to_split(&error) } else { error };
                 self.complete(position, error.into());
@@ -50,7 +57,12 @@ impl ClientState {
 
     /// Sends a request as a read with marks, or to the one shard that owns its keys. Neither copies
     /// records, so the limits of a transaction do not apply. Returns false if neither is possible.
-    fn run_without_copies(&mut self, position: usize, ctx: &DispatchContext) -> bool {
+    fn run_without_copies(
+        &mut self,
+        position: usize,
+        request: &Request,
+        ctx: &DispatchContext,
+    ) -> bool {
         if !self.pipeline.overtakers().is_empty() {
             return false;
         }
@@ -60,9 +72,6 @@ impl ClientState {
         let sequence = self.pipeline.sequence_of(position);
         let mut sender =
             Sender::new(self.session.id(), sequence, &mut self.in_flight, &self.routing, ctx);
-        self.pipeline.entry(position).is_some_and(|entry| {
-            request_of(entry, &self.routing, ctx.worker)
-                .is_some_and(|request| sender.offer_to_shard(entry, &request))
-        })
+        self.pipeline.entry(position).is_some_and(|entry| sender.offer_to_shard(entry, request))
     }
 }

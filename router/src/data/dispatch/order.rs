@@ -205,6 +205,7 @@ impl ClientState {
     #[cold]
     fn give_up(&mut self, position: usize, error: String) -> SendResult {
         let Some(entry) = self.pipeline.entry(position) else { return SendResult::Sent };
+        let is_exclusive = entry.is_exclusive();
         let failed = entry.fail(error, &mut self.session);
         self.retry.reset_backoff();
         if self.connection.write_failed() && failed.is_some() {
@@ -214,6 +215,7 @@ impl ClientState {
         match failed {
             Some(reply) => self.complete(position, reply),
             None if self.continue_after_lookup(position) => {}
+            None if is_exclusive => return SendResult::Stalled,
             None => return SendResult::Sent,
         }
         SendResult::Advanced
