@@ -19,7 +19,7 @@ use std::ops::{Range, RangeInclusive};
 
 use btree::Corrupt;
 use bytes::Bytes;
-use resp::commands::{Id, arity_error, unknown_subcommand_error};
+use resp::commands::Id;
 use store::{Kind, RecordKey};
 
 use super::collection::{Collection, Direction};
@@ -226,20 +226,11 @@ fn quoted(word: &[u8]) -> String {
     format!("'{}'", String::from_utf8_lossy(shown).replace(['\r', '\n'], " "))
 }
 
-/// Finds the subcommand in `known`, which lists each name with its possible numbers of words.
-fn subcommand<T: Copy>(
-    ctx: &Context<'_>,
-    container: &str,
-    known: &[(&str, RangeInclusive<usize>, T)],
-) -> Result<T, CommandError> {
-    match known.iter().find(|(name, ..)| ctx.command.arg_is(1, name)) {
-        Some((_, n_words, found)) if n_words.contains(&ctx.command.len()) => Ok(*found),
-        Some((name, ..)) => Err(arity_error(&format!("{container}|{name}")).into()),
-        None if ctx.command.arg_is(1, "help") => {
-            Err(arity_error(&format!("{container}|help")).into())
-        }
-        None => Err(unknown_subcommand_error(container, ctx.arg(1)).into()),
-    }
+/// Checks the subcommand of the command `id`, and finds it by its name in `known`.
+fn subcommand<T: Copy>(ctx: &Context<'_>, id: Id, known: &[(&str, T)]) -> Result<T, CommandError> {
+    resp::redis::check_subcommand(id, ctx.command)?;
+    let found = known.iter().find(|(name, _)| ctx.command.arg_is(1, name));
+    found.map(|(_, action)| *action).ok_or_else(|| subcommand_syntax_error(ctx))
 }
 
 fn subcommand_syntax_error(ctx: &Context<'_>) -> CommandError {

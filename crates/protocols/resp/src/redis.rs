@@ -82,7 +82,7 @@ pub use server_info::{
 pub use slow_log::{
     DEFAULT_SLOW_THRESHOLD_MICROS, MAX_SLOW_COMMANDS, SLOW_THRESHOLD_SETTING, SlowCommand, SlowLog,
 };
-pub use subcommands::{subcommand_help, subcommands};
+pub use subcommands::{check_subcommand, subcommand_help, subcommands};
 pub use timeout::{parse_timeout_ms, parse_timeout_seconds};
 pub use transaction::{Transaction, WatchedKey, is_answered_by_router, may_be_queued};
 pub use unlisted::Unlisted;

@@ -59,7 +59,6 @@ pub(super) fn compare_replies(request: &Request, ours: &[u8], theirs: &[u8]) -> 
     };
     difference
         .or_else(|| longer_error(&ours, &theirs))
-        .or_else(|| subcommand(request, &ours, &theirs))
         .or_else(|| non_text(request, &ours, &theirs))
         .map_or(Verdict::Different, Verdict::Known)
 }
@@ -166,12 +165,6 @@ fn longer_error(ours: &Reply, theirs: &Reply) -> Option<Difference> {
     let (Reply::Error(ours), Reply::Error(theirs)) = (ours, theirs) else { return None };
     let is_known = theirs.starts_with("ERR string exceeds maximum allowed size");
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
-}
-
-fn subcommand(request: &Request, ours: &Reply, theirs: &Reply) -> Option<Difference> {
-    let (Reply::Error(_), Reply::Error(theirs)) = (ours, theirs) else { return None };
-    let has_subcommands = matches!(request.name().as_slice(), b"XGROUP" | b"XINFO");
-    (has_subcommands && theirs.starts_with("EXECABORT")).then_some(Difference::Subcommand)
 }
 
 /// Accepts two errors that start alike if the request has non-printable bytes. The servers echo

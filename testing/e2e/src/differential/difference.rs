@@ -16,7 +16,6 @@ pub(super) enum Difference {
     LongDouble,
     ScoreText,
     LongerError,
-    Subcommand,
     NonText,
     Cursor,
     Expired,
@@ -42,7 +41,6 @@ impl Difference {
             }
             Self::ScoreText => "scores: Redis 7.0 prints the same number with 17 digits",
             Self::LongerError => "over-long strings: ringkv appends a remedy to the error",
-            Self::Subcommand => "XGROUP, XINFO in MULTI: ringkv checks the subcommand only at EXEC",
             Self::NonText => {
                 "errors that echo the input: ringkv substitutes non-text bytes; Redis \
                  echoes them unchanged, up to the first NUL"

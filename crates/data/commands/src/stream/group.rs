@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use btree::Corrupt;
 use bytes::Bytes;
+use resp::commands::Id;
 use ring::Feature;
 
 use super::id::StreamId;
@@ -231,14 +232,14 @@ impl Options {
 type Action = fn(&mut Context<'_>, &mut Stream, &Options) -> CommandResult;
 
 pub(super) fn manage(ctx: &mut Context<'_>) -> CommandResult {
-    let actions: [(_, _, Action); 5] = [
-        ("create", 5..=usize::MAX, create),
-        ("setid", 5..=usize::MAX, set_id),
-        ("destroy", 4..=4, destroy),
-        ("createconsumer", 5..=5, create_consumer),
-        ("delconsumer", 5..=5, delete_consumer),
+    let actions: [(_, Action); 5] = [
+        ("create", create),
+        ("setid", set_id),
+        ("destroy", destroy),
+        ("createconsumer", create_consumer),
+        ("delconsumer", delete_consumer),
     ];
-    let action = subcommand(ctx, "xgroup", &actions)?;
+    let action = subcommand(ctx, Id::XGroup, &actions)?;
     let options = Options::parse(ctx)?;
     let mut stream = Stream::open(ctx, ctx.key)?;
     if !stream.tree.exists() && !options.may_create_stream {

@@ -1,6 +1,7 @@
 //! Pure. XINFO, which describes a stream, its groups and their consumers.
 
 use bytes::Bytes;
+use resp::commands::Id;
 
 use super::group::Group;
 use super::lag::Extent;
@@ -20,12 +21,9 @@ const NEVER: Reply = Reply::Integer(-1);
 type Describe = fn(&mut Context<'_>, &Stream) -> CommandResult;
 
 pub(super) fn info(ctx: &mut Context<'_>) -> CommandResult {
-    let subcommands: [(_, _, Describe); 3] = [
-        ("stream", 3..=usize::MAX, stream),
-        ("groups", 3..=3, groups),
-        ("consumers", 4..=4, consumers),
-    ];
-    let describe = subcommand(ctx, "xinfo", &subcommands)?;
+    let subcommands: [(_, Describe); 3] =
+        [("stream", stream), ("groups", groups), ("consumers", consumers)];
+    let describe = subcommand(ctx, Id::XInfo, &subcommands)?;
     let stream = Stream::open(ctx, ctx.key)?;
     if stream.tree.exists() { describe(ctx, &stream) } else { Err(NO_SUCH_KEY.into()) }
 }

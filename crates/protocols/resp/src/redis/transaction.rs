@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Reply, parse_database, parse_integer};
+use super::{Reply, check_subcommand, parse_database, parse_integer};
 use crate::Command;
 use crate::commands::{CommandSpec, Id, Kind, Rights, lookup};
 
@@ -238,6 +238,7 @@ impl Transaction {
             {
                 format!("ERR '{}' is not allowed in a transaction", spec.name).into()
             }
+            Some(spec) if let Err(error) = check_subcommand(spec.id, command) => error.into(),
             Some(spec) if let Err(error) = spec.check_keys(command) => error.into(),
             Some(_) if self.state == State::Aborted => {
                 self.selected = selected_by(command, database).or(self.selected);

@@ -313,3 +313,16 @@ fn http_requests_close_the_connection() {
         }
     }
 }
+
+#[test]
+fn a_malformed_subcommand_discards_its_transaction() {
+    for (line, error) in [
+        ("XGROUP CREATE s", "-ERR wrong number of arguments for 'xgroup|create' command"),
+        ("XINFO GROUPS s more", "-ERR wrong number of arguments for 'xinfo|groups' command"),
+        ("OBJECT SIZE k", "-ERR unknown subcommand 'SIZE'. Try OBJECT HELP."),
+    ] {
+        let mut session = Session::new(7, String::new(), String::new(), 0);
+        check(&mut session, &[("MULTI", "+OK"), ("XINFO STREAM s FULL", "+QUEUED"), (line, error)]);
+        assert!(session.end_transaction(&command("EXEC")).is_none(), "{line}");
+    }
+}
