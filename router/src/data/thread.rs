@@ -29,7 +29,6 @@ use crate::peers::message::{ClientMessage, Receipt, Request, Response};
 use crate::routing::table::ShardInfo;
 use crate::state::RouterState;
 use crate::user_clients::UserPermit;
-use crate::user_limits::UserLimits;
 
 /// During shutdown, a command may wait for a table change for the drain timeout divided by this, so
 /// that its client gets a reply before the router exits.
@@ -128,22 +127,7 @@ impl Thread {
     #[inline]
     pub(crate) fn databases_of(&self, session: &Session) -> Option<OwnDatabases> {
         let set = session.rights().databases?;
-        let has_private_channels = self.config.private_channels && self.allows(Feature::Isolation);
-        Some(OwnDatabases { set, has_private_channels })
-    }
-
-    /// Logs, on one thread only, if the cluster version keeps options from taking effect.
-    pub(crate) fn warn_of_inactive_options(&self) {
-        let config = &self.config;
-        let is_wanted = config.private_channels
-            || config.user_clients_max != UserLimits::default()
-            || !config.database_bytes_max.is_empty();
-        if is_wanted
-            && self.number == 0
-            && let Err(why) = self.version.get().require(Feature::Isolation)
-        {
-            tracing::warn!("limits and private channels are {why}");
-        }
+        Some(OwnDatabases { set, has_private_channels: self.config.private_channels })
     }
 
     /// The current time on the [`StallClock`], which measures all timeouts of this thread.

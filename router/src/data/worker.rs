@@ -160,7 +160,6 @@ impl Worker {
         if self.thread.version.replace(version) != version {
             // Makes the next tick recheck the logins and namespaces of the previous version.
             self.users.take();
-            self.thread.warn_of_inactive_options();
         }
         self.thread.supports_databases.set(!table.one_database);
         self.thread.is_restoring.set(table.is_restoring);
