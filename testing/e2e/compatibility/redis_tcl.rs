@@ -45,15 +45,16 @@ const ROUTER_UNITS: [&str; 13] = [
     "unit/pubsubshard",
 ];
 /// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
-/// leaves its transaction open for the next; script tests run first with FUNCTION, which a
-/// shard lacks; one script reaches ringkv's time limit; and external servers skip sharded pub/sub.
+/// leaves its transaction and its watched keys to the next; script tests run first with FUNCTION,
+/// which a shard lacks; one script reaches ringkv's time limit; and external servers skip sharded
+/// pub/sub.
 const CHANGES: [(&str, &str, &str); 12] = [
     // These tests expect scores with 17 digits, which is how `expr` prints them.
     ("type/zset.tcl", "[r zscore zscoretest $i]", "[expr [r zscore zscoretest $i]]"),
     ("type/zset.tcl", "[r zmscore zscoretest $i]", "[expr [r zmscore zscoretest $i]]"),
     // This test checks a variable that a skipped one sets.
     ("tracking.tcl", "test {Able to redirect", "set reply {proto 3}\ntest {Able to redirect"),
-    ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
+    ("multi.tcl", "\n    test {", "\n    catch {r discard}; catch {r unwatch}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("scripting.tcl", "foreach is_eval {0 1}", "foreach is_eval {1}"),
     ("scripting.tcl", "for i=1, 100000 do", "for i=1, 10000 do"),

@@ -233,7 +233,7 @@ fn a_forbidden_command_aborts_its_transaction() {
         let is_relevant =
             |(_, needed, spec): &(_, Role, &CommandSpec)| role < *needed || may_be_queued(spec);
         for (line, needed, spec) in cases().filter(is_relevant) {
-            client.check(&[("MULTI", "+OK")]);
+            client.check(&[("SELECT 0", "+OK"), ("MULTI", "+OK")]);
             let queued = client.send(&fixture.arguments(&[], line));
             let executed = client.call("EXEC");
             let context = format!("{role}: {line}: {queued}, {executed}");
