@@ -13,7 +13,7 @@
 {{- $targets = printf `{namespace=~%q, kvcluster!=""}` (join "|" .) }}
 {{- end }}
 {{- $critical := replace "}" `, severity="critical"}` $targets }}
-{{- $warnings := replace "}" `, kind=~"MemoryAlmostFull|CacheTooSmall|DataIncomplete|ReloadFailed|SlowDisk|DatabaseFull|ScriptsLimited|LimitIgnored"}` $targets }}
+{{- $warnings := replace "}" `, kind=~"MemoryAlmostFull|CacheTooSmall|DataIncomplete|ReloadFailed|SlowDisk|DatabaseFull|ScriptsLimited|ScriptsAborted|LimitIgnored"}` $targets }}
 {{- $unreached := replace "}" `, kind=~"ShardDown|ShardUnreachable|DataLost"}` $targets }}
 {{- /* The value does not exist after `helm upgrade --reuse-values` from an earlier release. */}}
 {{- $runbook := .Values.prometheusRule.runbookUrl | default "https://github.com/ringkv/ringkv/blob/main/docs/troubleshooting.md" }}

@@ -157,6 +157,27 @@ fn a_script_that_keeps_overrunning_is_limited_and_spares_the_others() {
 }
 
 #[test]
+fn the_status_counts_the_scripts_that_shards_and_routers_have_aborted() {
+    const UNSUPPORTED: &str = "redis.call('FT.INFO','x')";
+    let (world, _dir) = start(2);
+    let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
+    let mut app = log_in(&world, "app");
+    for keys in [format!("1 {near}"), format!("2 {near} {far}")] {
+        // Neither an ordinary error nor a refusal that was caught counts.
+        for script in [UNSUPPORTED, "error('own')", "redis.pcall('FT.INFO','x')"] {
+            app.call(&format!("EVAL {script} {keys}"));
+        }
+        app.send_all(["MULTI", &format!("EVAL {UNSUPPORTED} {keys}"), "EXEC"]);
+        app.expect(["OK", "QUEUED"]);
+        assert!(app.reply().starts_with("-EXECABORT"));
+    }
+    until("they are counted", || world.get("/health").body.contains("4 scripts were aborted"));
+    let remedy = problem(&get_as(&world, "ops", "/status"), "ScriptsAborted");
+    let cause = format!("the script {} of user app", script_sha(UNSUPPORTED.as_bytes()));
+    assert!(remedy.contains(&cause) && remedy.contains("does not support search"), "{remedy}");
+}
+
+#[test]
 fn the_slow_log_and_the_figures_of_users_blame_the_script_and_not_its_victims() {
     let (world, _dir) = start(1);
     let [mut app, mut other, mut ops] = ["app", "other", "ops"].map(|user| log_in(&world, user));

@@ -118,6 +118,8 @@ pub enum Kind {
     CacheTooSmall,
     /// A limit names an unknown user, or needs a later cluster version.
     LimitIgnored,
+    /// Scripts have recently been aborted, for example at a limit.
+    ScriptsAborted,
     /// A kind from a later release.
     #[serde(other)]
     Unknown,
@@ -125,7 +127,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kinds that this release reports.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::NotReady,
         Self::ShardDown,
         Self::ShardUnreachable,
@@ -159,6 +161,7 @@ impl Kind {
         Self::EvictionExhausted,
         Self::CacheTooSmall,
         Self::LimitIgnored,
+        Self::ScriptsAborted,
     ];
 
     /// Whether clients are being refused for as long as the problem lasts.
@@ -177,7 +180,10 @@ impl Kind {
 
     /// Whether the remedy names a user or their script, which only an admin may see.
     pub const fn names_user(self) -> bool {
-        matches!(self, Self::ShardBlocked | Self::ScriptsLimited | Self::LimitIgnored)
+        matches!(
+            self,
+            Self::ShardBlocked | Self::ScriptsLimited | Self::ScriptsAborted | Self::LimitIgnored
+        )
     }
 
     /// How serious a problem of this kind is.
