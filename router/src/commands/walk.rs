@@ -350,7 +350,7 @@ impl Walk {
         self.count += sample.n_found;
         match &mut self.kind {
             WalkKind::Scan { window, .. } | WalkKind::RandomKey { window, .. } => {
-                window.record(sample)
+                window.record(sample);
             }
             WalkKind::Count | WalkKind::Flush { .. } => {
                 self.count = self.count.saturating_add(n_examined);
