@@ -101,7 +101,7 @@ fn scripts_and_transactions_switch_to_and_from_colocated_databases() -> anyhow::
 
         // The script leaves its slot, and the transaction without keys must not overtake it.
         let script = "redis.call('INCR','n')return(redis.call('SELECT',0))";
-        client.send(format!("EVAL {script} 0\r\nMULTI\r\nEXEC\r\n").as_bytes()).await?;
+        client.send(format!("EVAL \"{script}\" 0\r\nMULTI\r\nEXEC\r\n").as_bytes()).await?;
         let reply = client.read_reply().await?;
         ensure!(reply.text() == "OK", "{reply:?}");
         cluster.stop().await

@@ -1,5 +1,6 @@
 //! SELECT in scripts and transactions.
 
+use router::PipelineOrder;
 use shard_api::UsersFile;
 use tempfile::TempDir;
 use testkit::{Client, until};
@@ -75,6 +76,14 @@ fn a_transaction_that_does_not_run_selects_nothing() {
         assert!(reply.starts_with("-EXECABORT"), "{reply}");
         assert_eq!(database, "0");
     }
+}
+
+#[test]
+fn nothing_overtakes_a_transaction_that_starts_with_a_script_without_keys() {
+    let world = World::start_with(1, |config| config.pipeline_order = PipelineOrder::Strict);
+    let script = "EVAL redis.call('SELECT',1)return(redis.call('INCR','other')) 0";
+    let replies = exec_then(&mut world.client(), &[script, "INCR n"], "INCR n");
+    assert_eq!(replies, ["[1 1]", "2"]);
 }
 
 #[test]

@@ -273,7 +273,11 @@ pub fn routing_key(command: &Command) -> Option<Bytes> {
     }
     let Transaction { watched, commands, .. } = parse_exec(command)?;
     let watched = watched.first().map(|watched| watched.key.clone());
-    watched.or_else(|| commands.iter().find_map(first_key))
+    // Only the declared keys place a transaction, not the text of a script that has none.
+    let declared = |command: &Command| {
+        command.arg_bytes(lookup(command.name())?.key_positions(command).next()?)
+    };
+    watched.or_else(|| commands.iter().find_map(declared))
 }
 
 /// Returns a command's first key. A script without keys can run on any shard, so it is routed by
