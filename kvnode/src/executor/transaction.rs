@@ -35,13 +35,12 @@ use store::{
     BatchNo, BlockingLimit, HybridClock, Op, Record, RecordKey, TRANSACTION_EXPIRY_MS, Writer,
 };
 
-use super::eviction::check_room;
 use super::messaging::broker::Broker;
 use super::messaging::journal::Journal;
 use super::messaging::trackers::Trackers;
 use super::messaging::waiters::Waiters;
 use super::range_table::Stats;
-use super::{CaptureQueue, CapturedWrite, NotRun};
+use super::{CaptureQueue, CapturedWrite};
 use crate::eviction::{Evictor, Quotas};
 use missing_keys::MissingKeys;
 use paged_keys::PagedKeys;
@@ -349,9 +348,9 @@ impl<'a> Transaction<'a> {
         )
     }
 
-    /// See [`check_room`].
-    pub(super) fn check_room(&mut self, database: u8) -> Result<(), NotRun> {
-        check_room(self.data, Some(database))
+    /// The shard's state, without the staged writes.
+    pub(super) const fn shard_data(&mut self) -> &mut ShardData {
+        self.data
     }
 
     /// Counts a lookup of a client's key.

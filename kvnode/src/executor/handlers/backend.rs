@@ -14,6 +14,7 @@ use store::RecordKey;
 
 use super::listing;
 use super::reach::Reach;
+use crate::executor::eviction::check_room;
 use crate::executor::keys::Guards;
 use crate::executor::{NotRun, Transaction, messaging};
 
@@ -100,7 +101,7 @@ impl<'a, 'data> ShardBackend<'a, 'data> {
         }
         // The request's own database was checked before it started.
         if self.has_switched && call.growth(false) == Growth::Data {
-            self.transaction.check_room(self.guards.hash.database)?;
+            check_room(self.transaction.shard_data(), Some(self.guards.hash.database))?;
         }
         Ok(())
     }

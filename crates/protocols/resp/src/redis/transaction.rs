@@ -14,8 +14,8 @@ pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
 /// Maximum number of keys that one client can watch.
 const MAX_WATCHED_KEYS: usize = 4_096;
 /// The error for a direct client of a shard that selects another database during a transaction.
-pub(super) const SELECT_NEEDS_ROUTER: &str = "ERR a transaction on a shard's own port cannot \
-    switch databases; connect to a router, or send SELECT before WATCH and MULTI";
+pub(super) const SELECT_NEEDS_ROUTER: &str =
+    "ERR SELECT during WATCH or MULTI needs a router; connect to one";
 
 /// A watched key and its version at the time of WATCH.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ scripts! {
         COPY k k DB 3 -> ERR source and destination objects are the same
         SELECT 16 -> ERR DB index is out of range
         WATCH k -> OK
-        SELECT 0 -> ERR a transaction on a shard's own port cannot switch databases; connect to a router, or send SELECT before WATCH and MULTI
+        SELECT 0 -> ERR SELECT during WATCH or MULTI needs a router; connect to one
         UNWATCH -> OK
         SELECT 0 -> OK
         GET k -> "zero"
