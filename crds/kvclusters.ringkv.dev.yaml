@@ -3069,8 +3069,8 @@ spec:
                         self[key].matches('^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$'))
                   pipelineOrder:
                     description: |-
-                      With strict, a connection's commands take effect in the order sent, also across shards. With
-                      per-key, the default, that holds only for commands on the same key.
+                      With strict, the default, a connection's commands take effect in the order sent, also across
+                      shards. With per-key, which is faster, that holds only for commands on the same key.
                     enum:
                     - strict
                     - per-key
@@ -3088,7 +3088,8 @@ spec:
                   privateChannels:
                     description: |-
                       Lets users who are confined to databases share pub/sub channels only with those who have the
-                      same databases. Needs cluster version 0.5. Defaults to false.
+                      same databases. Unless this is false, they cannot log in before cluster version 0.5.
+                      Defaults to true.
                     nullable: true
                     type: boolean
                   replicas:
@@ -3363,8 +3364,8 @@ spec:
                     type: integer
                   splitMultiKey:
                     description: |-
-                      Splits MGET, MSET, DEL, UNLINK, EXISTS and TOUCH among the shards. That is faster and suits
-                      caches, but is not atomic. Defaults to false.
+                      Splits MGET, MSET, DEL, UNLINK, EXISTS, TOUCH and oversized simple MULTIs among the shards.
+                      That is faster and suits caches, but is not atomic. Defaults to false.
                     nullable: true
                     type: boolean
                   threads:
