@@ -9,7 +9,8 @@ use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{CommandResult, Reply, is_answered_by_router};
 use resp::{Command, Protocol, Rope};
 
-/// Once the answered commands of a transaction and their replies have this size, a further one aborts it.
+/// Once the answered commands of a transaction and their replies have this size, a further one
+/// aborts it.
 pub(super) const MAX_ANSWERED_BYTES: usize = 1 << 20;
 const TOO_MANY: &str = "EXECABORT Transaction discarded because of: it has too many commands \
     without keys; send them outside MULTI";

@@ -238,16 +238,12 @@ fn poll(
             state.record_input(now);
             worker.thread.busy_poll.on_input(state.session.id(), state.in_flight.count(), now);
         }
-        let was_full = state.is_full();
-        let was_at_limit = was_full && state.buffers().is_at_limit();
         let is_halt_ending = state.is_halt_ending();
-        if !state.connection.awaits_exec && !is_halt_ending {
-            state.flush(cx);
-        }
+        let has_made_room = !state.connection.awaits_exec && !is_halt_ending && flush(state, cx);
         if state.connection.is_closed() {
             return Poll::Ready(Stop::Finished);
         }
-        if (was_full && !state.is_full()) || (was_at_limit && !state.buffers().is_at_limit()) {
+        if has_made_room {
             // Buffered commands may have been waiting for this room.
             continue;
         }
@@ -295,6 +291,15 @@ fn poll(
     }
     cx.waker().wake_by_ref();
     Poll::Pending
+}
+
+/// Writes the replies that are ready. Returns whether that has made room for more commands.
+#[inline]
+fn flush(state: &mut ClientState, cx: &mut Context<'_>) -> bool {
+    let was_full = state.is_full();
+    let was_at_limit = was_full && state.buffers().is_at_limit();
+    state.flush(cx);
+    (was_full && !state.is_full()) || (was_at_limit && !state.buffers().is_at_limit())
 }
 
 fn is_idle_after_exec(state: &ClientState) -> bool {

@@ -91,7 +91,8 @@ pub(super) async fn post(
         Ok(Ok((replies, account))) => return Ok(body::respond(replies, account)),
         Ok(Err(RepliesTooLarge)) => {
             let detail = format!(
-                "the replies are over the limit of {max_bytes} bytes; nothing was applied; read less"
+                "the replies are over the limit of {max_bytes} bytes; nothing was applied; \
+                 read less"
             );
             let status = StatusCode::UNPROCESSABLE_ENTITY;
             return Err(HttpError::new(status, "replies too large", detail));
