@@ -104,18 +104,20 @@ fn a_handoff_gets_spilled_pages_in_the_order_of_their_versions_and_up_to_a_limit
 }
 
 #[test]
-fn a_pop_returns_what_fits_into_a_reply_and_leaves_the_rest() {
+fn a_pop_that_does_not_fit_into_a_reply_removes_nothing() {
     let mut shard = filled(BUFFER_BYTES);
     shard.limits().max_reply_bytes = 30_000;
     for (pop, len) in [("ZPOPMAX z", N_MEMBERS), ("SPOP {z}s", 400), ("RPOP {z}l", N_MEMBERS)] {
+        let refusal = shard.call(&format!("{pop} 399"));
+        assert!(refusal.contains("ERR"), "{pop}: {refusal}");
         let mut n_left = len;
         while n_left > 0 {
-            let n_popped = match shard.reply(&format!("{pop} 399")) {
+            let n_popped = match shard.reply(&format!("{pop} 20")) {
                 Reply::Array(elements) | Reply::Set(elements) => elements.len(),
                 Reply::Pairs(members) => members.len(),
                 other => panic!("{pop}: {other:?}"),
             };
-            assert!((1..399).contains(&n_popped), "{pop}");
+            assert_eq!(n_popped, n_left.min(20), "{pop}");
             n_left -= n_popped;
             shard.sync();
         }
