@@ -1,18 +1,11 @@
 //! Pure. Request bodies and status queries for the cluster's HTTP API. The response types are in
 //! the `rebalance` crate.
-//!
-//! Where a route or a field has two names, subcommands send the one that every release accepts.
 
 use rebalance::{ClusterState, ShardRole, Status};
 use router::{TransactionStatus, WritePause};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shard_api::health::Problem;
-
-/// The alias of `/replication-factor` that every release accepts.
-pub(crate) const REPLICATION_FACTOR_PATH: &str = "/copies";
-/// The alias of `/accept-lost-replicas` that every release accepts.
-pub(crate) const ACCEPT_LOST_REPLICAS_PATH: &str = "/accept-lost-copies";
 
 /// The body of `POST /add-shard` and `POST /remove-shard`. An empty body adds one shard, or
 /// removes the newest.
@@ -30,7 +23,6 @@ pub(crate) struct ShardSelector {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScaleRequest {
     /// The desired number of shards. The newest shards are removed first.
-    #[serde(rename(serialize = "servers"), alias = "servers")]
     pub(crate) shards: u16,
     /// Whether to scale in even if that leaves a volume almost full.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -48,7 +40,6 @@ pub(crate) struct BalanceResponse {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReplicationRequest {
-    #[serde(rename(serialize = "copies"), alias = "copies")]
     pub(crate) replication_factor: u16,
 }
 
@@ -121,17 +112,4 @@ pub(crate) fn to_json(document: &impl Serialize) -> String {
 /// The name of a state or role as it appears in JSON.
 pub(crate) fn name_of(state: &impl Serialize) -> String {
     to_json(state).trim_matches('"').to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_use_the_fields_that_older_releases_accept() {
-        let scale = serde_json::to_string(&ScaleRequest { shards: 5, force: false });
-        assert_eq!(scale.unwrap(), r#"{"servers":5}"#);
-        let replication = serde_json::to_string(&ReplicationRequest { replication_factor: 3 });
-        assert_eq!(replication.unwrap(), r#"{"copies":3}"#);
-    }
 }

@@ -75,7 +75,6 @@ enum Command {
     Health(health::HealthArgs),
     Scale(scale::ScaleArgs),
     Balance(balance::BalanceArgs),
-    #[command(visible_alias = "copies")]
     ReplicationFactor(replication_factor::ReplicationFactorArgs),
     AcceptLoss(accept_loss::AcceptLossArgs),
     Plan(plan::PlanArgs),
@@ -199,8 +198,6 @@ mod tests {
             format!("{:?}", Cli::try_parse_from(words).expect(line))
         };
         for (standard, alias) in [
-            ("replication-factor 3", "copies 3"),
-            ("local --replication-factor 3", "local --copies 3"),
             ("local --resp-port 1 --data d", "local --port 1 --dir d"),
             ("local --bind 127.0.0.1", "local --bind localhost"),
             ("local --colocate-db 1 --colocate-db 2", "local --colocate-db 1,2"),
@@ -211,10 +208,6 @@ mod tests {
             ("local --balance-threshold 125", "local --balance-threshold 125%"),
             ("backup d --keep-days 7", "backup d --keep-days 7d"),
             ("local --separate-processes", "local --apart"),
-            (
-                "router --coordinator http://localhost:1 --shard-timeout-ms 7",
-                "router --coordinator http://localhost:1 --server-wait-ms 7",
-            ),
         ] {
             assert_eq!(parse(standard), parse(alias));
         }

@@ -152,7 +152,7 @@ pub(crate) struct DesiredShards {
     #[arg(value_name = "N", required = true, value_parser = shard_count())]
     count: Option<u16>,
     /// The same as an option
-    #[arg(long, visible_alias = "replicas", value_name = "N", conflicts_with = "count")]
+    #[arg(long, value_name = "N", conflicts_with = "count")]
     #[arg(value_parser = shard_count())]
     shards: Option<u16>,
 }

@@ -44,6 +44,12 @@ const OTHER_VARIABLES: [&str; 5] = [
     "RINGKV_REQUIRE_NAMESPACE",
     invariant::VARIABLE,
 ];
+/// Variables that `ringkv local` no longer reads, with its errors. A mere warning would let a new
+/// cluster start in another shape than its owner meant, such as without replication.
+const REMOVED: [(&str, &str); 2] = [
+    ("RINGKV_COPIES", "RINGKV_COPIES is no longer read; rename it to RINGKV_REPLICATION_FACTOR"),
+    ("RINGKV_NODES", "RINGKV_NODES is no longer read; rename it to RINGKV_SHARDS"),
+];
 /// Parts of the names that Kubernetes and Docker define for a service such as `ringkv-http`.
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"];
 /// Values that are meant for other programs. Kubernetes sets `RINGKV_HTTP_PORT=tcp://…` if there is
@@ -104,8 +110,8 @@ impl Variables {
     /// or one that contradicts it.
     ///
     /// # Errors
-    /// A server would grant a password more rights than it was meant to have, or the variable of a
-    /// flag is neither true nor false.
+    /// A server would grant a password more rights than it was meant to have, the variable of a
+    /// flag is neither true nor false, or a variable has been removed.
     pub(crate) fn apply(
         &self,
         mut program: Command,
@@ -128,6 +134,10 @@ impl Variables {
             given.iter().any(|it| *it == option || excludes(it, option) || excludes(option, it))
         };
         let wants_help = words.iter().any(|word| word == "--help" || word == "-h");
+        let removed = REMOVED.iter().find(|(name, _)| self.0.contains_key(*name));
+        if let Some((_, error)) = removed.filter(|_| command.get_name() == "local" && !wants_help) {
+            return Err(error);
+        }
         let mut variables = Vec::new();
         for option in command.get_arguments().filter(|it| !wants_help && !is_decided(it)) {
             let Some(long) = option.get_long().filter(|_| has_variable(command, option)) else {
@@ -280,7 +290,7 @@ mod tests {
             ("SHARDS=3\r", "local", "local --shards=3"),
             ("SENTINEL_NAMES=a,\tb", "local", "local --sentinel-names=a,b"),
             ("DATA=d\t", "local", "local --data=d\t"),
-            ("COPIES=3", "local --apart", "local --replication-factor=3 --apart"),
+            ("APART=1", "local", "local --separate-processes=1"),
             ("SEPARATE_PROCESSES=1", "local", "local --separate-processes=1"),
             ("URL=kv:1 SHARDS=9", "scale 5", "scale --url=kv:1 5"),
             ("HTTP_PORT=7", "status", "status --url=localhost:7"),
@@ -303,7 +313,7 @@ mod tests {
     #[test]
     fn the_command_line_wins_and_unrelated_variables_are_ignored() {
         for (variables, line) in [
-            ("RESP_PORT=1 SHARDS=2", "local --port=3 --nodes 4"),
+            ("RESP_PORT=1 SHARDS=2", "local --port=3 --shards 4"),
             ("PASSWORD_FILE=p USERS_FILE=u TLS_DIR=t", "local --no-password --no-users --no-tls"),
             ("NO_PASSWORD=false NO_USERS=true REACHED_AT=::1 DATA=", "local"),
             ("NO_PASSWORD=true", "local --password-file p"),
@@ -334,6 +344,14 @@ mod tests {
             let variables = Variables::new([(variable_of(name).into(), "1".into())]);
             let line = variables.apply(Cli::command(), vec!["ringkv".into(), "status".into()]);
             assert_eq!(line.unwrap().unknown.into_values().next(), nearest.map(variable_of));
+        }
+    }
+
+    #[test]
+    fn a_removed_variable_keeps_a_cluster_from_starting_and_names_its_successor() {
+        for (variable, successor) in [("COPIES=3", "REPLICATION_FACTOR"), ("NODES=5", "SHARDS")] {
+            assert!(apply(variable, "local").unwrap_err().ends_with(&variable_of(successor)));
+            assert_eq!(apply(variable, "status").as_deref(), Ok("status"));
         }
     }
 

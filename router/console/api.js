@@ -115,7 +115,7 @@ export const download = (query, part) =>
   request(`keys/download?${toQuery(query)}${part}`, MAX_DOWNLOAD_MS, undefined, undefined, "blob");
 
 /** @type {(shards: number) => Promise<Preview>} */
-export const plan = (shards) => request(`plan?replicas=${shards}&estimate=true`, MAX_CHANGE_MS);
+export const plan = (shards) => request(`plan?shards=${shards}&estimate=true`, MAX_CHANGE_MS);
 
 /** @type {() => Promise<Preview>} */
 export const planBalance = () => request("plan?balance=true&estimate=true", MAX_CHANGE_MS);
@@ -124,7 +124,7 @@ export const planBalance = () => request("plan?balance=true&estimate=true", MAX_
 export const balance = () => request("balance", MAX_CHANGE_MS, {});
 
 /** @type {(shards: number) => Promise<unknown>} */
-export const scale = (shards) => request("scale", MAX_CHANGE_MS, { servers: shards });
+export const scale = (shards) => request("scale", MAX_CHANGE_MS, { shards });
 
 /** @type {(error: unknown) => string} */
 export const explain = (error) => (error instanceof Error ? error.message : String(error));

@@ -6,7 +6,7 @@ import { assertAccessible, launch, shows, withPage } from "./browser.js";
 import { Cluster, eventually } from "./cluster.js";
 
 // The longest lease keeps a busy machine from moving the leader that the test expects.
-const cluster = new Cluster(["--copies=3", "--lease-ms=800"]);
+const cluster = new Cluster(["--replication-factor=3", "--lease-ms=800"]);
 let browser;
 
 before(async () => {

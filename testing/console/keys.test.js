@@ -32,7 +32,7 @@ test("keys and error messages that look like markup are shown as text", () =>
     await page.locator("#ring [data-marker]").waitFor();
 
     // The forms send nothing that the server would quote in an error, so alter a request.
-    const postData = JSON.stringify({ servers: MARKUP });
+    const postData = JSON.stringify({ shards: MARKUP });
     await page.route("**/scale", (route) => route.continue({ postData }));
     await preview(page, 4);
     await page.getByRole("button", { name: "Scale to 4 shards" }).click();

@@ -84,7 +84,7 @@ async function manyShards(cluster, page) {
 
 const browser = await launch();
 try {
-  await withCluster(browser, ["--copies=3", "--max-bytes-per-second=60000"], scaleOut);
+  await withCluster(browser, ["--replication-factor=3", "--max-bytes-per-second=60000"], scaleOut);
   await withCluster(browser, ["--shards=64"], manyShards);
 } finally {
   await browser.close();

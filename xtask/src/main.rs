@@ -56,7 +56,6 @@ enum Task {
     Generate,
     /// Build the manual into target/book, and check its links
     Book,
-    #[command(alias = "e2e")]
     Kubernetes(kubernetes::Arguments),
     Kind(kubernetes::KindArguments),
     Cluster(cluster::Arguments),
@@ -71,15 +70,12 @@ enum Task {
     Torture(Forwarded),
     /// Load a cluster under memory limits or CPU quotas, for 30 minutes by default
     Soak(Forwarded),
-    #[command(alias = "foreign")]
     Compatibility(compatibility::Arguments),
     Console(console::Arguments),
-    #[command(alias = "planted")]
     Mutations(mutations::Arguments),
     Fuzz(fuzz::Arguments),
     Instructions(instructions::Arguments),
     /// Benchmark ringkv, and compare it with similar systems
-    #[command(alias = "peers")]
     Bench(Forwarded),
     Release(release::Arguments),
 }

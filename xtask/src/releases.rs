@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use stages::processes::output_of;
 use stages::{Options, Report, cargo, root};
 
-/// The latest release.
+/// 0.4.0, to which a pinned cluster can return.
 pub(crate) const PREVIOUS: Commit = Commit { hash: "99bafd25", variable: "RINGKV_PREVIOUS_BIN" };
 /// The oldest release to which a pinned cluster can return.
 pub(crate) const BASELINE: Commit = Commit { hash: "9aa9fb5e", variable: "RINGKV_BASELINE_BIN" };

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use stages::{Build, Options, Report, packages};
 
-use crate::releases::{Commit, PREVIOUS};
+use crate::releases::Commit;
 
 /// The arguments for each case of the test matrix. `--nemesis` selects the faults to inject.
 const CASES: [&str; 14] = [
@@ -29,8 +29,8 @@ const CASES: [&str; 14] = [
 const SHORT_CASES: [usize; 3] = [5, 7, 11];
 /// The minimum duration of a case's round.
 const ROUND_SECONDS: &str = "8";
-/// A release whose leaders hold a lease of 800 ms, and do not announce its length.
-const LONG_LEASES: Commit = Commit { hash: "a24e88e1", variable: "RINGKV_LONG_LEASES_BIN" };
+/// 0.5.0, which runs beside this build during a rolling upgrade.
+const LATEST: Commit = Commit { hash: "ea1815a0", variable: "RINGKV_LATEST_BIN" };
 /// One round for each of the seed's three hosts.
 const UPGRADE: &str = "--copies 3 --in-memory --no-scale --clients 2 --failovers 1 --rounds 3";
 
@@ -68,17 +68,11 @@ pub(crate) fn stage(report: &mut Report, options: Options) -> anyhow::Result<()>
     }))
 }
 
-/// Upgrades clusters of earlier releases host by host under faults, using the existing build.
+/// Upgrades a cluster of the latest release host by host under faults, using the existing build.
 pub(crate) fn upgrade_stage(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    let upgrade_from = |release: Commit| {
-        let mut command = torture(options.build);
-        command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(release.extract_and_build()?);
-        anyhow::Ok(command)
-    };
-    report.run_all([
-        ("rolling upgrade from the previous release", upgrade_from(PREVIOUS)?),
-        ("rolling upgrade from longer leases", upgrade_from(LONG_LEASES)?),
-    ])
+    let mut command = torture(options.build);
+    command.args(UPGRADE.split(' ')).arg("--upgrade-from").arg(LATEST.extract_and_build()?);
+    report.run("rolling upgrade", &mut command)
 }
 
 fn torture(build: Build) -> Command {

@@ -8,7 +8,7 @@ use rebalance::{LostVolume, SurvivingReplica};
 use shard_api::Accepted;
 use shell::clock::{Clock as _, SystemClock};
 
-use crate::cluster_api::{ACCEPT_LOST_REPLICAS_PATH, AcceptLostReplicasRequest};
+use crate::cluster_api::AcceptLostReplicasRequest;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::failure::Failure;
 use crate::options::ClusterOptions;
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
         let Accepted {} = if let Some(survivor) = survivor {
             confirm(quorum_loss_warning(name, &survivor, SystemClock::new().unix_ms()))?;
             let request = AcceptLostReplicasRequest { name: name.clone(), host: survivor.host };
-            client.post(ACCEPT_LOST_REPLICAS_PATH, &request).await?
+            client.post("/accept-lost-replicas", &request).await?
         } else if let Some(lost) = lost {
             confirm(volume_loss_warning(&lost))?;
             // Points are dated by the routers, and any before this time still has the shard's keys.

@@ -64,7 +64,7 @@ use crate::variables::CommandLine;
 #[command(mut_args(help::under_heading), mut_args(help::abridged(SHORT_HELP)))]
 pub(crate) struct LocalArgs {
     /// Number of shards in a new cluster [default: 3]
-    #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
+    #[arg(long = "shards", value_name = "N")]
     #[arg(value_parser = local_shard_count())]
     nodes: Option<u16>,
     /// Data directory; if it already holds a cluster, that cluster is restarted
@@ -144,7 +144,7 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     router_threads: Option<u16>,
     /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
-    #[arg(long, visible_alias = "copies", value_name = "N", value_parser = replication_factor)]
+    #[arg(long, value_name = "N", value_parser = replication_factor)]
     replication_factor: Option<u16>,
     /// How long a replica may be missing before it is replaced on another host [default: 600;
     /// saved]

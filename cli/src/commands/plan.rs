@@ -43,7 +43,7 @@ pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
 
 /// The request for a preview of this number of shards, or else of a balance.
 pub(crate) fn path(shards: Option<u16>) -> String {
-    shards.map_or_else(|| "/plan?balance=true".to_owned(), |it| format!("/plan?replicas={it}"))
+    shards.map_or_else(|| "/plan?balance=true".to_owned(), |it| format!("/plan?shards={it}"))
 }
 
 /// Renders a plan, ending with the command that applies it, if it has one.

@@ -4,7 +4,7 @@ use clap::Args;
 use rebalance::Status;
 use shard_api::Accepted;
 
-use crate::cluster_api::{REPLICATION_FACTOR_PATH, ReplicationRequest};
+use crate::cluster_api::ReplicationRequest;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::commands::follow::follow;
 use crate::commands::local::replication_factor;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &ReplicationFactorArgs) -> Result<(), Failure> {
         let client = ClusterClient::from_options(&args.cluster)?;
         let factor = args.factor;
         let request = ReplicationRequest { replication_factor: factor };
-        let Accepted {} = client.post(REPLICATION_FACTOR_PATH, &request).await?;
+        let Accepted {} = client.post("/replication-factor", &request).await?;
         if args.no_wait {
             Terminal::print("the change has started; `ringkv status` shows its progress\n");
             return Ok(());

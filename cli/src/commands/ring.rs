@@ -17,7 +17,7 @@ pub(crate) struct RingArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
     /// Simulate a ring with this many shards instead of querying a cluster
-    #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
+    #[arg(long = "shards", value_name = "N")]
     #[arg(value_parser = shard_count())]
     nodes: Option<u16>,
     /// Number of keys to simulate, named key-0, key-1 and so on

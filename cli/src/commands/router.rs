@@ -56,7 +56,7 @@ pub(crate) struct RouterArgs {
     #[command(flatten)]
     router: RouterOptions,
     /// Timeout for connecting to a shard and for its replies
-    #[arg(long, visible_alias = "server-wait-ms", value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000)]
     shard_timeout_ms: u64,
     /// How long a command may wait while its key is being moved
     #[arg(long, value_name = "MS", default_value_t = 10_000)]

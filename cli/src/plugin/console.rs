@@ -166,7 +166,7 @@ mod tests {
             ("GET /keys/download?key=a", Some("right"), Ok("/keys/download?key=a")),
             ("GET /keys/download?key=a", None, Err(403)),
             ("GET /overview", None, Err(403)),
-            ("GET /plan?replicas=2", Some("wrong"), Err(403)),
+            ("GET /plan?shards=2", Some("wrong"), Err(403)),
             ("POST /scale", Some("right"), Err(405)),
             ("GET /kv/greeting", Some("right"), Err(404)),
             ("GET /overview/../kv/a", Some("right"), Err(404)),

@@ -89,8 +89,8 @@ async fn http_requests(address: &str) -> anyhow::Result<()> {
         ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "kv-77"),
         ("POST", "/remove-server", r#"{"count": 2}"#, 409, "last"),
         ("POST", "/add-server", "not json", 400, "JSON"),
-        ("GET", "/plan?replicas=many", "", 400, "replicas"),
-        ("GET", "/plan?replicas=0", "", 400, ""),
+        ("GET", "/plan?shards=many", "", 400, "shards"),
+        ("GET", "/plan?shards=0", "", 400, ""),
         ("GET", "/no/such/path", "", 404, ""),
         ("DELETE", "/status", "", 405, ""),
     ];

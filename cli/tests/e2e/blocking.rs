@@ -114,7 +114,7 @@ fn blocked_clients_wait_through_failover_and_rescaling() -> anyhow::Result<()> {
             clients.push(block(&cluster, &format!("BLPOP q{queue} 0"), queue + 1).await?);
         }
         replace_leader(&cluster, "kv-0", Signal::KILL).await?;
-        cluster.change("/scale", json!({ "servers": 4 })).await?;
+        cluster.change("/scale", json!({ "shards": 4 })).await?;
         cluster.wait_settled(4).await?;
         let mut writer = cluster.client().await?;
         for (queue, client) in clients.iter_mut().enumerate() {

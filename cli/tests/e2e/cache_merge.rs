@@ -54,7 +54,7 @@ fn a_cluster_shrinks_by_evicting_but_only_if_its_other_keys_fit() -> anyhow::Res
 
         fill(&mut client, 0, 50).await?;
         fill(&mut client, 1, 3_000).await?;
-        cluster.change("/scale", json!({ "servers": 1 })).await?;
+        cluster.change("/scale", json!({ "shards": 1 })).await?;
         cluster.wait_settled(1).await?;
         ensure!(client.words("DBSIZE").await?.parse::<u32>()? > 200, "the cache is too empty");
         fill(&mut client, 1, 100).await?;

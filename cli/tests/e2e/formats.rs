@@ -31,7 +31,7 @@ fn collections_and_packed_values_open_whole_and_can_move() -> anyhow::Result<()>
             .await?;
             require_contents(&cluster).await?;
             if format == 11 {
-                cluster.change("/scale", json!({ "servers": 1 })).await?;
+                cluster.change("/scale", json!({ "shards": 1 })).await?;
                 cluster.wait_settled(1).await?;
                 require_contents(&cluster).await?;
             }
@@ -50,7 +50,7 @@ fn the_data_and_settings_of_0_3_0_open_whole_and_can_move() -> anyhow::Result<()
         for (fixture, shards) in [("release-0.3.0", 1), ("release-0.3.0-replicated", 4)] {
             let mut cluster = open(fixture, 3).await?;
             require_contents_of_0_3_0(&cluster).await?;
-            cluster.change("/scale", json!({ "servers": shards })).await?;
+            cluster.change("/scale", json!({ "shards": shards })).await?;
             cluster.wait_settled(shards).await?;
             require_contents_of_0_3_0(&cluster).await?;
             cluster.wait_version("0.3", "Open").await?;
@@ -67,7 +67,7 @@ fn the_data_and_settings_of_0_4_0_open_whole_and_can_move() -> anyhow::Result<()
     scenario(async {
         let mut cluster = open("release-0.4.0", 2).await?;
         require_contents_of_0_3_0(&cluster).await?;
-        cluster.change("/scale", json!({ "servers": 1 })).await?;
+        cluster.change("/scale", json!({ "shards": 1 })).await?;
         cluster.wait_settled(1).await?;
         require_contents_of_0_3_0(&cluster).await?;
         cluster.wait_version("0.4", "Pinned").await?;
@@ -106,7 +106,7 @@ fn compressed_tables_open_whole_and_can_move() -> anyhow::Result<()> {
         for (fixture, before, after) in [("store-format-15", 2, 1), ("store-format-16", 3, 4)] {
             let mut cluster = open(fixture, before).await?;
             require_contents_of_0_3_0(&cluster).await?;
-            cluster.change("/scale", json!({ "servers": after })).await?;
+            cluster.change("/scale", json!({ "shards": after })).await?;
             cluster.wait_settled(after).await?;
             require_contents_of_0_3_0(&cluster).await?;
             cluster.stop().await?;
@@ -124,7 +124,7 @@ fn the_documents_and_limits_of_0_5_0_open_whole_and_can_move() -> anyhow::Result
     scenario(async {
         let mut cluster = open("release-0.5.0-replicated", 3).await?;
         for shards in [3, 4] {
-            cluster.change("/scale", json!({ "servers": shards })).await?;
+            cluster.change("/scale", json!({ "shards": shards })).await?;
             cluster.wait_settled(shards).await?;
             require_contents_of_0_3_0(&cluster).await?;
             let mut client = cluster.client().await?;

@@ -117,7 +117,7 @@ fn rescaling_neither_causes_nor_loses_events() -> anyhow::Result<()> {
         let mut subscriber = subscribe(cluster.client().await?).await?;
         let rescale = async {
             for shards in [3, 2] {
-                cluster.change("/scale", json!({ "servers": shards })).await?;
+                cluster.change("/scale", json!({ "shards": shards })).await?;
                 cluster.wait_settled(shards).await?;
             }
             Ok(())

@@ -204,7 +204,7 @@ fn subscribers_stay_connected_through_rescaling() -> anyhow::Result<()> {
         subscriber.require("PSUBSCRIBE c*", "[psubscribe c* 1]").await?;
         let rescale = async {
             for shards in [3, 2] {
-                cluster.change("/scale", json!({ "servers": shards })).await?;
+                cluster.change("/scale", json!({ "shards": shards })).await?;
                 cluster.wait_settled(shards).await?;
             }
             Ok(())

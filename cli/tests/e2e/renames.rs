@@ -92,7 +92,7 @@ fn multi_key_commands_are_linearizable_through_kills_and_rescaling() -> anyhow::
             send(cluster.process_of(&victim)?, Signal::KILL)?;
         }
         work().await?;
-        cluster.change("/scale", json!({ "servers": 2 })).await?;
+        cluster.change("/scale", json!({ "shards": 2 })).await?;
         cluster.wait_settled(2).await?;
         work().await?;
         clients.stop().await?;

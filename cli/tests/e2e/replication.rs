@@ -32,13 +32,13 @@ fn load_test_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Res
         let unreplicated = Options { durability: "always", ..Options::shards(3) }.longest_lease();
         let (mut cluster, mut history) = start_filled(unreplicated, PLAN).await?;
         let clients = Clients::start(PLAN, &cluster.resp, &history);
-        cluster.change("/copies", json!({ "copies": 3 })).await?;
+        cluster.change("/replication-factor", json!({ "replication_factor": 3 })).await?;
         for shard in ["kv-0", "kv-1"] {
             cluster.wait_settled(3).await?;
             send(process(&cluster, shard, shard)?, Signal::TERM)?;
             wait_for_other_leader(&cluster, shard, shard).await?;
         }
-        cluster.change("/copies", json!({ "copies": 1 })).await?;
+        cluster.change("/replication-factor", json!({ "replication_factor": 1 })).await?;
         let status = cluster.wait_settled(3).await?;
         ensure!(status.shards.iter().all(|shard| shard.replication.is_none()), "{status:?}");
         clients.stop(&mut history).await?;
@@ -55,7 +55,7 @@ fn a_legacy_cluster_goes_to_three_replicas_and_back_to_one() -> anyhow::Result<(
     scenario(async {
         let mut cluster = start_from("first-release.tar.gz").await?;
         for copies in ["1", "3", "1"] {
-            let output = ringkv(&cluster, &["copies", copies], 0)?;
+            let output = ringkv(&cluster, &["replication-factor", copies], 0)?;
             if copies == "3" {
                 ensure!(output.contains("kv-2: 3/3 replicas"), "{output}");
                 // Ensures that later reads are served by the new replicas.
@@ -81,7 +81,7 @@ fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()
             let log = fs::read_to_string(log?.path())?;
             ensure!(!log.contains("install the leader's snapshot"), "a replica was lost: {log}");
         }
-        ringkv(&cluster, &["copies", "1"], 0)?;
+        ringkv(&cluster, &["replication-factor", "1"], 0)?;
         require_fixture_keys(&cluster).await?;
         wait::until("earlier releases can open it again", SETTLE_TIMEOUT, async || {
             ensure!(fs::read_to_string(&file)?.contains(r#""format": 1"#));
@@ -286,7 +286,7 @@ fn a_replica_that_lags_beyond_the_log_gets_a_snapshot() -> anyhow::Result<()> {
 fn the_last_replica_continues_once_the_loss_is_accepted() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(Options::shards(3), PLAN).await?;
-        ringkv(&cluster, &["copies", "3"], 0)?;
+        ringkv(&cluster, &["replication-factor", "3"], 0)?;
         ringkv(&cluster, &["accept-loss", "kv-0", "--yes"], 1)?;
         lose_disk(&cluster, "kv-0", &["kv-0", "kv-1"])?;
         wait_for_reason(&cluster, "ringkv accept-loss kv-0").await?;

@@ -60,7 +60,7 @@ fn no_client_of_a_hot_key_starves_or_fails_while_rescaling() -> anyhow::Result<(
         let rescale = async {
             for shards in [4, 2] {
                 wait_for_every_client(&bank).await?;
-                cluster.change("/scale", json!({ "servers": shards })).await?;
+                cluster.change("/scale", json!({ "shards": shards })).await?;
                 cluster.wait_settled(shards).await?;
             }
             wait_for_every_client(&bank).await

@@ -62,7 +62,7 @@ fn load_test_large_values_are_read_moved_and_restored_with_less_memory() -> anyh
         client.require("RENAME old string", "OK").await?;
         require_values(&mut client).await?;
 
-        let output = Ringkv::new(["copies", "3"]).url(&cluster).output().await?;
+        let output = Ringkv::new(["replication-factor", "3"]).url(&cluster).output().await?;
         ensure!(output.status.success(), "{output:?}");
         let backups = dir.path().join("backups");
         Ringkv::new(["backup"]).arg(&backups).url(&cluster).json().await?;

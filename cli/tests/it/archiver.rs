@@ -77,7 +77,7 @@ fn run(cluster: &Cluster, arguments: &str) -> Value {
 #[tokio::test]
 async fn the_points_of_an_outage_survive_a_failed_stop_and_a_kill() {
     for is_killed in [false, true] {
-        let cluster = Cluster::start("--nodes 1 --max-value-bytes 1024");
+        let cluster = Cluster::start("--shards 1 --max-value-bytes 1024");
         let mut archiver = Archiver::start(&cluster);
         let stored = archiver.next("point").await;
         // No segment can be stored while a file is in the place of their directory.

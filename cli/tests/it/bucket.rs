@@ -70,7 +70,7 @@ async fn neither_object_lock_nor_an_archived_backup_prevents_backups_and_restore
     let routes = axum::Router::new().fallback(serve).with_state(Arc::clone(&objects));
     let plaintext = net::Tls::default().into();
     tokio::spawn(net::http::serve(listener, routes, plaintext, std::future::pending()));
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     let run = async |action: &str| {
         let mut command = cluster.command(&format!("{action} s3://bucket/demo --json"));
         command.env_clear().envs([

@@ -39,7 +39,7 @@ fn counts(written: Written) -> [u64; 3] {
 
 #[tokio::test]
 async fn writes_are_repeatable_and_match_a_snapshot() {
-    let cluster = Cluster::start("--nodes 2 --virtual-nodes 4");
+    let cluster = Cluster::start("--shards 2 --virtual-nodes 4");
     let client = client(&cluster);
     assert!(client.is_empty().await.unwrap());
     let now_ms = client.now_ms().await.unwrap();
@@ -89,7 +89,7 @@ async fn writes_are_repeatable_and_match_a_snapshot() {
 
 #[tokio::test]
 async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
-    let cluster = Cluster::start("--nodes 1 --virtual-nodes 4");
+    let cluster = Cluster::start("--shards 1 --virtual-nodes 4");
     let client = client(&cluster);
     let marker = |source: &str, state| Marker {
         operation: Operation::Restore,
@@ -130,7 +130,7 @@ async fn the_marker_is_hidden_survives_a_rebalance_and_ends_with_flushall() {
 
 #[tokio::test]
 async fn a_ring_that_waits_for_its_restore_can_be_restored_but_not_backed_up() {
-    let mut cluster = Cluster::start("--nodes 1 --virtual-nodes 4");
+    let mut cluster = Cluster::start("--shards 1 --virtual-nodes 4");
     cluster.run("backup saved");
     cluster.restart_with_ring(|document| document.restoring = true);
     assert!(cluster.send_commands("GET a").starts_with("-LOADING"));
@@ -165,7 +165,7 @@ async fn forward_until(mut client: TcpStream, port: u16, end: &[u8]) {
 
 #[tokio::test]
 async fn a_write_whose_response_is_lost_is_repeated() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", proxy.local_addr().unwrap());
     let client = bulk::Cluster::new(url, http_client(&cluster));

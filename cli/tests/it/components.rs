@@ -29,7 +29,7 @@ pub(crate) struct Components {
 impl Components {
     pub(crate) fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let cluster = LocalCluster::start_with(isolated(PROGRAM), directory.path(), "--nodes 1")
+        let cluster = LocalCluster::start_with(isolated(PROGRAM), directory.path(), "--shards 1")
             .expect("a cluster");
         let resp = cluster.resp;
         let [replica, host, metrics, operator] = [(); 4].map(|()| free_port());

@@ -8,7 +8,7 @@ use crate::local::Cluster;
 
 /// Starts a cluster with a string and a document of the largest size, and saves it in both ways.
 async fn saved() -> Cluster {
-    let cluster = Cluster::start("--nodes 2 --virtual-nodes 4 --max-value-bytes 2000");
+    let cluster = Cluster::start("--shards 2 --virtual-nodes 4 --max-value-bytes 2000");
     let value = Value::Json(format!("[\"{}\"]", "x".repeat(1_996)).into());
     let entries = [string(0, "plain", "v", None), Entry { value, ..string(0, "doc", "", None) }];
     client(&cluster).write(&entries.map(Write::Insert)).await.expect("written");
@@ -42,7 +42,7 @@ async fn a_document_returns_from_a_backup_and_from_an_export() {
 #[tokio::test]
 async fn a_cluster_of_version_0_4_refuses_documents_before_any_write() {
     let source = saved().await;
-    let old = Cluster::start("--nodes 1 --max-value-bytes 2000 --cluster-version 0.4");
+    let old = Cluster::start("--shards 1 --max-value-bytes 2000 --cluster-version 0.4");
     testkit::until("the version is reported", || old.run("status --json").contains("\"Pinned\""));
     let directory = source.dir.path().display().to_string();
     let restore = format!("restore {directory}/backups");

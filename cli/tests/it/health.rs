@@ -25,7 +25,7 @@ fn the_check_fails_without_a_cluster() {
 
 #[tokio::test]
 async fn an_unfinished_import_is_a_warning_everywhere() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     let port = cluster.local.http;
     assert_eq!(health(port, "--wait 60").0, Some(0));
     let source = "private.example:6379".to_owned();
@@ -50,7 +50,7 @@ async fn an_unfinished_import_is_a_warning_everywhere() {
 
 #[test]
 fn failed_logins_are_counted_and_logged_without_what_may_be_a_password() {
-    let cluster = Cluster::start("--nodes 1 --apart");
+    let cluster = Cluster::start("--shards 1 --apart");
     let logins = "AUTH hunter2 default\r\nHELLO 3 AUTH default hunter2\r\nQUIT\r\n";
     exchange(cluster.local.resp, logins).expect("replies");
     let request = "GET /status HTTP/1.0\r\nauthorization: Bearer hunter2\r\n\r\n";
@@ -65,7 +65,7 @@ fn failed_logins_are_counted_and_logged_without_what_may_be_a_password() {
 
 #[test]
 fn the_status_shows_hosts_and_the_length_of_large_collections() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     cluster.converged();
     let add = |n| format!("RPUSH queue {n:0100}\r\nZADD board {n} {n:0100}");
     cluster.send_commands(&(0..800).map(add).collect::<Vec<_>>().join("\r\n"));
@@ -79,7 +79,7 @@ fn the_status_shows_hosts_and_the_length_of_large_collections() {
 #[test]
 fn received_bytes_are_counted_while_a_handoff_runs() {
     // At this rate, the handoff takes longer than the test may.
-    let cluster = Cluster::start("--nodes 2 --max-bytes-per-second 2000 --max-value-bytes 1000");
+    let cluster = Cluster::start("--shards 2 --max-bytes-per-second 2000 --max-value-bytes 1000");
     cluster.converged();
     let set = |n| format!("SETRANGE key:{n} 999 x");
     cluster.send_commands(&(0..2_000).map(set).collect::<Vec<_>>().join("\r\n"));

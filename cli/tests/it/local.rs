@@ -134,7 +134,7 @@ fn other_users_cannot_enter_the_directories_of_a_cluster() {
 
 #[test]
 fn a_single_process_cluster_enforces_its_password_and_limits_and_scales() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     cluster.check_locked();
     assert_eq!(cluster.send_commands("SET a 1\r\nWAIT 1 0\r\nREADONLY"), "+OK\r\n:0\r\n+OK\r\n");
     assert!(cluster.send_commands("SETRANGE a 100 x").starts_with("-ERR string exceeds"));
@@ -152,7 +152,7 @@ fn a_single_process_cluster_enforces_its_password_and_limits_and_scales() {
 
 #[test]
 fn the_token_is_rotated_and_restored_while_the_cluster_runs() {
-    let cluster = Cluster::start("--nodes 1 --apart");
+    let cluster = Cluster::start("--shards 1 --apart");
     assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
     let path = cluster.dir.path().join("data/cluster.token");
     let old = cluster.read("data/cluster.token").trim().to_owned();
@@ -183,7 +183,7 @@ fn the_token_is_rotated_and_restored_while_the_cluster_runs() {
 
 #[test]
 fn replicas_start_with_the_password_after_the_program_was_replaced() {
-    let cluster = Cluster::start("--nodes 3 --apart --max-bytes-per-second 100000");
+    let cluster = Cluster::start("--shards 3 --apart --max-bytes-per-second 100000");
     cluster.check_locked();
     assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
     let [new, program] = ["new", "ringkv"].map(|name| cluster.dir.path().join(name));
@@ -191,7 +191,7 @@ fn replicas_start_with_the_password_after_the_program_was_replaced() {
     fs::rename(new, program).expect("replaced");
 
     // New replicas are started, and restart themselves once they have their snapshot.
-    cluster.run("copies 3 --no-wait");
+    cluster.run("replication-factor 3 --no-wait");
     for shard in cluster.converged() {
         let hosts = shard["copies"]["hosts"].as_object().map(serde_json::Map::len);
         assert_eq!(hosts, Some(3), "{shard}");
@@ -200,7 +200,7 @@ fn replicas_start_with_the_password_after_the_program_was_replaced() {
     until("the router reports the followers", || cluster.send_commands("WAIT 1 0") == ":1\r\n");
     assert_eq!(cluster.send_commands("INCR a\r\nWAIT 2 10"), ":2\r\n:1\r\n");
 
-    cluster.run("copies 1 --no-wait");
+    cluster.run("replication-factor 1 --no-wait");
     assert!(cluster.converged().iter().all(|shard| shard["copies"].is_null()));
     assert_eq!(cluster.send_commands("INCR a\r\nWAIT 1 10"), ":3\r\n:0\r\n");
     cluster.stop();

@@ -30,7 +30,7 @@ fn assert_warns(result: &Value, cause: &str) {
 #[test]
 fn a_lineage_survives_a_restart_and_a_flush_but_is_not_shared_with_a_copy() {
     let back_up = |cluster: &Cluster| run(cluster, "backup saved --keep-last 1");
-    let mut cluster = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    let mut cluster = Cluster::start("--shards 1 --max-value-bytes 1024");
     cluster.send_commands("MSET a 1 b 2 c 3");
     let first = back_up(&cluster);
     cluster.local.restart().unwrap();
@@ -63,7 +63,7 @@ fn a_lineage_survives_a_restart_and_a_flush_but_is_not_shared_with_a_copy() {
 
 #[test]
 fn a_restore_names_the_keys_of_any_type_that_it_leaves_different() {
-    let cluster = Cluster::start("--nodes 1 --max-value-bytes 1MiB");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 1MiB");
     // The name of a key, the command that creates it, and one that changes it.
     let many: String = (0..1_500).map(|n| format!(" {n}")).collect();
     let large = format!("RPUSH @{many}");
@@ -115,7 +115,7 @@ fn a_shard_is_restored_without_the_keys_of_the_others() {
 
 #[test]
 fn ttls_resume_from_the_time_of_the_backup_only_on_request() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     cluster.send_commands("SET a 1 PXAT 4102444800000");
     run(&cluster, "backup saved");
     for (option, is_postponed) in [("", false), (" --resume-ttls", true)] {
@@ -127,7 +127,7 @@ fn ttls_resume_from_the_time_of_the_backup_only_on_request() {
 
 #[test]
 fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     assert_eq!(run(&cluster, "restore saved --if-exists")["no_backup"], true);
     assert_fails(&cluster, "restore saved", "does not exist");
     cluster.send_commands("MSET a 1 b 2 c 3");
@@ -145,7 +145,7 @@ fn a_repeated_restore_goes_by_the_keys_and_not_by_its_marker() {
 
 #[test]
 fn databases_are_selected_and_renumbered_and_lost_colocation_is_reported() {
-    let cluster = Cluster::start("--nodes 1 --colocate-db 1 --max-value-bytes 1024");
+    let cluster = Cluster::start("--shards 1 --colocate-db 1 --max-value-bytes 1024");
     cluster.send_commands("SET a 1\r\nSELECT 1\r\nRPUSH queue job");
     run(&cluster, "backup saved");
     cluster.send_commands("FLUSHDB\r\nSELECT 1\r\nRENAME queue done");
@@ -169,7 +169,7 @@ fn databases_are_selected_and_renumbered_and_lost_colocation_is_reported() {
 
 #[tokio::test]
 async fn a_copy_of_a_half_imported_cluster_says_so() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     let marker = Marker {
         operation: Operation::Import,
         source: "dump.rdb".to_owned(),
@@ -187,7 +187,7 @@ async fn a_copy_of_a_half_imported_cluster_says_so() {
 
 #[tokio::test]
 async fn the_largest_field_can_be_loaded_with_the_largest_value() {
-    let cluster = Cluster::start("--nodes 1 --max-value-bytes 16777216");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 16777216");
     let largest = axum::body::Bytes::from(vec![7; 16 << 20]);
     let value = rdb::Value::Hash(vec![(largest.clone(), largest)]);
     let entry = rdb::Entry { value, ..string(0, "hash", "", None) };
@@ -257,7 +257,7 @@ async fn a_lost_region_is_restored_from_a_replica_and_archived_to_a_new_location
 
 #[tokio::test]
 async fn lost_colocation_is_refused_before_a_point_is_rebuilt() {
-    let cluster = Cluster::start("--nodes 1 --colocate-db 1 --max-value-bytes 1024");
+    let cluster = Cluster::start("--shards 1 --colocate-db 1 --max-value-bytes 1024");
     cluster.send_commands("SELECT 1\r\nRPUSH queue job");
     archive_one_point(&cluster).await;
     let strict = "restore saved --at latest --require-colocation --scratch-dir scratch";
@@ -269,7 +269,7 @@ async fn lost_colocation_is_refused_before_a_point_is_rebuilt() {
 
 #[tokio::test]
 async fn a_new_lineage_records_until_when_its_data_was_archived() {
-    let cluster = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 1024");
     cluster.send_commands("SET a 1");
     let point_ms = archive_one_point(&cluster).await;
     // Without a readable record, the next backup starts a lineage.
@@ -288,7 +288,7 @@ async fn a_new_lineage_records_until_when_its_data_was_archived() {
 
 #[tokio::test]
 async fn restoring_a_shard_bridges_the_loss_of_the_lineage_only_in_the_same_cluster() {
-    let cluster = Cluster::start("--nodes 2 --max-value-bytes 1024");
+    let cluster = Cluster::start("--shards 2 --max-value-bytes 1024");
     cluster.converged();
     cluster.send_commands("MSET a 1 b 2 c 3");
     let good = run(&cluster, "backup saved");
@@ -304,7 +304,7 @@ async fn restoring_a_shard_bridges_the_loss_of_the_lineage_only_in_the_same_clus
     let repaired = run(&cluster, "backup saved");
     assert_eq!(run(&cluster, "restore saved --only a")["id"], repaired["id"]);
 
-    let other = Cluster::start("--nodes 1 --max-value-bytes 1024");
+    let other = Cluster::start("--shards 1 --max-value-bytes 1024");
     fs::rename(cluster.dir.path().join("saved"), other.dir.path().join("saved")).unwrap();
     cluster.stop();
     run(&other, &format!("restore saved {selection}"));
@@ -316,7 +316,7 @@ async fn restoring_a_shard_bridges_the_loss_of_the_lineage_only_in_the_same_clus
 
 #[test]
 fn an_archive_without_a_point_is_not_taken_for_an_empty_location() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     let archive = format!("saved/{}/log/{}", "c".repeat(32), "1".repeat(16));
     fs::create_dir_all(cluster.dir.path().join(archive).join("segments")).unwrap();
     for command in ["restore saved --if-exists", "restore saved --if-exists --at latest"] {

@@ -1,4 +1,4 @@
-//! Every public name of an earlier release still exists.
+//! Every public name of the latest release still exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -94,8 +94,6 @@ fn paths(components: &Components, component: &str, method: &str) -> BTreeSet<Str
 
 /// The subcommands, arguments, flags and visible aliases in the help text of a command.
 fn arguments(help: &str, command: &str) -> BTreeSet<String> {
-    // The section of a subcommand is headed by its standard name.
-    let command = if command == "ringkv copies" { "ringkv replication-factor" } else { command };
     let section = help.split("\n## ").find_map(|text| text.strip_prefix(&format!("`{command}`")));
     let section = section.unwrap_or_default().split("\nExamples:").next().unwrap_or_default();
     let lines = section.lines().filter_map(|line| line.strip_prefix("  "));

@@ -15,7 +15,7 @@ const KEYS: u64 = 4_200;
 
 /// Starts a cluster that is empty, and has a backup with a single chunk.
 async fn start(n_keys: u64) -> Cluster {
-    let cluster = Cluster::start("--nodes 1 --max-value-bytes 1MiB");
+    let cluster = Cluster::start("--shards 1 --max-value-bytes 1MiB");
     load_library(&cluster, 1);
     let writes = (0..n_keys).map(|n| Write::Insert(string(0, &format!("k{n}"), "v", None)));
     client(&cluster).write(&writes.collect::<Vec<_>>()).await.expect("written");
@@ -88,7 +88,7 @@ async fn a_restore_that_a_client_has_disturbed_keeps_its_write_and_allows_backup
 
 #[tokio::test]
 async fn an_interrupted_restore_blocks_backups_until_all_keys_are_restored() {
-    let cluster = Cluster::start("--nodes 1");
+    let cluster = Cluster::start("--shards 1");
     cluster.send_commands("MSET k1 v k2 v");
     let created: Value = serde_json::from_str(&cluster.run("backup backups --json")).unwrap();
     cluster.send_commands("FLUSHALL");
@@ -149,7 +149,7 @@ async fn last_backup(cluster: &Cluster) -> Value {
 
 #[tokio::test]
 async fn the_last_backup_is_remembered_without_counting_as_data() {
-    let mut cluster = Cluster::start("--nodes 1");
+    let mut cluster = Cluster::start("--shards 1");
     cluster.converged();
     assert_eq!(cluster.send_commands("SET a 1"), "+OK\r\n");
     let created: Value = serde_json::from_str(&cluster.run("backup backups --json")).expect("JSON");

@@ -24,13 +24,13 @@ fn check_fails(arguments: &str, code: i32, expected: &[&str]) {
 
 #[test]
 fn a_simulated_ring_is_printed_as_a_table_or_json() {
-    let table = stdout_of("ring --nodes 3 --keys 1000");
+    let table = stdout_of("ring --shards 3 --keys 1000");
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], "shard  ring share  keys");
     assert!(lines[1].starts_with("kv-0") && lines[3].starts_with("kv-2"), "{table}");
     assert!(lines[5].starts_with("max/mean"), "{table}");
 
-    let json = stdout_of("ring --nodes 5 --keys 10000 --placement classic --json");
+    let json = stdout_of("ring --shards 5 --keys 10000 --placement classic --json");
     let value: Value = serde_json::from_str(&json).expect("JSON");
     let shards = value["servers"].as_array().expect("a list");
     assert_eq!((shards.len(), &shards[4]["name"]), (5, &"kv-4".into()));
@@ -45,8 +45,8 @@ fn usage_errors_exit_with_64() {
     for arguments in [
         "",
         "frobnicate",
-        "ring --nodes 0",
-        "ring --nodes 5 --virtual-nodes 0",
+        "ring --shards 0",
+        "ring --shards 5 --virtual-nodes 0",
         "ring --keys 5",
         "scale",
         "scale none",
@@ -54,7 +54,7 @@ fn usage_errors_exit_with_64() {
         "local --resp-port 70000",
         "plan 5 --shards 5 --url localhost:PORT",
         "local --max-value-bytes 256MiB",
-        "local --nodes 0",
+        "local --shards 0",
         "local --max-bytes-per-second 1023",
         "local --max-value-bytes 267386881",
         "local --max-clients 0",
@@ -99,8 +99,7 @@ fn help_succeeds_and_has_examples() {
 #[test]
 fn an_unreachable_cluster_exits_with_69_and_explains_how_to_start_one() {
     let port = free_port();
-    for command in ["status", "ring", "scale 5", "scale --shards 5", "plan 5", "plan --replicas 5"]
-    {
+    for command in ["status", "ring", "scale 5", "scale --shards 5", "plan 5", "plan --shards 5"] {
         let arguments = format!("{command} --url http://127.0.0.1:{port}");
         check_fails(&arguments, 69, &["no cluster at", "refused", "ringkv local", "--url"]);
     }

@@ -33,11 +33,8 @@ pub(super) fn routes() -> Routes {
         .route(Method::POST, "/accept-lost-replicas", Role::Admin, forward)
         .route(Method::POST, "/accept-data-loss", Role::Admin, forward)
         .route(Method::POST, "/hash-tags", Role::Admin, forward)
-        // Aliases from earlier releases.
         .route(Method::POST, "/add-server", Role::Admin, forward)
         .route(Method::POST, "/remove-server", Role::Admin, forward)
-        .route(Method::POST, "/copies", Role::Admin, forward)
-        .route(Method::POST, "/accept-lost-copies", Role::Admin, forward)
         .limit_bodies(MAX_BODY_BYTES)
 }
 

@@ -10,10 +10,8 @@ use super::ObservedState;
 /// The fields that the body of an admin request may contain.
 #[derive(Debug, Default, Deserialize)]
 struct AdminRequest {
-    #[serde(alias = "servers")]
     shards: Option<i64>,
     count: Option<i64>,
-    #[serde(alias = "copies")]
     replication_factor: Option<i64>,
     name: Option<String>,
     incarnation: Option<String>,
@@ -57,11 +55,11 @@ pub(crate) fn advice(
             accept_loss_command(cluster, shard, &incarnation)
         }
         // The annotation's value identifies the quorum loss, and only the operator computes it.
-        "/accept-lost-replicas" | "/accept-lost-copies" => format!(
+        "/accept-lost-replicas" => format!(
             "run the `kubectl annotate` command in the Available condition, shown by \
              kubectl describe kvcluster/{name} -n {namespace}"
         ),
-        "/replication-factor" | "/copies" => {
+        "/replication-factor" => {
             let factor = request.replication_factor.filter(|factor| matches!(factor, 1 | 3));
             patch("copies", &factor.map_or("<1 or 3>".to_owned(), |factor| factor.to_string()))
         }
@@ -167,16 +165,10 @@ mod tests {
         let object = DynamicObject::new("demo", &crd::api::api_resource());
         let object = Some(Arc::new(object.data(json!({ "spec": { "replicas": 3 } }))));
         let observed = ObservedState { object, ..ObservedState::default() };
-        for (path, alias) in [
-            ("/add-shard", "/add-server"),
-            ("/remove-shard", "/remove-server"),
-            ("/replication-factor", "/copies"),
-            ("/accept-lost-replicas", "/accept-lost-copies"),
-            ("/scale", "/scale"),
-        ] {
+        for (path, alias) in [("/add-shard", "/add-server"), ("/remove-shard", "/remove-server")] {
             assert_eq!(
-                advice(&cluster, &observed, path, br#"{"shards":5,"replication_factor":3}"#),
-                advice(&cluster, &observed, alias, br#"{"servers":5,"copies":3}"#)
+                advice(&cluster, &observed, path, b""),
+                advice(&cluster, &observed, alias, b"")
             );
         }
     }

@@ -183,11 +183,11 @@ fn status_comes_from_the_shards_and_changes_require_kubectl() {
 fn a_plan_counts_or_samples_the_moves_and_names_the_command() {
     let kubernetes = Kubernetes::start(21);
     let world = &kubernetes.world;
-    assert_eq!(world.get("/plan?replicas=1").status, 503);
+    assert_eq!(world.get("/plan?shards=1").status, 503);
     kubernetes.publish_cluster();
     let leaver = kubernetes.status_in(ClusterState::Converged, "").shards.remove(1);
     for (query, is_sampled) in [("", false), ("&estimate=true", true)] {
-        let plan = world.get(&format!("/plan?replicas=1{query}")).json();
+        let plan = world.get(&format!("/plan?shards=1{query}")).json();
         let plan: Preview = serde_json::from_value(plan).expect("a preview");
         assert_eq!((plan.from, plan.to, plan.keys), (2, 1, leaver.keys));
         assert_eq!((plan.leaving, plan.refused), (vec![leaver.name.clone()], vec![]));
@@ -198,13 +198,13 @@ fn a_plan_counts_or_samples_the_moves_and_names_the_command() {
         let limit = kubernetes.admins[1].script().counts.pop().flatten();
         assert_eq!(limit == Some(SAMPLED_RECORDS), is_sampled);
     }
-    assert_eq!(world.get("/plan?replicas=4").json()["joining"], json!(["kv-2", "kv-3"]));
+    assert_eq!(world.get("/plan?shards=4").json()["joining"], json!(["kv-2", "kv-3"]));
     for (path, expected) in [
         ("/plan", "/plan?shards=5"),
-        ("/plan?replicas=-1", "/plan?shards=5"),
-        ("/plan?replicas=3&estimate=maybe", "estimate=true"),
-        ("/plan?replicas=0", "1 to 256 shards, not 0"),
-        ("/plan?replicas=257", "1 to 256 shards, not 257"),
+        ("/plan?shards=-1", "/plan?shards=5"),
+        ("/plan?shards=3&estimate=maybe", "estimate=true"),
+        ("/plan?shards=0", "1 to 256 shards, not 0"),
+        ("/plan?shards=257", "1 to 256 shards, not 257"),
         ("/status?count=7", "count=false"),
     ] {
         let response = world.get(path);

@@ -64,7 +64,7 @@ pub(crate) enum Comparison {
     /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
     /// without a proxy; a full run takes about 45 minutes
     Path(path::EndToEndBenchmark),
-    /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
+    /// Replication: ringkv with three replicas, unreplicated ringkv, a three-member etcd, and Redis
     /// with two replicas per master; takes about three minutes
     Copies(replication::ReplicationBenchmark),
     /// Transactions across shards, job queues and the strict order in the production profile, and
@@ -149,7 +149,8 @@ impl Setup<'_> {
         durability: Durability,
         copies: u32,
     ) -> anyhow::Result<LocalCluster> {
-        let flags = format!("--apart --durability {} --copies {copies}", durability.name());
+        let flags =
+            format!("--apart --durability {} --replication-factor {copies}", durability.name());
         LocalCluster::start(self.program, self.directory, name, shards, &flags)
     }
 }

@@ -70,7 +70,7 @@ impl LocalCluster {
         shards: usize,
         extra_flags: &str,
     ) -> anyhow::Result<Self> {
-        let options = format!("--nodes {shards} {extra_flags}");
+        let options = format!("--shards {shards} {extra_flags}");
         let command = bound_to_parent(program);
         let process = testkit::LocalCluster::start_with(command, &parent.join(name), &options)?;
         Ok(Self::new(program, process, None))

@@ -120,10 +120,4 @@ mod tests {
         assert!(!parse("path --no-install").options.install);
         assert!(parse("path --install").options.install);
     }
-
-    #[test]
-    fn cell_is_an_alias_of_workload() {
-        let parsed = |flag| format!("{:?}", parse(&format!("path {flag} set,50,16,256")));
-        assert_eq!(parsed("--cell"), parsed("--workload"));
-    }
 }

@@ -157,7 +157,7 @@ async fn start(cluster: &mut LocalCluster, release: Release) -> anyhow::Result<(
 
 async fn scale(cluster: &mut LocalCluster, shards: u16) -> anyhow::Result<()> {
     cluster.options.shards = shards;
-    cluster.change("/scale", json!({ "servers": shards })).await.map(drop)
+    cluster.change("/scale", json!({ "shards": shards })).await.map(drop)
 }
 
 /// Overwrites the keys of one hash tag until a compaction has replaced a table.

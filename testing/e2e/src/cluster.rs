@@ -149,7 +149,7 @@ impl LocalCluster {
             // Earlier releases ignore the variables, but would reject the options.
             .env("RINGKV_ROUTER_THREADS", self.options.router_threads.to_string())
             .env("RINGKV_THREAD_USE", self.options.thread_use)
-            .args(["local", "--nodes", &self.options.shards.to_string(), "--data"])
+            .args(["local", "--shards", &self.options.shards.to_string(), "--data"])
             .arg(&self.data)
             .args(["--resp-port", &port(&self.resp), "--http-port", &port(&self.http)])
             .args(["--coordinator-port", &port(&self.coordinator)])

@@ -33,7 +33,6 @@ pub enum RequestFault {
     /// The request is applied, and the operator is killed before it gets the response.
     CrashAfter,
     /// The request is applied, and the connection breaks before the response.
-    #[value(alias = "answer-lost")]
     ResponseLost,
     /// The request is rejected with 409.
     Conflict,

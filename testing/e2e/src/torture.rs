@@ -135,7 +135,7 @@ impl Campaign {
                 cluster::Options { durability: plan.durability, ..options.in_profile(profile) };
         } else {
             options.extra_args.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
-            options.extra_args.push(format!("--copies={}", self.options.copies));
+            options.extra_args.push(format!("--replication-factor={}", self.options.copies));
         }
         options.extra_args.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
         options.thread_use = "cycle";

@@ -85,7 +85,7 @@ impl Profile {
 
     /// The options that `ringkv local --separate-processes` needs on a [`Testbed`].
     pub fn options(&self) -> [String; 2] {
-        [format!("--copies={}", self.replicas), format!("--reached-at={REACHED_AT}")]
+        [format!("--replication-factor={}", self.replicas), format!("--reached-at={REACHED_AT}")]
     }
 }
 

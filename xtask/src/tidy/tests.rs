@@ -154,7 +154,7 @@ fn only_test_builds_may_enable_planted_bugs() {
 fn documents() {
     expect("README.md", "run `cargo xtask test`\n", None);
     expect("README.md", "run `cargo xtask nothing`\n", Some("no task"));
-    expect("README.md", "```\ncargo run --release -- local --nodes 5\n```\n", None);
+    expect("README.md", "```\ncargo run --release -- local --shards 5\n```\n", None);
     expect("README.md", "$ ringkv --version\n", None);
     expect("README.md", "$ ringkv nothing\n", Some("no command `nothing`"));
 }

@@ -56,11 +56,8 @@ pub(super) fn routes(api: Api, token: Option<Token>) -> Router {
         .route("/accept-data-loss", post(accept_data_loss))
         .route("/accept-lost-replicas", post(accept_lost_replicas))
         .route("/hash-tags", post(add_hash_tags))
-        // Aliases from earlier releases.
         .route("/add-server", post(add_shard))
         .route("/remove-server", post(remove_shard))
-        .route("/copies", post(set_replication_factor))
-        .route("/accept-lost-copies", post(accept_lost_replicas))
         .fallback(async || {
             ApiError::new(
                 404,

@@ -164,18 +164,18 @@ mod tests {
     #[test]
     fn a_restart_keeps_the_saved_settings() {
         let stored =
-            check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
+            check("--shards 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
         assert!(stored.no_leases);
         let again = check("", Some(stored.clone()));
         assert_eq!(again, Settings { cluster: stored.clone(), is_new: false, notes: vec![] });
-        let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(stored));
+        let same = check("--shards 5 --placement balanced --virtual-nodes 100", Some(stored));
         assert_eq!(same.notes, [""; 0]);
     }
 
     #[test]
     fn a_restart_applies_ports_and_durability_but_ignores_ring_options() {
         let stored = check("--shards 5", None).cluster;
-        let other = "--nodes 2 --http-port 5001 --durability everysec --placement classic";
+        let other = "--shards 2 --http-port 5001 --durability everysec --placement classic";
         let settings = check(other, Some(stored));
         assert_eq!(settings.cluster.desired.len(), 5);
         assert_eq!(settings.cluster.http_port, 5001);

@@ -189,7 +189,7 @@ fn the_history_of_a_key_survives_a_rescale_and_its_command_restores_the_key() ->
         archiver.next_point(&cluster).await?;
         set_all(&cluster, 0, "old").await?;
         archiver.next_point(&cluster).await?;
-        cluster.change("/scale", json!({ "servers": 3 })).await?;
+        cluster.change("/scale", json!({ "shards": 3 })).await?;
         cluster.wait_settled(3).await?;
         archiver.next_point(&cluster).await?;
         let delete = format!("DEL {}", KEYS.join(" "));

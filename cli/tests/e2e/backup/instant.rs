@@ -49,7 +49,8 @@ struct Progress {
 fn load_test_every_backup_is_one_instant() -> anyhow::Result<()> {
     e2e::load_test(async {
         let wanted = std::env::var(BACKUPS_VARIABLE).map_or(Ok(MIN_BACKUPS), |n| n.parse())?;
-        let options = Options { extra_args: vec!["--copies=3".into()], ..Options::shards(3) };
+        let options =
+            Options { extra_args: vec!["--replication-factor=3".into()], ..Options::shards(3) };
         let options = options.longest_lease().bytes_per_second(TRANSFER_BYTES_PER_SECOND);
         let (cluster, progress) = (LocalCluster::start(options).await?, Progress::default());
         let counters = progress.acknowledged.iter().enumerate();
@@ -92,7 +93,7 @@ async fn inject_faults(cluster: &LocalCluster, progress: &Progress) -> anyhow::R
     let mut random = Random::new(1);
     loop {
         for shards in [4, 3] {
-            cluster.change("/scale", json!({ "servers": shards })).await?;
+            cluster.change("/scale", json!({ "shards": shards })).await?;
             kill_a_leader(cluster, shards, &mut random).await?;
             let backups = progress.backups.get();
             // A backup starts over only a few times, so each one faces at most one kill.

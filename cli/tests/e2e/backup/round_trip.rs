@@ -39,7 +39,8 @@ fn a_backup_is_restored_into_another_size_and_replication_factor() -> anyhow::Re
         .await?;
         drop(source);
 
-        let replicated = Options { extra_args: vec!["--copies=3".into()], ..Options::shards(3) };
+        let replicated =
+            Options { extra_args: vec!["--replication-factor=3".into()], ..Options::shards(3) };
         let target = LocalCluster::start(replicated.longest_lease()).await?;
         let restored = restore(&target, location.path()).json().await?;
         ensure!(restored["id"] == saved["id"] && restored["already_finished"] == false);

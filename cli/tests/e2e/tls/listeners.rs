@@ -33,7 +33,8 @@ fn every_listener_refuses_all_but_the_clusters_own_certificate() -> Result<()> {
         // The supervisor and the router's HTTP port, and each shard's RESP, HTTP and handoff ports.
         check_listeners(cluster, &cases, 2 + 3 * 3).await?;
 
-        let copies = Ringkv::new(["copies", "3", "--url", &url("https", &cluster.http)]);
+        let copies =
+            Ringkv::new(["replication-factor", "3", "--url", &url("https", &cluster.http)]);
         let output = copies.arg("--ca-file").arg(secured.file("ca.crt")).output().await?;
         ensure!(output.status.success(), "{output:?}");
         cluster.wait_settled(3).await?;

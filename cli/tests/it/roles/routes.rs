@@ -28,8 +28,6 @@ const ROUTES: [(&str, Role, u16); 32] = [
     ("POST /add-server", Admin, 400),
     ("POST /remove-server", Admin, 400),
     ("POST /scale", Admin, 400),
-    ("POST /copies", Admin, 400),
-    ("POST /accept-lost-copies", Admin, 400),
     ("POST /accept-data-loss", Admin, 400),
     ("POST /balance", Admin, 202),
     ("POST /cancel-balance", Admin, 202),

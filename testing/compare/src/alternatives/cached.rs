@@ -81,7 +81,7 @@ impl CachedBenchmark {
 /// Starts one shard of ringkv.
 pub(super) fn start_shard(setup: &Setup<'_>, cache_mib: u32) -> anyhow::Result<LocalCluster> {
     let flags = format!("--durability everysec --cache-bytes {}", u64::from(cache_mib) << 20);
-    println!("ringkv local --nodes 1 {flags}");
+    println!("ringkv local --shards 1 {flags}");
     LocalCluster::start(setup.program, setup.directory, "ringkv", 1, &flags)
 }
 

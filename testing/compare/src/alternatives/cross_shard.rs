@@ -238,7 +238,7 @@ impl CrossShardBenchmark {
 }
 
 fn start(setup: &Setup<'_>, name: &str) -> anyhow::Result<LocalCluster> {
-    let flags = "--apart --durability always --copies 3";
+    let flags = "--apart --durability always --replication-factor 3";
     LocalCluster::start(setup.program, setup.directory, name, 3, flags)
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct MeasureOptions {
     /// release script), bucket (a token bucket script), multi (a transaction of SET and GET, which
     /// nutcracker does not support), safe-set (a SET acknowledged by a second replica), mget (of
     /// ten keys) and mset (of ten values of one byte). May be repeated.
-    #[arg(long = "workload", alias = "cell", value_name = "WORKLOAD")]
+    #[arg(long = "workload", value_name = "WORKLOAD")]
     workloads: Vec<Workload>,
 }
 

@@ -167,7 +167,7 @@ async fn inject_faults(cluster: &LocalCluster) -> anyhow::Result<()> {
     for fault in 0..N_FAULTS {
         let n_shards = if fault < N_FAULTS / 2 { 3 } else { 4 };
         if fault == N_FAULTS / 2 {
-            cluster.change("/scale", json!({ "servers": n_shards })).await?;
+            cluster.change("/scale", json!({ "shards": n_shards })).await?;
         }
         let status = cluster.wait_settled(n_shards).await?;
         let index = fault / 2 % n_shards;

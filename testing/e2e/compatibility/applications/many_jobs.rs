@@ -34,7 +34,7 @@ fn run(target: Target, jobs: u64) -> anyhow::Result<()> {
     let Some(directory) = directory_or_skip(NODE) else { return Ok(()) };
     let jobs = env::var("RINGKV_JOBS").map_or(Ok(jobs), |jobs| jobs.parse())?;
     let mut options = durable(target);
-    options.extra_args.push("--copies=3".to_owned());
+    options.extra_args.push("--replication-factor=3".to_owned());
     scenario(async {
         let mut cluster = LocalCluster::start(options).await?;
         let mut load = Command::new(directory.join("node/bin/node"))

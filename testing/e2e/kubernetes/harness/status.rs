@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Checks that `/plan` previews scaling to this many shards.
     pub(crate) fn require_plan(&self, from: usize, to: usize) -> anyhow::Result<()> {
-        let path = format!("/plan?replicas={to}&estimate=true");
+        let path = format!("/plan?shards={to}&estimate=true");
         let plan = self.wait_response(&path, "a router previews a change", |plan| {
             plan["refused"].as_array().is_some_and(Vec::is_empty) && plan["keys"].as_u64() > Some(0)
         })?;

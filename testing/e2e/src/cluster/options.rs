@@ -48,7 +48,7 @@ impl Options {
     /// Like [`Self::shards`], with three replicas of each.
     #[must_use]
     pub fn replicated(shards: u16) -> Self {
-        Self { extra_args: vec!["--copies=3".to_owned()], ..Self::shards(shards) }
+        Self { extra_args: vec!["--replication-factor=3".to_owned()], ..Self::shards(shards) }
     }
 
     /// Runs the router and each shard in a separate process.
@@ -61,7 +61,7 @@ impl Options {
     /// [`Profile::is_available`].
     #[must_use]
     pub fn in_profile(mut self, profile: Profile) -> Self {
-        self.extra_args.retain(|argument| !argument.starts_with("--copies="));
+        self.extra_args.retain(|argument| !argument.starts_with("--replication-factor="));
         self.extra_args.extend(profile.options());
         let router_threads = profile.router_threads;
         Self { profile: Some(profile), router_threads, durability: "always", ..self.apart() }

@@ -54,7 +54,7 @@ impl Pods {
         let host_mib = if is_replicated { REPLICATED_HOST_MIB } else { SHARD_MIB };
         let mut options = cluster::Options::shards(n_hosts).apart();
         options.durability = "always";
-        options.extra_args.extend(is_replicated.then(|| "--copies=3".to_owned()));
+        options.extra_args.extend(is_replicated.then(|| "--replication-factor=3".to_owned()));
         let supervisor = Cgroup::create("supervisor", host_mib * u64::from(n_hosts))?;
         let mut cluster = LocalCluster::prepare(options)?;
         cluster.launch_with(supervisor.command(&binary()?))?;

@@ -53,7 +53,7 @@ pub(super) async fn run(percent: u64, options: Options) -> anyhow::Result<()> {
     let mut cgroups = BTreeMap::new();
     let mut cluster = LocalCluster::prepare(cluster::Options {
         durability: "always",
-        extra_args: vec!["--copies=3".to_owned()],
+        extra_args: vec!["--replication-factor=3".to_owned()],
         ..cluster::Options::shards(3)
     })?;
     let mut command = Command::new(binary()?);

@@ -36,7 +36,7 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
     /// The number of the first cluster. Use it to reproduce a failure.
-    #[arg(long, alias = "first-life", default_value_t = 0)]
+    #[arg(long, default_value_t = 0)]
     pub(super) first_cluster: u32,
     /// The kinds of faults to inject.
     #[arg(long, value_delimiter = ',', default_value = "kill,pause,partition,slow,half-open")]
@@ -45,7 +45,7 @@ pub(super) struct Options {
     #[arg(long)]
     pub(super) no_scale: bool,
     /// Inject faults in every round. By default, one round in ten has none.
-    #[arg(long, alias = "no-calm")]
+    #[arg(long)]
     always_inject: bool,
     /// Instead of randomly timed faults, inject this many per round that replication must mask, one
     /// at a time and during rebalances. Measures how long keys are unavailable.

@@ -222,7 +222,7 @@ fn request_change(ctx: &RoundContext<'_>, change: Change, accepted: &Rc<Cell<u64
     let (address, timeline) = (ctx.cluster.http.clone(), ctx.timeline.clone());
     let names = desired_shards(&ctx.cluster.data);
     let (path, body) = match change {
-        Change::To(shards) => ("/scale", json!({ "servers": shards })),
+        Change::To(shards) => ("/scale", json!({ "shards": shards })),
         Change::Add => ("/add-server", json!({})),
         Change::Remove(number) => {
             let name = names.get(number as usize % names.len().max(1));
@@ -276,7 +276,7 @@ async fn wait_settled(
     let cluster = &*ctx.cluster;
     let mut names = desired_shards(&cluster.data);
     if !options.no_scale {
-        let body = json!({ "servers": round.shards_at_end });
+        let body = json!({ "shards": round.shards_at_end });
         let change = wait::until("the last change is accepted", ACCEPT_TIMEOUT, || {
             cluster.change("/scale", body.clone())
         });

@@ -103,12 +103,12 @@ fn rejected_requests_explain_why_and_change_nothing() {
         ("POST", "/add-shard", r#"{"count": 5000}"#, 400, "at most 64"),
         ("POST", "/scale", r#"{"shards": 65}"#, 400, "at most 64"),
         ("GET", "/plan?shards=65", "", 400, "at most 64"),
-        ("GET", "/plan?replicas=65", "", 400, "at most 64"),
+        ("GET", "/plan?replicas=3", "", 400, "/plan?shards=5"),
         ("POST", "/scale", "{}", 400, "shards"),
         ("POST", "/scale", r#"{"shards": 0}"#, 400, "1 to"),
-        ("GET", "/plan?replicas=many", "", 400, "replicas"),
-        ("GET", "/plan?replicas=3&estimate=1", "", 400, "estimate=true"),
-        ("GET", "/plan?replicas=0", "", 400, "1 to"),
+        ("GET", "/plan?shards=many", "", 400, "shards"),
+        ("GET", "/plan?shards=3&estimate=1", "", 400, "estimate=true"),
+        ("GET", "/plan?shards=0", "", 400, "1 to"),
         ("POST", "/accept-data-loss", "{}", 400, "incarnation"),
         ("POST", "/hosts", r#"{"kv-0": "nowhere"}"#, 400, "address"),
         ("POST", "/replica-ports", r#"{"host": "kv-7", "shard": "kv-0"}"#, 409, "no such host"),
@@ -155,14 +155,12 @@ fn replication_needs_three_shards() {
 }
 
 #[test]
-fn the_routes_and_fields_of_earlier_releases_still_work() {
+fn a_shard_may_be_called_a_server_only_in_the_routes_that_add_and_remove_one() {
     let desired = check(&[
         ("POST", "/add-server", "", 202, r#""joining":["kv-2"]"#),
-        ("POST", "/scale", r#"{"servers": 4}"#, 202, r#""joining":["kv-3"]"#),
-        ("POST", "/scale", r#"{"servers": 4, "shards": 5}"#, 400, "duplicate field"),
+        ("POST", "/add-server", "", 202, r#""joining":["kv-3"]"#),
         ("POST", "/remove-server", "", 202, r#""leaving":["kv-3"]"#),
-        ("POST", "/copies", r#"{"copies": 3}"#, 202, "{}"),
-        ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no surviving"),
+        ("POST", "/scale", r#"{"servers": 4}"#, 400, "`shards`"),
     ]);
     assert_eq!(desired, ["kv-0", "kv-1", "kv-2"]);
 }

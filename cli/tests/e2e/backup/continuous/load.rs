@@ -151,7 +151,7 @@ async fn take(
             wait::until("the cache is flushed", SETTLE_TIMEOUT, flush).await
         }
         Scale(wanted) => {
-            cluster.change("/scale", json!({ "servers": wanted })).await?;
+            cluster.change("/scale", json!({ "shards": wanted })).await?;
             cluster.wait_settled(wanted).await.map(drop)
         }
         Balance => {
@@ -166,7 +166,7 @@ async fn take(
             run(cluster, CROWDED_DATABASE, &[("FLUSHDB", "OK")]).await
         }
         Replicas(factor) => {
-            cluster.change("/copies", json!({ "copies": factor })).await?;
+            cluster.change("/replication-factor", json!({ "replication_factor": factor })).await?;
             cluster.wait_settled(n_shards).await.map(drop)
         }
         KillLeader => kill_a_leader(cluster, n_shards, random).await,

@@ -16,7 +16,6 @@ pub struct PreviewRequest {
 
 #[derive(Deserialize)]
 struct PreviewQuery {
-    #[serde(alias = "replicas")]
     shards: Option<usize>,
     #[serde(default)]
     balance: bool,

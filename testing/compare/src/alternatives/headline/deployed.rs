@@ -39,7 +39,7 @@ impl Deployment {
     pub(super) fn start(setup: &Setup<'_>, threads: u16, has_tls: bool) -> anyhow::Result<Self> {
         let certificates = setup.directory.join("certificates");
         let mut flags = format!(
-            "--shards {SHARDS} --copies {REPLICAS} --apart --durability always \
+            "--shards {SHARDS} --replication-factor {REPLICAS} --apart --durability always \
              --disk-reserve-bytes 1MiB"
         );
         if has_tls {

@@ -101,7 +101,7 @@ fn footprint(setup: &Setup<'_>, kind: Kind) -> anyhow::Result<[String; 7]> {
 fn traffic(program: &Path, parent: &Path, kinds: &[Kind]) -> anyhow::Result<Vec<f64>> {
     let directory = tempfile::tempdir_in(parent)?;
     let profile = Profile::PRODUCTION.stretched(0);
-    let cluster = LocalCluster::start_in(&profile, program, directory.path(), "--nodes 3")?;
+    let cluster = LocalCluster::start_in(&profile, program, directory.path(), "--shards 3")?;
     let measure = |kind: &Kind| {
         send(cluster.port, 0..N_REPLICATED_ITEMS, None, |number| kind.load(number))?;
         cluster.wait_until_in_sync()?;

@@ -135,7 +135,7 @@ impl Failovers {
             if is_settled && !options.no_scale {
                 let shards = if status.shards.len() > 3 { 3 } else { 4 + self.random.below(2) };
                 // The request is rejected while a shard of the same name is being deleted.
-                let response = ctx.cluster.change("/scale", json!({ "servers": shards })).await;
+                let response = ctx.cluster.change("/scale", json!({ "shards": shards })).await;
                 ctx.summary.changes += u64::from(response.is_ok());
             }
             self.hit(ctx, fault, &victims).await?;
