@@ -223,21 +223,12 @@ pub(crate) fn key(uri: &Uri) -> Result<Vec<u8>, HttpError> {
         .ok_or_else(|| bad_request("% in a key must be followed by two hexadecimal digits"))
 }
 
-pub(super) fn percent_decode(mut text: &[u8]) -> Option<Vec<u8>> {
-    let mut decoded = Vec::with_capacity(text.len());
-    while let Some((first, rest)) = text.split_first() {
-        text = rest;
-        if *first != b'%' {
-            decoded.push(*first);
-            continue;
-        }
-        let (digits, rest) = text.split_at_checked(2)?;
-        let digit = |digit: u8| char::from(digit).to_digit(16);
-        let [high, low] = digits else { return None };
-        decoded.push(u8::try_from(digit(*high)? * 16 + digit(*low)?).ok()?);
-        text = rest;
-    }
-    Some(decoded)
+/// Returns `None` for a stray `%`, which the library would leave in the key.
+pub(super) fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
+    let has_digits =
+        |rest: &[u8]| rest.iter().take(2).filter(|it| it.is_ascii_hexdigit()).count() == 2;
+    let is_valid = text.split(|byte| *byte == b'%').skip(1).all(has_digits);
+    is_valid.then(|| percent_encoding::percent_decode(text).collect())
 }
 
 pub(crate) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, HttpError> {

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde_json::{Value as Json, json};
 
 /// The longest name or pattern in a request. Percent-encoded, it must fit into a URL of 64 KiB.
@@ -35,15 +36,9 @@ pub(super) fn truncate(bytes: &[u8], max_bytes: usize) -> &[u8] {
 }
 
 fn percent_encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._~:".contains(byte) {
-            text.push(char::from(*byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    text
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
+    percent_encoding::percent_encode(bytes, ESCAPED).to_string()
 }
 
 #[cfg(test)]
