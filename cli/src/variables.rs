@@ -204,8 +204,7 @@ fn has_variable(command: &Command, option: &Arg) -> bool {
         // The only flag with a variable.
         "local" | "node" | "router" if long == "no-password" => true,
         "local" => option.get_action().takes_values() && !option.is_hide_set(),
-        "router" if matches!(long, "announce" | "discovery" | "sentinel-names") => true,
-        "router" if matches!(long, "threads" | "thread-use") => true,
+        "router" if matches!(long, "announce" | "discovery" | "sentinel-names" | "threads") => true,
         name @ ("node" | "router") if is_server_variable(name, option) => true,
         "node" | "router" | "operator" => {
             matches!(long, "log-format" | "password-file" | "token-file")

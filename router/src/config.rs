@@ -67,7 +67,8 @@ pub enum PipelineOrder {
 }
 
 /// How many of its threads a router uses for its RESP clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum ThreadUse {
     /// As many as the load needs, because fewer threads send larger batches.
     #[default]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use net::{Scope, Tls};
-use router::{Access, Config, Source, ThreadUse};
+use router::{Access, Config, Source};
 use shard_api::UsersFile;
 use tokio_util::task::LocalPoolHandle;
 
@@ -44,10 +44,6 @@ pub(crate) struct RouterArgs {
     /// Number of worker threads [default: one per CPU] [env: RINGKV_THREADS]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
-    /// Which threads serve clients: adaptive (as many as the load needs) or all
-    /// [env: RINGKV_THREAD_USE]
-    #[arg(long, value_name = "MODE", value_enum, default_value_t, hide_possible_values = true)]
-    thread_use: ThreadUse,
     /// Maximum number of connected Redis clients
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
@@ -124,7 +120,6 @@ fn configure(args: RouterArgs) -> Result<Config, Failure> {
         client_tls: watch_tls(args.tls_dir)?,
         drain_delay: Duration::from_millis(args.drain_delay_ms),
         threads: args.threads.map_or(defaults.threads, usize::from),
-        thread_use: args.thread_use,
         discovery: args.discovery.or(defaults.discovery),
         instance: args.instance,
         clients_max: args.max_clients,

@@ -7,7 +7,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Args};
 use kvnode::LeaseDuration;
-use router::{PipelineOrder, UserLimits};
+use router::{PipelineOrder, ThreadUse, UserLimits};
 use serde::{Deserialize, Serialize};
 use shard_api::quota::DatabaseLimits;
 
@@ -83,6 +83,11 @@ pub(crate) struct RouterOptions {
     #[arg(long, value_name = "N=BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_database_bytes: Option<DatabaseLimits>,
+    /// Which threads of a router serve clients: adaptive (as many as the load needs) or all, as in
+    /// a router that shares its process with shards [default: adaptive]
+    #[arg(long, value_name = "MODE", value_enum, hide_possible_values = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thread_use: Option<ThreadUse>,
 }
 
 /// The options of shards and their hosts.
@@ -127,6 +132,7 @@ impl RouterOptions {
             metrics_user_names,
             max_user_clients,
             max_database_bytes,
+            thread_use,
         } = self;
         router::Config {
             split_multi_key: split_multi_key.unwrap_or(defaults.split_multi_key),
@@ -137,6 +143,7 @@ impl RouterOptions {
             exports_user_names: metrics_user_names.unwrap_or(defaults.exports_user_names),
             user_clients_max: max_user_clients.unwrap_or(defaults.user_clients_max),
             database_bytes_max: max_database_bytes.unwrap_or(defaults.database_bytes_max),
+            thread_use: thread_use.unwrap_or(defaults.thread_use),
             ..defaults
         }
     }
