@@ -147,6 +147,10 @@ impl Variables {
                 if !is_set.map_err(|_| "RINGKV_NO_PASSWORD must be true or false")? {
                     continue;
                 }
+                // A copied `docker run` command must not open a volume that has a password.
+                if command.get_name() == "local" {
+                    words.insert(position, "--keep-saved-password".into());
+                }
             }
             words.insert(position, word);
             variables.push(name.clone());
@@ -274,7 +278,7 @@ mod tests {
     fn a_variable_sets_its_option() {
         for (variables, line, expected) in [
             ("PASSWORD_FILE=p", "local", "local --password-file=p"),
-            ("NO_PASSWORD=true", "local", "local --no-password"),
+            ("NO_PASSWORD=true", "local", "local --no-password --keep-saved-password"),
             ("NO_PASSWORD=1\r", "router --coordinator c", "router --no-password --coordinator c"),
             ("NO_PASSWORD=false PASSWORD_FILE=p", "local", "local --password-file=p"),
             ("SHARDS=3\r", "local", "local --shards=3"),

@@ -94,9 +94,12 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "FILE", value_parser = absolute, conflicts_with = "no_password")]
     password_file: Option<PathBuf>,
     /// Remove the saved password, and allow any --bind without a login, which gives full access to
-    /// anyone who can connect [env: RINGKV_NO_PASSWORD]
+    /// anyone who can connect; the variable keeps a saved password [env: RINGKV_NO_PASSWORD]
     #[arg(long)]
     no_password: bool,
+    /// Let --no-password keep a saved password, as its variable does
+    #[arg(long, hide = true)]
+    keep_saved_password: bool,
     /// File with lines of NAME ROLE PASSWORD, where ROLE is read, write or admin, or names
     /// databases as in write:1,2; it is reloaded when it changes [saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]

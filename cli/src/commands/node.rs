@@ -208,8 +208,9 @@ fn protect_files(args: &NodeArgs) -> Result<(), Failure> {
             Audience::Group => tracing::warn!(%error, %dir, "cannot remove the access of others"),
             Audience::Owner => {
                 return Err(Failure::storage(anyhow::anyhow!(
-                    "other users can read {dir}, and its mode cannot be changed: {error}; run \
-                     `chmod go= {dir}` as its owner, or mount it with mode 0700"
+                    "other users can read {dir}, and its mode cannot be changed: {error}; give it \
+                     to the user who runs ringkv with `chown -R USER {dir}`, or mount it for that \
+                     user with mode 0700"
                 )));
             }
         }

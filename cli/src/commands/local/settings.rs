@@ -120,7 +120,8 @@ fn existing_cluster(args: &LocalArgs, stored: ClusterFile) -> Settings {
         replace_after: args.replace_after.or(stored.replace_after),
         ..stored
     };
-    let cluster = cluster.with_password_file(password_file.filter(|_| !args.no_password));
+    let keeps_password = !args.no_password || args.keep_saved_password;
+    let cluster = cluster.with_password_file(password_file.filter(|_| keeps_password));
     Settings { cluster, is_new: false, notes }
 }
 
@@ -194,6 +195,8 @@ mod tests {
         assert_eq!(restarted.host_options(), ["--max-value-bytes=9", "--cache-bytes=7"]);
         assert_eq!(restarted.router_options(), ["--max-value-bytes=9"]);
         assert!(restarted.password_file.as_ref().is_some_and(|path| path.is_absolute()));
+        let kept = check("--no-password --keep-saved-password", Some(restarted.clone()));
+        assert_eq!(kept.cluster, restarted);
         assert_eq!(check("--no-password", Some(restarted)).cluster.password_file, None);
     }
 

@@ -76,6 +76,9 @@ pub enum LineError {
          databases without spaces, as in write:1,2, or choose another password"
     )]
     DetachedRole,
+    /// The first of two passwords only announces the second, as in `ops admin password SECRET`.
+    #[error("the word before the password would be a password too; remove it")]
+    Label,
     /// A password is a stray mark, as in `ops admin = SECRET`.
     #[error("a password cannot be just punctuation; separate the fields only with spaces")]
     Punctuation,
@@ -207,6 +210,9 @@ fn parse_line(line: &str) -> Result<(&str, Account), LineError> {
     // Alone, a role's name is only a weak password. In `shop read write SECRET`, it is a mistake.
     if first != second && [first, second].into_iter().any(|word| parse_role(word).is_ok()) {
         return Err(LineError::DetachedRole);
+    }
+    if first != second && misplaced::is_label(first) {
+        return Err(LineError::Label);
     }
     let passwords = [parse_password(first)?, parse_password(second)?];
     Ok((name, Account { rights, first_database, passwords }))

@@ -11,6 +11,8 @@ const MAX_PUNCTUATION_CHARS: usize = 3;
 const MAX_DATABASE_DIGITS: usize = 2;
 /// What people write before the number of a database, longest first.
 const DATABASE_LABELS: [&str; 4] = ["databases", "database", "dbs", "db"];
+/// What other systems call our roles.
+const ROLE_SYNONYMS: [&str; 6] = ["readonly", "read-only", "ro", "readwrite", "read-write", "rw"];
 /// The length of a SHA-256 digest in hexadecimal, by which an ACL rule removes a password.
 const DIGEST_DIGITS: usize = 64;
 /// The ACL rules of Redis and Valkey that are single words.
@@ -37,7 +39,7 @@ const ACL_PREFIXES: [&str; 8] = ["~", "%r~", "%w~", "%rw~", "%wr~", "&", ">", "<
 
 /// Fails if `word` was probably not meant as a password.
 pub(super) fn check(word: &str) -> Result<(), LineError> {
-    if resembles_databases(word) {
+    if resembles_databases(word) || ROLE_SYNONYMS.iter().any(|it| word.eq_ignore_ascii_case(it)) {
         Err(LineError::DetachedRole)
     } else if is_acl_rule(word) {
         Err(LineError::AclRule)
@@ -46,6 +48,12 @@ pub(super) fn check(word: &str) -> Result<(), LineError> {
     } else {
         Ok(())
     }
+}
+
+/// Whether a word, such as `password:`, seems to announce the password that follows it.
+pub(super) fn is_label(word: &str) -> bool {
+    let word = word.trim_end_matches([':', '=']);
+    ["password", "passwd", "pass", "pw"].iter().any(|label| word.eq_ignore_ascii_case(label))
 }
 
 /// Whether a word, such as `2`, `:1,2`, `1-3`, `db2` or `read:2`, seems to belong to the role.
@@ -72,6 +80,7 @@ fn is_acl_rule(word: &str) -> bool {
         |it: &str| it.len() == DIGEST_DIGITS && it.bytes().all(|byte| byte.is_ascii_hexdigit());
     ACL_KEYWORDS.contains(&lower.as_str())
         || ACL_PREFIXES.iter().any(|prefix| lower.starts_with(prefix))
+        || rule.ends_with(":*")
         || rule.strip_prefix('!').is_some_and(is_digest)
         || rule.strip_prefix(['+', '-']).is_some_and(names_commands)
 }
@@ -105,6 +114,12 @@ mod tests {
     fn a_list_of_databases_is_no_password() {
         let lists = "2 16 01 1,2 1,20 :1,2 1-3 1..3 1|2 [1,2] /2 db2 DB=2 databases:1,2 read:2";
         check_all(lists, Err(LineError::DetachedRole));
+        check_all("readonly Read-Only RW", Err(LineError::DetachedRole));
+    }
+
+    #[test]
+    fn a_label_is_recognized() {
+        assert!(is_label("Password:") && is_label("pw") && !is_label("password1"));
     }
 
     #[test]
@@ -116,7 +131,7 @@ mod tests {
     fn an_acl_rule_is_no_password() {
         let rules = "~* ~shop:* %R~a* %W~a %rw~a &* &news >secret <secret +@all -@dangerous +get \
             -FLUSHALL -FlushAll +config|get +select|1 +get,+set -ft.search +eval_ro -debug \
-            (~a:* (+get +get) (allkeys) on OFF nopass allcommands skip-sanitize-payload";
+            shop:* (~a:* (+get +get) (allkeys) on OFF nopass allcommands skip-sanitize-payload";
         check_all(rules, Err(LineError::AclRule));
         check_all(&format!("!{}", "0f".repeat(DIGEST_DIGITS / 2)), Err(LineError::AclRule));
     }
