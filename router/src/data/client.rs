@@ -381,7 +381,7 @@ impl ClientState {
                 counters.errors.observe(reply.start());
                 command.into_iter().for_each(|command| counters.calls.record_failure(command));
             }
-            let halt = if_lost.and_then(|halt| halt.after(reply.start(), self.behind(position)));
+            let halt = if_lost.and_then(|halt| halt.after(reply.start()));
             self.connection.halt = self.connection.halt.max(halt);
         }
         if !self.answers.is_empty() {

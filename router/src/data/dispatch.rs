@@ -304,7 +304,7 @@ impl ClientState {
         let Some((gather, then)) = lookup else { return false };
         let planned = match gather {
             Some(gather) => match gather.finish(&mut self.session) {
-                Value::Error(error) if then.needs_lookup(self.connection.has_pipelined) => {
+                Value::Error(error) if then.needs_lookup(self.connection.is_pipelining()) => {
                     Err(Reply::Error(String::from_utf8_lossy(&error).into_owned().into()))
                 }
                 replies => {
@@ -448,7 +448,9 @@ impl ClientState {
             return;
         }
         entry.if_lost = entry.halt_if_lost();
-        self.connection.has_pipelined |= is_pipelined || entry.drops_reply;
+        // During a halt, the client has not been sent the reply to the lost command.
+        let is_unanswered = entry.drops_reply || self.connection.halt.is_some();
+        self.connection.has_pipelined |= is_pipelined || is_unanswered;
         if is_pipelined {
             self.retry.start_collecting();
         }

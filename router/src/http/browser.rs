@@ -188,8 +188,11 @@ async fn value(
         PageRequest::new(kind, cursor, length, key.n_bytes).containing(text.as_deref());
     let page = loop {
         match read_page(&reader, name, request).await {
-            // The limits of shards on a command's work, and of routers on a reply, have no kind.
-            Err(error @ (BrowseError::TooLarge(_) | BrowseError::Command(ErrorKind::Other, _))) => {
+            // Some limits of shards on a command's work have no kind.
+            Err(
+                error @ (BrowseError::TooLarge(_)
+                | BrowseError::Command(ErrorKind::Other | ErrorKind::OverLimit, _)),
+            ) => {
                 request = request.smaller().ok_or(error)?;
             }
             result => break result?,

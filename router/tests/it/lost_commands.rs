@@ -58,6 +58,19 @@ fn a_lost_write_stops_a_pipeline_that_is_longer_than_the_router_reads_ahead() {
 }
 
 #[test]
+fn a_command_that_arrives_while_a_large_write_waits_does_not_run_behind_it() {
+    let (world, [order, archive]) = start_with_outage();
+    let mut client = world.client();
+    client.send_all([format!("MSET {archive} {} other 1", "x".repeat(200_000))]);
+    let is_waiting = || world.client().call("CLIENT LIST").contains("cmd=mset");
+    until("the router has read the write", is_waiting);
+    client.send_all([format!("DEL {order}")]);
+    expect_errors(&mut client, &["-TRYAGAIN", HALTED]);
+    client.expect_closed();
+    assert_eq!(world.client().call(&format!("GET {order}")), "paid");
+}
+
+#[test]
 fn a_lost_write_stops_a_pipeline_over_http() {
     let (world, [order, archive]) = start_with_outage();
     let body = format!("SET {archive} paid\r\nDEL {order}\r\n");

@@ -47,7 +47,10 @@ fn clients_that_together_exceed_the_budget_take_turns() {
             format!("GETDEL {far}"),
         ]);
         assert!(client.value() == Value::Array(Some(vec![bulk("b"), bulk("a")])));
-        assert!(client.value() == bulk("a") && client.value() == bulk("b"));
+        for letter in ["a", "b"] {
+            let reply = client.reply();
+            assert!(reply == value(letter), "{reply:.200}");
+        }
     };
     thread::scope(|scope| {
         for (near, far) in keys_in(part(0, 2)).zip(keys_in(part(1, 2))).take(8) {
@@ -59,7 +62,7 @@ fn clients_that_together_exceed_the_budget_take_turns() {
 }
 
 #[test]
-fn a_reply_that_can_never_fit_fails_only_its_command() {
+fn a_reply_that_can_never_fit_fails_and_leaves_the_connection_usable() {
     let world = start(2);
     let mut client = world.client();
     let [near, far] = [0, 1].map(|shard| key_in(part(shard, 2)));
@@ -71,9 +74,9 @@ fn a_reply_that_can_never_fit_fails_only_its_command() {
         ("GET long", "-ERR reply is over the limit of 524288"),
         ("GETDEL long", "-ERR reply is over the limit of 507904 bytes; nothing was applied"),
     ] {
-        client.send_all([command, &format!("GET {near}")]);
-        let reply = client.reply();
+        let reply = client.call(command);
         assert!(reply.starts_with(start), "{command}: {reply:.200}");
+        client.send_all([format!("GET {near}")]);
         assert!(client.value() == bulk("a"));
     }
     assert_eq!(client.call("EXISTS long"), "1");

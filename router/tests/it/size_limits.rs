@@ -119,3 +119,21 @@ fn a_pipeline_over_http_delivers_what_it_has_popped() {
     assert!(n_popped < N_POPS && response.body.contains("have reached their limit"));
     assert_eq!(client.call("LLEN k"), (N_POPS - n_popped).to_string());
 }
+
+#[test]
+fn a_pipelined_deletion_does_not_run_behind_a_request_that_is_too_large() {
+    let (world, mut client) = start(2);
+    fill(&mut client, "RPUSH k");
+    let keys = (0..2).flat_map(|shard| keys_in(part(shard, 2)).take(6));
+    let pairs = Vec::from_iter(keys.map(|key| format!("{key} {}", "x".repeat(ELEMENT_BYTES))));
+    let copy = format!("MSET {}", pairs.join(" "));
+    for first in [&["LPOP k 99"][..], &["LRANGE k 0 -1"], &["MULTI", "LPOP k 99", "EXEC"], &[&copy]]
+    {
+        let mut client = world.client();
+        client.send_all([first, &["DEL k"]].concat());
+        let replies = Vec::from_iter(first.iter().map(|_| client.reply()));
+        assert_refused(replies.last().expect("a reply"));
+        assert!(client.reply().starts_with("-TRYAGAIN"), "{:.20}", first[0]);
+        assert_eq!(world.client().call("LLEN k"), N_ELEMENTS.to_string());
+    }
+}

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use resp::commands::Id;
-use resp::redis::Reply;
+use resp::redis::{ErrorKind, Reply};
 use resp::{Command, CommandDecoder, Decoded, ProtocolError, ReadAhead};
 use router_protocol::{Version, exec};
 use shard_api::delta::Tag;
@@ -170,7 +170,13 @@ impl Connection {
         deadline: Option<Instant>,
     ) {
         match outcome {
-            CommandOutcome::Reply(reply, batch) => self.push_reply(reply, batch),
+            CommandOutcome::Reply(reply, batch) => {
+                if matches!(&reply, Reply::Error(text) if ErrorKind::of(text.as_bytes()) == ErrorKind::OverLimit)
+                {
+                    self.refuse_pipelined_commands();
+                }
+                self.push_reply(reply, batch);
+            }
             CommandOutcome::ReplyWhenDurable(reply, batch) => {
                 self.push_reply_when_durable(reply, batch);
                 // The command may have unlocked a key that others wait for.
@@ -246,17 +252,22 @@ impl Connection {
     pub(super) async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline, prefetch, .. }) = self.held.take() else { return };
         if Instant::now() >= deadline {
-            // The commands that its client has pipelined behind it must not run. The first of them
-            // gets a refusal, after which the router resumes the slot.
-            if let Some(header) = self.session.header.filter(|header| !header.is_alone)
-                && self.session.is_router
-            {
-                self.session.block(header.point.slot());
-            }
+            self.refuse_pipelined_commands();
             return self.push_reply(Reply::Error(hold.timeout_error()), 0);
         }
         let outcome = self.execute(&command, prefetch);
         self.handle_outcome(outcome, command, prefetch, Some(deadline)).await;
+    }
+
+    /// Keeps the commands that a client has pipelined behind the current one from running. The
+    /// first of them gets a refusal, after which the router resumes the slot.
+    #[cold]
+    fn refuse_pipelined_commands(&mut self) {
+        if let Some(header) = self.session.header.filter(|header| !header.is_alone)
+            && self.session.is_router
+        {
+            self.session.block(header.point.slot());
+        }
     }
 
     async fn reply_with_view(&mut self, number: u64, known: Tag) {

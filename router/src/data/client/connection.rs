@@ -176,8 +176,10 @@ impl Connection {
 
     /// Resumes or closes a halted connection, which has no commands left.
     pub(crate) fn end_halt(&mut self) {
-        if self.halt.take() != Some(Halt::LostRead) {
-            self.stop_reading();
+        match self.halt.take() {
+            Some(Halt::LostWrite) if self.has_pipelined => self.stop_reading(),
+            Some(Halt::RepliesTooLarge) => self.stop_reading(),
+            Some(Halt::LostWrite | Halt::Temporary) | None => {}
         }
     }
 
@@ -308,6 +310,11 @@ impl Connection {
     #[inline]
     pub(crate) fn has_more_commands(&self) -> bool {
         self.has_input() || matches!(&self.sink, Sink::Pipeline(it) if it.has_commands())
+    }
+
+    /// Whether the client is known to send commands without waiting for replies.
+    pub(crate) fn is_pipelining(&self) -> bool {
+        self.has_pipelined || self.has_more_commands()
     }
 
     /// Whether so little input is buffered that another read needs no extra memory.

@@ -2,6 +2,7 @@
 //!
 //! A command is *lost* if it ends in TRYAGAIN or an unknown outcome. Redis has neither, so a client
 //! may pipeline a deletion behind the write that copies a value, or behind the read that takes it.
+//! For the same reason, a pipeline stops at a request that is too large for ringkv.
 
 use resp::redis::ErrorKind;
 
@@ -9,43 +10,27 @@ use resp::redis::ErrorKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Halt {
     /// The connection goes on once all commands that have arrived have failed.
-    LostRead,
-    /// The connection closes instead, because more commands may be on their way.
+    Temporary,
+    /// A connection that pipelines closes instead, because more commands may be on their way.
     LostWrite,
     /// The replies to a pipeline over HTTP have reached their limit.
     RepliesTooLarge,
 }
 
-/// What is known about the commands behind one that has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Behind {
-    /// The client has always waited for each reply.
-    Nothing,
-    /// None has arrived, but the client is known to send commands without waiting.
-    Unknown,
-    /// Some have arrived.
-    Commands,
-}
-
 impl Halt {
     /// Decides what follows from the encoded reply to a command. `self` applies if it was lost.
-    pub(super) fn after(self, reply: &[u8], behind: Behind) -> Option<Self> {
-        let is_lost = matches!(
-            ErrorKind::of_frame(reply),
-            Some(ErrorKind::TryAgain | ErrorKind::OutcomeUnknown)
-        );
-        let is_needed = match behind {
-            Behind::Nothing => false,
-            Behind::Unknown => self == Self::LostWrite,
-            Behind::Commands => true,
-        };
-        (is_lost && is_needed).then_some(self)
+    pub(super) fn after(self, reply: &[u8]) -> Option<Self> {
+        match ErrorKind::of_frame(reply)? {
+            ErrorKind::TryAgain | ErrorKind::OutcomeUnknown => Some(self),
+            ErrorKind::OverLimit => Some(Self::Temporary),
+            _ => None,
+        }
     }
 
     /// The error for each command that does not start.
     pub(crate) const fn error(self) -> &'static str {
         match self {
-            Self::LostRead | Self::LostWrite => {
+            Self::Temporary | Self::LostWrite => {
                 "TRYAGAIN an earlier command of the pipeline has failed; the command was not \
                  applied; send them again in the same order"
             }
@@ -62,19 +47,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lost_command_that_may_have_others_behind_it_halts_a_pipeline() {
-        use Halt::{LostRead, LostWrite};
-        for (halt, reply, behind, halts) in [
-            (LostWrite, "-TRYAGAIN kv-0 is down", Behind::Commands, true),
-            (LostWrite, "-ERR outcome unknown: lost", Behind::Unknown, true),
-            (LostWrite, "-TRYAGAIN kv-0 is down", Behind::Nothing, false),
-            (LostWrite, "-WRONGTYPE not a list", Behind::Commands, false),
-            (LostWrite, "-ERR disk full", Behind::Commands, false),
-            (LostWrite, "+TRYAGAIN", Behind::Commands, false),
-            (LostRead, "-TRYAGAIN kv-0 is down", Behind::Commands, true),
-            (LostRead, "-TRYAGAIN kv-0 is down", Behind::Unknown, false),
+    fn only_an_error_that_redis_would_not_give_halts_a_pipeline() {
+        use Halt::{LostWrite, Temporary};
+        for (if_lost, reply, halt) in [
+            (LostWrite, "-TRYAGAIN kv-0 is down", Some(LostWrite)),
+            (LostWrite, "-ERR outcome unknown: lost", Some(LostWrite)),
+            (LostWrite, "-ERR reply is over the limit of 9 bytes", Some(Temporary)),
+            (LostWrite, "-WRONGTYPE not a list", None),
+            (LostWrite, "-ERR disk full", None),
+            (LostWrite, "+TRYAGAIN", None),
+            (Temporary, "-TRYAGAIN kv-0 is down", Some(Temporary)),
         ] {
-            assert_eq!(halt.after(reply.as_bytes(), behind), halts.then_some(halt), "{reply}");
+            assert_eq!(if_lost.after(reply.as_bytes()), halt, "{reply}");
         }
     }
 }

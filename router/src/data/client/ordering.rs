@@ -174,7 +174,7 @@ impl PipelineEntry {
             _ if self.writes() => Some(Halt::LostWrite),
             // A command such as CLIENT LIST reads no data.
             Work::Task(_) => None,
-            _ => Some(Halt::LostRead),
+            _ => Some(Halt::Temporary),
         }
     }
 

@@ -8,7 +8,7 @@ use resp::{PIECE_BYTES, Rope};
 use ring::Feature;
 
 use super::entry::{Scope, Work};
-use super::halt::Behind;
+use super::halt::Halt;
 use super::memory::replies::SHORT_REPLY_BYTES;
 use super::{ClientState, RequestOutcome};
 use crate::commands::blocking::Path;
@@ -86,15 +86,10 @@ impl ClientState {
         }
     }
 
-    /// What follows the command at this position.
-    pub(super) fn behind(&self, position: usize) -> Behind {
-        if position + 1 < self.pipeline.len() || self.connection.has_more_commands() {
-            Behind::Commands
-        } else if self.connection.has_pipelined {
-            Behind::Unknown
-        } else {
-            Behind::Nothing
-        }
+    /// Keeps the commands behind the refused one at this position from starting, if it is strict.
+    pub(crate) fn halt_behind(&mut self, position: usize) {
+        let halt = self.pipeline.entry(position).and_then(|entry| entry.if_lost);
+        self.connection.halt = self.connection.halt.max(halt.and(Some(Halt::Temporary)));
     }
 
     /// Whether every command that has arrived behind a lost one has failed. The replies then wait

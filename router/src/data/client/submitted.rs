@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use resp::Decoded;
-use resp::commands::{CommandSpec, lookup};
+use resp::commands::{Id, lookup};
+use resp::{Command, Decoded};
 use tokio::sync::oneshot;
 
 use crate::data::output::Output;
@@ -48,7 +48,7 @@ impl SubmittedPipeline {
     pub(super) fn next_command(&mut self) -> Option<Decoded> {
         let next = self.commands.next();
         if let Some(Decoded::Command(command)) = &next {
-            self.has_effects |= lookup(command.name()).is_some_and(CommandSpec::has_effects);
+            self.has_effects |= may_change_anything(command);
         }
         next
     }
@@ -89,4 +89,14 @@ impl SubmittedPipeline {
         }
         output.clear();
     }
+}
+
+fn may_change_anything(command: &Command) -> bool {
+    let is_query =
+        || ["GET", "DUMP", "LIST", "EXISTS", "SHOW"].iter().any(|it| command.arg_is(1, it));
+    lookup(command.name()).is_some_and(|spec| match spec.id {
+        Id::FlushDb | Id::FlushAll => true,
+        Id::Config | Id::Function | Id::Script => !is_query(),
+        _ => spec.has_effects(),
+    })
 }

@@ -49,6 +49,7 @@ impl ClientState {
                 );
                 let can_be_split = matches!(parts, Ok(Work::Gather(_)));
                 let error = if can_be_split { with_advice_to_split(&error) } else { error };
+                self.halt_behind(position);
                 self.complete(position, error.into());
             }
         }

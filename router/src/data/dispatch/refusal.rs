@@ -29,7 +29,7 @@ pub(super) fn refusal(
     }
     let wait = entry.wait.as_ref()?;
     let waited = now - wait.since;
-    let is_over = waited >= entry.timeout(thread.retry_timeout(), connection.has_pipelined)
+    let is_over = waited >= entry.timeout(thread.retry_timeout(), connection.is_pipelining())
         || connection.refusal_after(waited).is_some();
     is_over.then(|| wait.reason.error(waited))
 }

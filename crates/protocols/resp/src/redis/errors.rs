@@ -48,6 +48,8 @@ pub enum ErrorKind {
     UnknownCommand,
     /// An argument is malformed or too large, in one of the ways that many commands share.
     InvalidArgument,
+    /// The command was not applied, because its reply or its work is too large for ringkv.
+    OverLimit,
     /// The key holds another type of value.
     WrongType,
     /// The key, library or function that the command would create exists already.
@@ -85,6 +87,11 @@ const PREFIXES: &[(&str, ErrorKind)] = &[
     ("ERR command of ", ErrorKind::InvalidArgument),
     ("ERR command is over the limit", ErrorKind::InvalidArgument),
     ("ERR transaction is over the limit", ErrorKind::InvalidArgument),
+    ("ERR reply is over", ErrorKind::OverLimit),
+    ("ERR the command's memory is over", ErrorKind::OverLimit),
+    ("ERR a write to ", ErrorKind::OverLimit),
+    ("EXECABORT Transaction discarded because of: reply is over", ErrorKind::OverLimit),
+    ("EXECABORT Transaction discarded because of: the command's memory", ErrorKind::OverLimit),
     ("WRONGTYPE", ErrorKind::WrongType),
     ("BUSYKEY", ErrorKind::KeyExists),
     ("ERR Library '", ErrorKind::KeyExists),
