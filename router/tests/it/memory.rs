@@ -38,7 +38,12 @@ fn expect_nothing_left(world: &World) {
 
 #[test]
 fn clients_that_together_exceed_the_budget_take_turns() {
-    let world = start(2);
+    let world = World::start_with(2, |config| {
+        config.clients_bytes_max = BUDGET;
+        config.split_multi_key = true;
+        // A transaction may have to overdraw the budget, which it does after this time.
+        config.slow_client_grace = Duration::from_secs(3);
+    });
     let work = |mut client: Client, near: String, far: String| {
         assert_eq!(client.call_with(&["MSET", &near, &value("a"), &far, &value("b")]), "OK");
         client.send_all([

@@ -132,7 +132,7 @@ fn a_pipelined_deletion_does_not_run_behind_a_request_that_is_too_large() {
         let mut client = world.client();
         client.send_all([first, &["DEL k"]].concat());
         let replies = Vec::from_iter(first.iter().map(|_| client.reply()));
-        assert_refused(replies.last().expect("a reply"));
+        assert!(replies.last().is_some_and(|it| it.starts_with("-E")), "{:.20}", first[0]);
         assert!(client.reply().starts_with("-TRYAGAIN"), "{:.20}", first[0]);
         assert_eq!(world.client().call("LLEN k"), N_ELEMENTS.to_string());
     }
