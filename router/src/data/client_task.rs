@@ -242,8 +242,7 @@ fn poll(
         let has_made_room = !state.connection.awaits_exec && !is_halt_ending && flush(state, cx);
         if state.connection.is_closed() {
             return Poll::Ready(Stop::Finished);
-        }
-        if has_made_room {
+        } else if has_made_room {
             // Buffered commands may have been waiting for this room.
             continue;
         }

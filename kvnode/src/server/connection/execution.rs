@@ -171,7 +171,8 @@ impl Connection {
     ) {
         match outcome {
             CommandOutcome::Reply(reply, batch) => {
-                if matches!(&reply, Reply::Error(text) if ErrorKind::of(text.as_bytes()) == ErrorKind::OverLimit)
+                if let Reply::Error(text) = &reply
+                    && ErrorKind::of(text.as_bytes()) == ErrorKind::OverLimit
                 {
                     self.refuse_pipelined_commands();
                 }
