@@ -227,11 +227,11 @@ fn with_split_commands_an_oversized_request_is_split_if_it_can_be() {
         &format!("MSETNX {far} 2 b 2"),
     ]);
     client.expect(["OK", "QUEUED", "QUEUED", "[x OK]", "0"]);
-    client.send_all(["MULTI", &read, &format!("INCR {far}"), "EXEC", &format!("GET {far}")]);
+    client.send_all(["MULTI", &read, &format!("INCR {far}"), "EXEC"]);
     client.expect(["OK", "QUEUED", "QUEUED"]);
     let refused = client.reply();
     assert!(refused.starts_with('-') && refused.contains("may read at most"), "{refused}");
-    client.expect(["1"]);
+    assert_eq!(client.call(&format!("GET {far}")), "1");
 }
 
 #[test]
