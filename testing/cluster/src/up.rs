@@ -20,6 +20,8 @@ const API_SERVER_TIMEOUT: Duration = Duration::from_secs(90);
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
 const NODES_TIMEOUT: Duration = Duration::from_secs(120);
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(60);
+/// Every kubelet replaces this socket, and exits if another does so at the same time.
+const DEVICE_PLUGIN_SOCKET: &str = "/var/lib/kubelet/device-plugins/kubelet.sock";
 
 /// Starts everything and waits until pods can run.
 pub(crate) fn start(
@@ -135,8 +137,18 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 fn start_remaining_components(layout: &Layout) -> anyhow::Result<()> {
-    for program in layout.nodes.iter().flat_map(|node| programs::of_node(layout, *node)) {
-        daemons::start(layout, &program)?;
+    let socket_time = || fs::metadata(DEVICE_PLUGIN_SOCKET).and_then(|it| it.modified()).ok();
+    for node in &layout.nodes {
+        let before = socket_time();
+        for program in programs::of_node(layout, *node) {
+            daemons::start(layout, &program)?;
+        }
+        let log = log_of(layout, &programs::kubelet(layout, *node));
+        wait::until("the kubelet's socket", NODES_TIMEOUT, Some(&log), || {
+            check_alive(layout)?;
+            let is_new = socket_time().is_some_and(|time| Some(time) != before);
+            Ok(Poll::ready_if(is_new, "not created"))
+        })?;
     }
     for program in [
         programs::controller_manager(layout),
