@@ -233,7 +233,9 @@ async fn increment(
 #[test]
 fn load_test_a_skewed_load_is_balanced_automatically() -> anyhow::Result<()> {
     load_test(async {
-        let extra_args = ["--auto-balance", "--balance-cooldown=10"].map(String::from).into();
+        // In a strict pipeline, all increments of a key would cost its shard a single access.
+        let options = ["--auto-balance", "--balance-cooldown=10", "--pipeline-order=per-key"];
+        let extra_args = options.map(String::from).into();
         let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
         let keys = crowded_tags(&cluster, 30).await?;
         let stopped = Rc::new(Cell::new(false));

@@ -113,7 +113,7 @@ fn the_keys_of_a_killed_router_become_free() -> anyhow::Result<()> {
 }
 
 #[test]
-fn load_test_an_oversized_request_is_split_or_changes_nothing() -> anyhow::Result<()> {
+fn load_test_an_oversized_request_changes_nothing() -> anyhow::Result<()> {
     e2e::load_test(async {
         let mut cluster = LocalCluster::start(Options::shards(3).max_value_bytes(16 << 20)).await?;
         let mut client = cluster.client().await?;
@@ -124,17 +124,17 @@ fn load_test_an_oversized_request_is_split_or_changes_nothing() -> anyhow::Resul
         client.require(&format!("EXISTS {keys}"), "0").await?;
 
         let value = vec![b'x'; LARGE_VALUE_BYTES];
-        let mut words: Vec<&[u8]> = vec![b"MSETNX"];
-        words.extend(ACCOUNTS.iter().flat_map(|key| [key.as_bytes(), &value]));
-        let refusal = client.call(&words).await?.text();
-        ensure!(refusal.starts_with("-ERR") && refusal.contains("at most"), "{refusal}");
-        client.require(&format!("EXISTS {keys}"), "0").await?;
+        for name in ["MSETNX", "MSET"] {
+            let mut words = vec![name.as_bytes()];
+            words.extend(ACCOUNTS.iter().flat_map(|key| [key.as_bytes(), &value]));
+            let refusal = client.call(&words).await?.text();
+            ensure!(refusal.starts_with("-ERR") && refusal.contains("at most"), "{refusal}");
+            client.require(&format!("EXISTS {keys}"), "0").await?;
+        }
 
-        words[0] = b"MSET";
-        let reply = client.call(&words).await?.text();
-        ensure!(reply == "OK", "{reply}");
         for key in ACCOUNTS {
-            client.require(&format!("STRLEN {key}"), &LARGE_VALUE_BYTES.to_string()).await?;
+            let reply = client.call(&[b"SET", key.as_bytes(), &value]).await?.text();
+            ensure!(reply == "OK", "{reply}");
         }
         client.require(&format!("DEL {keys}"), "8").await?;
         cluster.stop().await
