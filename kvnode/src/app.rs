@@ -205,7 +205,6 @@ pub(crate) async fn supervise(
         sizes: sizes.clone(),
         control: parts.requests.clone(),
         store: opened.store.clone(),
-        metrics: Arc::clone(&parts.client_metrics),
     }));
     shell::task::spawn(maintenance::sample(
         opened.replica.clone(),

@@ -231,6 +231,22 @@ async fn increment(
 }
 
 #[test]
+fn load_test_the_load_of_strict_pipelines_is_balanced_automatically() -> anyhow::Result<()> {
+    load_test(async {
+        let extra_args = ["--auto-balance", "--balance-cooldown=10"].map(String::from).into();
+        let mut cluster = LocalCluster::start(Options { extra_args, ..Options::shards(3) }).await?;
+        let (keys, stopped) = (crowded_tags(&cluster, 30).await?, Rc::new(Cell::new(false)));
+        let load = increment(cluster.client().await?, keys, Rc::clone(&stopped));
+        let load = tokio::task::spawn_local(load);
+        let timeout = std::time::Duration::from_secs(180);
+        cluster.wait_status("a balance", timeout, |it| it.last_rebalance.is_some()).await?;
+        stopped.set(true);
+        load.await??;
+        cluster.stop().await
+    })
+}
+
+#[test]
 fn load_test_a_skewed_load_is_balanced_automatically() -> anyhow::Result<()> {
     load_test(async {
         // In a strict pipeline, all increments of a key would cost its shard a single access.

@@ -1,7 +1,6 @@
 //! Shell. `GET /admin/v1/profile`: the size and load of the shard's slots, for balancing.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
@@ -17,7 +16,6 @@ use tokio::time::{Instant, sleep};
 use super::ApiError;
 use crate::counting::SizeRequest;
 use crate::executor::{ControlRequest, ControlSender};
-use crate::metrics::Metrics;
 use crate::ownership::ChangeError;
 use crate::store_work;
 
@@ -34,7 +32,6 @@ pub(crate) struct Profiler {
     pub(crate) sizes: mpsc::Sender<SizeRequest>,
     pub(crate) control: ControlSender,
     pub(crate) store: Store,
-    pub(crate) metrics: Arc<Metrics>,
 }
 
 #[inline]
@@ -53,20 +50,23 @@ async fn profile(
 impl Profiler {
     /// Returns `None` if the shard is stopping.
     async fn measure(self, is_fresh: bool) -> Option<Profile> {
+        let recent_load = async || {
+            let (reply, recent) = oneshot::channel();
+            self.control.send(ControlRequest::RecentLoad { reply }).ok()?;
+            recent.await.ok()
+        };
         let started = Instant::now();
-        let n_commands = self.metrics.total_commands();
+        let (_, n_earlier) = recent_load().await?;
         let (reply, sizes) = oneshot::channel();
         self.sizes.send(SizeRequest { is_fresh, reply }).await.ok()?;
         let mut profile = sizes.await.ok()?;
 
-        let (reply, recent) = oneshot::channel();
-        self.control.send(ControlRequest::RecentLoad { reply }).ok()?;
-        let recent = recent.await.ok()?;
+        let (recent, _) = recent_load().await?;
         profile.load = recent.commands_per_second();
         profile.is_sampled = recent.is_complete();
         if profile.load.total > 0.0 {
             sleep(PROBE_TIME.saturating_sub(started.elapsed())).await;
-            let n_commands = self.metrics.total_commands().saturating_sub(n_commands);
+            let n_commands = recent_load().await?.1.saturating_sub(n_earlier);
             profile.current_load = n_commands as f64 / started.elapsed().as_secs_f64();
         }
 

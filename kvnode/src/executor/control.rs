@@ -61,7 +61,9 @@ impl Executor {
             ControlRequest::CountCommands { counted } => {
                 let _ = counted.send(self.metrics.total_commands());
             }
-            ControlRequest::RecentLoad { reply } => drop(reply.send(self.traffic.recent.clone())),
+            ControlRequest::RecentLoad { reply } => {
+                drop(reply.send((self.traffic.recent.clone(), self.traffic.commands.iter().sum())));
+            }
             ControlRequest::Expire { keys, may_wait, removed } => {
                 let now_ms = self.now_ms();
                 let _ =

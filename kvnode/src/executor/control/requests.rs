@@ -66,8 +66,8 @@ pub(crate) enum ControlRequest {
     Sample(ReplicaSample),
     /// Returns the number of commands received so far, including the routers' long polls.
     CountCommands { counted: oneshot::Sender<u64> },
-    /// Returns the sample of the recent commands.
-    RecentLoad { reply: oneshot::Sender<RecentLoad> },
+    /// Returns the sample of the recent commands, and the total of all commands that count as load.
+    RecentLoad { reply: oneshot::Sender<(RecentLoad, u64)> },
     /// Removes these records if they are still expired and this shard serves them. Of a hash, it
     /// removes some expired fields.
     Expire {
