@@ -17,7 +17,7 @@ fn plan_predicts_what_scale_moves() -> anyhow::Result<()> {
         let (mut cluster, _) = start_filled(Options::shards(2), PLAN).await?;
         let url = format!("http://{}", cluster.http);
 
-        let plan = json(&["plan", "--replicas", "3", "--json", "--url", &url])?;
+        let plan = json(&["plan", "--shards", "3", "--json", "--url", &url])?;
         let mut predicted = BTreeMap::new();
         for pair in plan["moves"].as_array().context("moves")? {
             let name = |field: &str| pair[field].as_str().unwrap_or_default().to_owned();
